@@ -33,13 +33,19 @@ pub const UPDATE_AFTER: i8 = 2;
 pub const UPDATE_BEFORE: i8 = -2;
 
 /// Returns true if a schema has the operation column.
-pub fn are_in(schema: &Schema) -> bool {
+pub fn has_operation_column(schema: &Schema) -> bool {
     schema.fields().last().is_some_and(|field| field.name() == OPERATION)
+}
+
+/// The former name of [`has_operation_column`].
+#[deprecated(note = "renamed to `has_operation_column`")]
+pub fn are_in(schema: &Schema) -> bool {
+    has_operation_column(schema)
 }
 
 /// Returns the schema with the operation column.
 pub fn with(schema: &SchemaRef) -> SchemaRef {
-    if are_in(schema) {
+    if has_operation_column(schema) {
         return Arc::clone(schema);
     }
     let mut fields = schema.fields().to_vec();
@@ -49,7 +55,7 @@ pub fn with(schema: &SchemaRef) -> SchemaRef {
 
 /// Returns the schema without the operation column.
 pub fn without(schema: &SchemaRef) -> SchemaRef {
-    match are_in(schema) {
+    match has_operation_column(schema) {
         true => Arc::new(Schema::new(schema.fields()[..schema.fields().len() - 1].to_vec())),
         false => Arc::clone(schema),
     }
@@ -57,7 +63,7 @@ pub fn without(schema: &SchemaRef) -> SchemaRef {
 
 /// Splits the operation column off a batch, if it has one.
 pub fn split(mut batch: RecordBatch) -> (RecordBatch, Option<Int8Array>) {
-    if !are_in(batch.schema_ref()) {
+    if !has_operation_column(batch.schema_ref()) {
         return (batch, None);
     }
     let last = batch.remove_column(batch.num_columns() - 1);
@@ -84,7 +90,7 @@ mod tests {
     fn operation_column_is_appended_and_split_off() {
         let plain: SchemaRef = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, true)]));
         let schema = with(&plain);
-        assert!(are_in(&schema) && !are_in(&plain));
+        assert!(has_operation_column(&schema) && !has_operation_column(&plain));
         assert_eq!(
             (with(&schema), without(&schema)),
             (Arc::clone(&schema), Arc::clone(&plain))

@@ -81,9 +81,9 @@ struct JobStatus {
     workers: Vec<(mpsc::Sender<WorkerCommand>, Option<Thread>)>,
     epochs_in_flight_max: u64,
     /// The metrics of each worker, by vertex name.
-    measures: Vec<Vec<(String, OperatorMetrics)>>,
+    metrics: Vec<Vec<(String, OperatorMetrics)>>,
     /// The counts of the rows that each worker has dropped.
-    losses: Vec<Vec<DroppedRows>>,
+    dropped_rows: Vec<Vec<DroppedRows>>,
     committed: u64,
     problems: Vec<(String, Option<String>)>,
     permanent_problem: Option<(String, String)>,
@@ -126,7 +126,7 @@ impl Handle {
     pub fn metrics(&self) -> Vec<(String, OperatorMetrics)> {
         let status = self.lock();
         let mut sums: Vec<(String, OperatorMetrics)> = Vec::new();
-        for (name, measures) in status.measures.iter().flatten() {
+        for (name, measures) in status.metrics.iter().flatten() {
             match sums.iter_mut().find(|(existing, _)| existing == name) {
                 Some((_, sum)) => sum.add(measures),
                 None => sums.push((name.clone(), *measures)),
@@ -145,7 +145,7 @@ impl Handle {
     pub fn dropped_rows(&self) -> Vec<DroppedRows> {
         let status = self.lock();
         let mut sums = DroppedRowCounters::default();
-        for loss in status.losses.iter().flatten() {
+        for loss in status.dropped_rows.iter().flatten() {
             sums.add(&loss.vertex, &loss.reason, loss.rows, || loss.first.clone());
         }
         sums.take_changed().unwrap_or_default()
@@ -297,8 +297,8 @@ impl Local {
         status.workers.clear();
         status.epochs_in_flight_max = settings.epochs_in_flight_max;
         status.committed = restores.first().map_or(0, Restore::epoch);
-        status.measures = vec![Vec::new(); self.workers];
-        status.losses = vec![Vec::new(); self.workers];
+        status.metrics = vec![Vec::new(); self.workers];
+        status.dropped_rows = vec![Vec::new(); self.workers];
         for restore in restores {
             let (order, orders) = mpsc::channel();
             if status.stop {
@@ -365,8 +365,8 @@ impl Local {
             match receiver.recv().expect("this thread holds a sender") {
                 Message::Planned(planned) => version = planned,
                 Message::Event(worker, Event::Snapshot(written)) => drop(snapshot_sender.send((worker, written))),
-                Message::Event(worker, Event::Measures { measures, .. }) => handle.lock().measures[worker] = measures,
-                Message::Event(worker, Event::Losses(losses)) => handle.lock().losses[worker] = losses,
+                Message::Event(worker, Event::Measures { measures, .. }) => handle.lock().metrics[worker] = measures,
+                Message::Event(worker, Event::Losses(losses)) => handle.lock().dropped_rows[worker] = losses,
                 Message::Event(
                     _,
                     Event::Trouble {

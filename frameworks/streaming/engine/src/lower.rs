@@ -187,7 +187,7 @@ impl Lowering<'_> {
                 let top = TopN::new(input_schema(0), schema, partition, order, *n, *window, *number);
                 self.keyed(index, node, partition, Box::new(top));
             }
-            Kind::Changing(changing) => self.changing(index, node, changing),
+            Kind::Changing(changing) => self.changelog_node(index, node, changing),
             Kind::Latest { keys } => self.keyed(index, node, keys, Box::new(UpsertMaterializer::new(schema, keys))),
         }
         Ok(())
@@ -355,7 +355,7 @@ impl Lowering<'_> {
         self.add(index, vertex);
         if let Some(deletes) = deletes {
             self.tables.insert(index, (self.vertices.len() - 1, deletes));
-            if self.consumer_count(index) > self.deletion_readers(index) {
+            if self.consumer_count(index) > self.deletion_consumer_count(index) {
                 self.drop_deletes(index, node, &schema, deletes);
             }
         }

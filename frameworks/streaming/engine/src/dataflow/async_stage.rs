@@ -28,7 +28,7 @@ type Emit<'a> = dyn FnMut(&Capability<Time>, usize, RecordBatch) + 'a;
 pub(super) struct AsyncStage {
     name: String,
     operator: Box<dyn Operator>,
-    rest: Vec<Box<dyn Operator>>,
+    chained: Vec<Box<dyn Operator>>,
     shared: WorkerContext,
     meter: Meter,
     /// The backpressure signal to upstream vertices. It is closed while the operator accepts no batches.
@@ -54,7 +54,7 @@ impl AsyncStage {
             meter: shared.meter(&name),
             name,
             operator,
-            rest: operators,
+            chained: operators,
             shared,
             gate,
             backlog: VecDeque::new(),
@@ -79,7 +79,7 @@ impl AsyncStage {
         let oldest = self.pending.front().map(|([rows, _], _)| rows.time().watermark);
         self.meter.set_watermark(watermark.min(oldest.unwrap_or(END)));
         let state_bytes = self.operator.state_bytes() as u64;
-        self.meter.update(|measures| measures.state_bytes = state_bytes);
+        self.meter.update(|metrics| metrics.state_bytes = state_bytes);
         self.meter.record_busy_time(started_at);
     }
 
@@ -102,8 +102,7 @@ impl AsyncStage {
             while self.operator.is_ready()?
                 && let Some((capabilities, batch)) = self.backlog.pop_front()
             {
-                self.meter
-                    .update(|measures| measures.rows_in += batch.num_rows() as u64);
+                self.meter.update(|metrics| metrics.rows_in += batch.num_rows() as u64);
                 self.pending.push_back((capabilities, batch.num_rows()));
                 self.operator.batch(0, batch, &mut output)?;
             }
@@ -124,7 +123,7 @@ impl AsyncStage {
         let mut chain_output = Output::default();
         for (port, batch) in output.drain() {
             match port {
-                0 => run_chain(&mut self.rest, batch, &mut chain_output)?,
+                0 => run_chain(&mut self.chained, batch, &mut chain_output)?,
                 _ => chain_output.emit_to(port, batch),
             }
         }
@@ -134,9 +133,7 @@ impl AsyncStage {
             .expect("an asynchronous operator completes only rows of a pending batch");
         for (port, batch) in chain_output.drain() {
             match port {
-                0 => self
-                    .meter
-                    .update(|measures| measures.rows_out += batch.num_rows() as u64),
+                0 => self.meter.update(|metrics| metrics.rows_out += batch.num_rows() as u64),
                 _ => self.count_dead_letters(&batch),
             }
             emit(&capabilities[port], port, batch);
@@ -148,12 +145,11 @@ impl AsyncStage {
     }
 
     fn count_dead_letters(&self, batch: &RecordBatch) {
-        self.meter
-            .update(|measures| measures.rejected += batch.num_rows() as u64);
+        self.meter.update(|metrics| metrics.rejected += batch.num_rows() as u64);
         let [reasons, places] = ["reason", "place"].map(|name| batch[name].as_string::<i32>());
-        let mut losses = self.shared.losses.borrow_mut();
+        let mut dropped_rows = self.shared.dropped_rows.borrow_mut();
         for row in 0..batch.num_rows() {
-            losses.add(&self.name, reasons.value(row), 1, || places.value(row).to_owned());
+            dropped_rows.add(&self.name, reasons.value(row), 1, || places.value(row).to_owned());
         }
     }
 }

@@ -41,7 +41,7 @@ pub(super) struct WorkerContext {
     pub(super) end_epoch_early: Rc<Cell<bool>>,
     pub(super) meters: Rc<RefCell<Vec<(String, Meter)>>>,
     /// The counters of dropped or altered rows.
-    pub(super) losses: Rc<RefCell<DroppedRowCounters>>,
+    pub(super) dropped_rows: Rc<RefCell<DroppedRowCounters>>,
     pub(super) sinks: Rc<RefCell<Vec<Rc<RefCell<PendingCommits>>>>>,
     /// Used only while the dataflow is built.
     pub(super) sources: Rc<RefCell<Vec<Rc<RefCell<SourceVertex>>>>>,

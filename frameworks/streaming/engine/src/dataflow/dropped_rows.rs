@@ -30,7 +30,7 @@ impl DroppedRows {
 /// Accumulates [`DroppedRows`] counters.
 #[derive(Debug, Default)]
 pub struct DroppedRowCounters {
-    losses: Vec<DroppedRows>,
+    counters: Vec<DroppedRows>,
     changed: bool,
 }
 
@@ -38,14 +38,14 @@ impl DroppedRowCounters {
     /// Counts rows. `first` is called only for a new reason.
     pub fn add(&mut self, vertex: &str, reason: &str, rows: u64, first: impl FnOnce() -> String) {
         self.changed = true;
-        let reason = if self.losses.len() < REASONS_MAX || self.find(vertex, reason).is_some() {
+        let reason = if self.counters.len() < REASONS_MAX || self.find(vertex, reason).is_some() {
             reason
         } else {
             OTHER_REASONS
         };
         match self.find(vertex, reason) {
-            Some(index) => self.losses[index].rows += rows,
-            None => self.losses.push(DroppedRows {
+            Some(index) => self.counters[index].rows += rows,
+            None => self.counters.push(DroppedRows {
                 vertex: vertex.to_owned(),
                 reason: reason.to_owned(),
                 rows,
@@ -55,13 +55,13 @@ impl DroppedRowCounters {
     }
 
     fn find(&self, vertex: &str, reason: &str) -> Option<usize> {
-        let is_match = |loss: &DroppedRows| loss.vertex == vertex && loss.reason == reason;
-        self.losses.iter().position(is_match)
+        let is_match = |counter: &DroppedRows| counter.vertex == vertex && counter.reason == reason;
+        self.counters.iter().position(is_match)
     }
 
     /// Returns all counters if any changed since the last call.
     pub fn take_changed(&mut self) -> Option<Vec<DroppedRows>> {
-        std::mem::take(&mut self.changed).then(|| self.losses.clone())
+        std::mem::take(&mut self.changed).then(|| self.counters.clone())
     }
 }
 
@@ -71,20 +71,20 @@ mod tests {
 
     #[test]
     fn reasons_keep_their_first_row_and_are_bounded() {
-        let mut losses = DroppedRowCounters::default();
-        losses.add("a", "odd", 2, || "1".to_owned());
-        losses.add("a", "odd", 3, || unreachable!());
+        let mut counters = DroppedRowCounters::default();
+        counters.add("a", "odd", 2, || "1".to_owned());
+        counters.add("a", "odd", 3, || unreachable!());
         for number in 0..2 * REASONS_MAX {
-            losses.add("b", &number.to_string(), 1, || number.to_string());
+            counters.add("b", &number.to_string(), 1, || number.to_string());
         }
-        let found = losses.take_changed().unwrap();
+        let found = counters.take_changed().unwrap();
         assert_eq!((found[0].rows, &*found[0].first), (5, "1"));
         let others = found.last().unwrap();
         assert_eq!((&*others.reason, found.len()), (OTHER_REASONS, REASONS_MAX + 1));
         assert_eq!(
-            found.iter().map(|loss| loss.rows).sum::<u64>(),
+            found.iter().map(|counter| counter.rows).sum::<u64>(),
             5 + 2 * REASONS_MAX as u64
         );
-        assert_eq!(losses.take_changed(), None);
+        assert_eq!(counters.take_changed(), None);
     }
 }

@@ -181,7 +181,7 @@ pub fn run(
         source_progress: build::source_progress(worker, source_dependencies::dependencies(&graph)),
         end_epoch_early: Rc::default(),
         meters: Rc::default(),
-        losses: Rc::default(),
+        dropped_rows: Rc::default(),
         sinks: Rc::default(),
         sources: Rc::default(),
         fatal_error: Rc::default(),
@@ -361,8 +361,8 @@ impl ControlLoop<'_> {
 
     fn report_metrics(&mut self) {
         self.metrics_reported_at = Instant::now();
-        if let Some(losses) = self.shared.losses.borrow_mut().take_changed() {
-            (self.shared.report_event)(Event::Losses(losses));
+        if let Some(dropped_rows) = self.shared.dropped_rows.borrow_mut().take_changed() {
+            (self.shared.report_event)(Event::Losses(dropped_rows));
         }
         let meters = self.shared.meters.borrow();
         let measures = meters.iter().map(|(name, meter)| (name.clone(), meter.metrics()));

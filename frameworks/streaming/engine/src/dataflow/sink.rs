@@ -159,7 +159,7 @@ impl Operator for SinkOperator {
         let pending = &mut *self.pending.borrow_mut();
         let epoch = writer.epoch();
         pending.handles.extend(handle.map(|handle| (epoch, handle)));
-        writer.replace();
+        writer.force_base();
         writer.common(|bytes| {
             for (_, handle) in &pending.handles {
                 put_bytes(bytes, handle);

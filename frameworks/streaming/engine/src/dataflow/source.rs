@@ -37,8 +37,7 @@ const IDLE_BACKOFF_MAX: Duration = Duration::from_millis(20);
 const WAIT_REPORT_DELAY: Duration = Duration::from_millis(500);
 
 /// One worker's instance of a source. `head` and `tail` are stateless operators that run before and after event time is
-/// extracted. `participant` is the source's index in the snapshot tracker, and `number` is its index among the job's
-/// sources.
+/// extracted. `participant` is the source's index in the snapshot tracker.
 pub(super) struct SourceVertex {
     name: String,
     source: Box<dyn Source>,
@@ -59,7 +58,7 @@ pub(super) struct SourceVertex {
     has_discovered: bool,
     discover_at: Instant,
     epoch: u64,
-    number: usize,
+    source_index: usize,
     dependencies: SourceDependencies,
     /// The time since which the source has waited for lookup tables; `None` once it has started to read.
     waiting_since: Option<Instant>,
@@ -121,7 +120,7 @@ impl SourceVertex {
         } else {
             BEGINNING
         };
-        let (number, dependencies) = shared
+        let (source_index, dependencies) = shared
             .source_progress
             .find(&name)
             .ok_or("the source is not in the job graph")?;
@@ -150,7 +149,7 @@ impl SourceVertex {
             has_discovered: finished,
             discover_at: Instant::now(),
             epoch: shared.epoch.get(),
-            number,
+            source_index,
             dependencies,
             waiting_since: must_wait.then(Instant::now),
             caught_up_epoch: was_caught_up.then(|| shared.restore.epoch()),
@@ -201,7 +200,7 @@ impl SourceVertex {
             empty_reads = if read == ReadOutcome::More { 0 } else { empty_reads + 1 };
             for (port, batch) in output.drain() {
                 let rows = if port == 0 { batch.num_rows() as u64 } else { 0 };
-                self.meter.update(|measures| measures.rows_out += rows);
+                self.meter.update(|metrics| metrics.rows_out += rows);
                 emit(capabilities, port, batch);
             }
             // Advancing the watermark visits every split, which would make a round of empty reads quadratic.
@@ -303,7 +302,7 @@ impl SourceVertex {
                 .as_ref()
                 .map_or(TimeCoverage::NONE, |watermark| watermark.coverage),
         };
-        self.shared.source_progress.publish(self.number, progress);
+        self.shared.source_progress.publish(self.source_index, progress);
     }
 
     fn may_read(&mut self, now: Instant) -> bool {
@@ -313,7 +312,7 @@ impl SourceVertex {
             (true, Some(since)) => {
                 self.backpressured_since = None;
                 self.meter
-                    .update(|measures| measures.held_back_us += micros(since.elapsed()));
+                    .update(|metrics| metrics.held_back_us += micros(since.elapsed()));
             }
             _ => {}
         }
@@ -342,7 +341,7 @@ impl SourceVertex {
         self.publish_progress(Activity::Idle);
         self.set_stall(None);
         self.snapshot(self.epoch, LAST);
-        self.meter.update(|measures| measures.watermark_ms = None);
+        self.meter.update(|metrics| metrics.watermark_ms = None);
     }
 
     fn snapshot(&mut self, epoch: u64, through: u64) {
@@ -401,7 +400,7 @@ impl SourceVertex {
             return;
         }
         self.discover_at = now + DISCOVERY_INTERVAL;
-        let global_progress = self.shared.source_progress.global_progress(self.number);
+        let global_progress = self.shared.source_progress.global_progress(self.source_index);
         let discovered = match self.source.discover() {
             Ok(discovered) => discovered,
             Err(ConnectError::Busy) => {
@@ -430,7 +429,7 @@ impl SourceVertex {
             if owner(&name, self.shared.peers) == self.shared.index {
                 let restored = self.restored.remove(&name);
                 self.splits.push(SplitReader::new(name, restored));
-                self.shared.source_progress.discover(self.number);
+                self.shared.source_progress.discover(self.source_index);
             }
         }
         if let Some(watermark) = &mut self.event_time {
@@ -483,15 +482,15 @@ impl SourceVertex {
             self.last_active = Instant::now();
         }
         let rows: usize = result.batches.iter().map(RecordBatch::num_rows).sum();
-        self.meter.update(|measures| {
-            measures.rows_in += rows as u64;
-            measures.bytes_in += result.bytes;
-            measures.rejected += result.rejected.len() as u64;
+        self.meter.update(|metrics| {
+            metrics.rows_in += rows as u64;
+            metrics.bytes_in += result.bytes;
+            metrics.rejected += result.rejected.len() as u64;
         });
         if !result.rejected.is_empty() {
-            let mut losses = self.shared.losses.borrow_mut();
+            let mut dropped_rows = self.shared.dropped_rows.borrow_mut();
             for Rejected { reason, place, .. } in &result.rejected {
-                losses.add(&self.name, reason, 1, || place.clone());
+                dropped_rows.add(&self.name, reason, 1, || place.clone());
             }
             output.emit_to(1, rejected_batch(&self.name, &result.rejected, now_ms()));
         }
@@ -514,7 +513,7 @@ impl SourceVertex {
                     let text = || row_text(&batch, 0..batch.num_columns(), first());
                     let rows = column.null_count() as u64;
                     self.shared
-                        .losses
+                        .dropped_rows
                         .borrow_mut()
                         .add(&self.name, DroppedRows::TIMELESS, rows, text);
                 }
@@ -543,9 +542,9 @@ impl SourceVertex {
             return Activity::Reading;
         };
         let source_progress = &self.shared.source_progress;
-        let is_listed = |listed_at| listed_at > source_progress.discovered_at(self.number);
+        let is_listed = |listed_at| listed_at > source_progress.discovered_at(self.source_index);
         if self.has_discovered && (self.is_discovery_complete || self.source.listed_at().is_none_or(is_listed)) {
-            watermark.global_progress = source_progress.global_progress(self.number);
+            watermark.global_progress = source_progress.global_progress(self.source_index);
         }
         let activity = watermark.advance(&self.splits, self.last_active);
         self.watermark = self.watermark.max(watermark.current);
@@ -558,7 +557,7 @@ impl SourceVertex {
             return;
         };
         self.stall_check_at = now + DISCOVERY_INTERVAL;
-        let lag = self.shared.source_progress.lag(self.number);
+        let lag = self.shared.source_progress.lag(self.source_index);
         let stall = watermark.stall(&self.splits, lag, &*self.source, now);
         self.set_stall(stall);
     }

@@ -32,7 +32,7 @@ use crate::state::LAST;
 
 /// The number of joined rows that a join may produce in one activation (one call by timely's scheduler) before it
 /// yields to downstream operators.
-const PAIRS_PER_ACTIVATION: usize = 16 * ROWS_MAX;
+const JOIN_ROWS_PER_ACTIVATION: usize = 16 * ROWS_MAX;
 
 /// A batch that waits for its epoch, or for the next activation.
 struct StashedBatch {
@@ -41,12 +41,12 @@ struct StashedBatch {
     message: BatchMessage,
 }
 
-/// One worker's instance of an operator chain or a sink. `operator` is the first of the chain, and `rest` are the
+/// One worker's instance of an operator chain or a sink. `operator` is the first of the chain, and `chained` are the
 /// stateless operators after it. `participant` is its index in the snapshot tracker, if it has state.
 pub(super) struct Stage {
     name: String,
     operator: Box<dyn Operator>,
-    rest: Vec<Box<dyn Operator>>,
+    chained: Vec<Box<dyn Operator>>,
     participant: Option<usize>,
     shared: WorkerContext,
     meter: Meter,
@@ -56,8 +56,8 @@ pub(super) struct Stage {
     /// True if all batches come from one operator, in order.
     in_order: bool,
     stash: BTreeMap<u64, Vec<StashedBatch>>,
-    /// The remaining budget of [`PAIRS_PER_ACTIVATION`].
-    pairs_left: usize,
+    /// The remaining budget of [`JOIN_ROWS_PER_ACTIVATION`].
+    join_row_budget: usize,
     /// The ports of the operator's bounded inputs that have not ended yet.
     open_bounded_inputs: Vec<usize>,
     /// True while the operator is blocked on external I/O.
@@ -89,10 +89,10 @@ impl Stage {
             epoch: shared.epoch.get(),
             name,
             delay_ms: operator.watermark_delay_ms(),
-            pairs_left: PAIRS_PER_ACTIVATION,
+            join_row_budget: JOIN_ROWS_PER_ACTIVATION,
             open_bounded_inputs: operator.bounded_inputs(),
             operator,
-            rest: operators.collect(),
+            chained: operators.collect(),
             participant,
             shared,
             watermark: BEGINNING,
@@ -145,7 +145,7 @@ impl Stage {
         mut message: BatchMessage,
         emitter: &mut Emitter<'_>,
     ) {
-        if time.epoch > self.epoch || self.pairs_left == 0 || self.has_backlog() {
+        if time.epoch > self.epoch || self.join_row_budget == 0 || self.has_backlog() {
             return self.stash_batch(port, time, message);
         }
         if message.size_bytes > 0 {
@@ -153,26 +153,25 @@ impl Stage {
         }
         let Some(mut batch) = message.take() else { return };
         let fan_out = self.operator.fan_out(port, &batch);
-        let rows = self.pairs_left.checked_div(fan_out).unwrap_or(usize::MAX).max(1);
+        let rows = self.join_row_budget.checked_div(fan_out).unwrap_or(usize::MAX).max(1);
         if rows < batch.num_rows() {
             let rest = batch.slice(rows, batch.num_rows() - rows);
             self.stash_batch(port, time, BatchMessage::new(rest));
             batch = batch.slice(0, rows);
         }
-        self.pairs_left = self.pairs_left.saturating_sub(batch.num_rows() * fan_out);
+        self.join_row_budget = self.join_row_budget.saturating_sub(batch.num_rows() * fan_out);
         if self.in_order && time.watermark > self.watermark {
             self.set_watermark(time.watermark, emitter);
             emitter.downgrade(self.output_frontier());
         }
-        self.meter
-            .update(|measures| measures.rows_in += batch.num_rows() as u64);
+        self.meter.update(|metrics| metrics.rows_in += batch.num_rows() as u64);
         self.run_operator(emitter, |stage, output| stage.operator.batch(port, batch, output));
     }
 
     /// Advances the watermark and the epoch as far as the frontiers allow. Returns false once all input has ended.
     pub(super) fn advance(&mut self, frontiers: &[MutableAntichain<Time>], emitter: &mut Emitter<'_>) -> bool {
         let frontier = min_frontier(frontiers);
-        self.pairs_left = PAIRS_PER_ACTIVATION;
+        self.join_row_budget = JOIN_ROWS_PER_ACTIVATION;
         self.process_stash(emitter);
         loop {
             self.end_inputs(frontiers, emitter);
@@ -301,7 +300,7 @@ impl Stage {
             Err(error) => self.shared.fail(&self.name, error),
         }
         let state_bytes = self.operator.state_bytes() as u64;
-        self.meter.update(|measures| measures.state_bytes = state_bytes);
+        self.meter.update(|metrics| metrics.state_bytes = state_bytes);
         self.meter.record_busy_time(started_at);
     }
 
@@ -325,14 +324,14 @@ impl Stage {
         let mut result = call(self, &mut output);
         let mut chain_output = Output::default();
         for (port, batch) in output.drain() {
-            if port > 0 || self.rest.is_empty() {
+            if port > 0 || self.chained.is_empty() {
                 chain_output.emit_to(port, batch);
-            } else if let Err(error) = run_chain(&mut self.rest, batch, &mut chain_output) {
+            } else if let Err(error) = run_chain(&mut self.chained, batch, &mut chain_output) {
                 result = Err(error);
             }
         }
         for Warning { reason, rows, first } in output.warnings.drain(..) {
-            self.shared.losses.borrow_mut().add(&self.name, reason, rows, || {
+            self.shared.dropped_rows.borrow_mut().add(&self.name, reason, rows, || {
                 tracing::warn!(step = self.name, reason, first, "rows were not fully processed");
                 first
             });
@@ -341,13 +340,13 @@ impl Stage {
         for (port, batch) in chain_output.drain() {
             let is_late = port > 0 && self.operator.tells_late();
             let rows = batch.num_rows() as u64;
-            self.meter.update(|measures| match is_late {
-                false => measures.rows_out += rows,
-                true => measures.late += rows,
+            self.meter.update(|metrics| match is_late {
+                false => metrics.rows_out += rows,
+                true => metrics.late += rows,
             });
             if is_late {
-                let mut losses = self.shared.losses.borrow_mut();
-                losses.add(&self.name, DroppedRows::LATE, rows, || self.describe_late(&batch));
+                let mut dropped_rows = self.shared.dropped_rows.borrow_mut();
+                dropped_rows.add(&self.name, DroppedRows::LATE, rows, || self.describe_late(&batch));
             }
             emitter.emit(port, batch);
         }

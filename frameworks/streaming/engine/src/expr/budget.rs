@@ -43,8 +43,8 @@ pub(crate) enum Limit {
     TypeFields,
 }
 
-/// An amount of memory that counts against the budget until this value is dropped. A clone counts again. All charges
-/// compare as equal, so that they do not affect the equality of expressions.
+/// An amount of memory that counts against the budget until this value is dropped. A clone counts again. All
+/// reservations compare as equal, so that they do not affect the equality of expressions.
 #[derive(Debug)]
 pub(crate) struct MemoryReservation(usize);
 

@@ -48,7 +48,7 @@ pub struct Expr {
     data_type: DataType,
     nullable: bool,
     /// Counts this node's memory against the planning budget.
-    charge: MemoryReservation,
+    reservation: MemoryReservation,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -75,7 +75,7 @@ impl Expr {
             Kind::Call { function, .. } => function.heap_bytes(),
         };
         Expr {
-            charge: MemoryReservation::new(size_of::<Expr>() + heap_bytes),
+            reservation: MemoryReservation::new(size_of::<Expr>() + heap_bytes),
             kind,
             data_type,
             nullable,

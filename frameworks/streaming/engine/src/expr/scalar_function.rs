@@ -80,21 +80,23 @@ impl ScalarFunction {
         if rows == 0 {
             return Ok(new_empty_array(&self.returns));
         }
-        self.guarded(|| {
+        self.catch_failure(|| {
             let result = self.implementation.call(arguments, rows)?;
             if *result.data_type() != self.returns {
                 let (found, declared) = (result.data_type(), &self.returns);
-                return Err(format!("returned an array of {found}, but is declared to return {declared}").into());
+                return Err(format!("wrong result type: expected {declared}, found {found}").into());
             }
             match result.len() {
                 length if length == rows => Ok(result),
-                length => Err(format!("returned {length} values for {rows} rows").into()),
+                length => {
+                    Err(format!("wrong result length: found {length} values, expected {rows}, one per row").into())
+                }
             }
         })
     }
 
     /// Turns an error or a panic of the implementation into an error that names the function.
-    fn guarded<T>(&self, action: impl FnOnce() -> Result<T, FunctionError>) -> Result<T, CallError> {
+    fn catch_failure<T>(&self, action: impl FnOnce() -> Result<T, FunctionError>) -> Result<T, CallError> {
         let problem = match catch_unwind(AssertUnwindSafe(action)) {
             Ok(Ok(result)) => return Ok(result),
             Ok(Err(error)) => proffer_errors::with_causes(&*error),
@@ -131,7 +133,7 @@ impl PartialEq for ScalarFunction {
     }
 }
 
-// `Expr` and `Plan` are unwind safe, and a trait object would take that away. Panics stop at `guarded`.
+// `Expr` and `Plan` are unwind safe, and a trait object would take that away. Panics stop at `catch_failure`.
 impl UnwindSafe for ScalarFunction {}
 impl RefUnwindSafe for ScalarFunction {}
 
@@ -164,7 +166,7 @@ impl Expr {
     /// Loads the models of the expression for this thread.
     pub(crate) fn open(&self) -> Result<(), CallError> {
         let mut functions = self.scalar_functions().into_iter();
-        functions.try_for_each(|function| function.guarded(|| function.implementation.open()))
+        functions.try_for_each(|function| function.catch_failure(|| function.implementation.open()))
     }
 }
 

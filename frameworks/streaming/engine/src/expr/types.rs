@@ -7,7 +7,7 @@ use crate::batch::{DataType, EVENT_TIME};
 /// The maximum precision of a DECIMAL.
 pub(super) const DIGITS_MAX: u8 = 38;
 /// When a result exceeds the maximum precision, its scale is reduced, but not below this value.
-const SCALE_PRESERVED: i16 = 6;
+const REDUCED_SCALE_MIN: i16 = 6;
 
 /// The number of digits before and after the decimal point.
 type Digits = (i16, i16);
@@ -76,7 +76,7 @@ fn digits_of(expr: &Expr) -> Option<Digits> {
 fn decimal((integer_digits, scale): Digits) -> DataType {
     let precision_max = i16::from(DIGITS_MAX);
     let scale = if integer_digits + scale > precision_max {
-        (precision_max - integer_digits).max(scale.min(SCALE_PRESERVED))
+        (precision_max - integer_digits).max(scale.min(REDUCED_SCALE_MIN))
     } else {
         scale
     };
@@ -91,7 +91,10 @@ pub(super) fn decimal_result(function: &Function, left: &Expr, right: &Expr) -> 
     let scale = left.1.max(right.1);
     Some(decimal(match function {
         Function::Multiply => (left.0 + right.0, left.1 + right.1),
-        Function::Divide => (left.0 + right.1, (left.1 + right.0 + right.1 + 1).max(SCALE_PRESERVED)),
+        Function::Divide => (
+            left.0 + right.1,
+            (left.1 + right.0 + right.1 + 1).max(REDUCED_SCALE_MIN),
+        ),
         Function::Modulo => (left.0.min(right.0).max(1), scale),
         _ => (left.0.max(right.0) + 1, scale),
     }))

@@ -21,14 +21,14 @@ use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{ChangelogNode, Kind, Node, Step};
 
 /// Returns the partitioning columns that send equal rows to the same worker.
-fn whole_row(schema: &Schema) -> Vec<usize> {
+fn all_hashable_columns(schema: &Schema) -> Vec<usize> {
     let fields = schema.fields().iter().enumerate();
     let fields = fields.filter(|(_, field)| field.name() != changes::OPERATION && key::can_be_key(field.data_type()));
     fields.map(|(column, _)| column).collect()
 }
 
 impl Lowering<'_> {
-    pub(super) fn changing(&mut self, index: usize, node: &Node, changing: &ChangelogNode) {
+    pub(super) fn changelog_node(&mut self, index: usize, node: &Node, changing: &ChangelogNode) {
         let input: Vec<SchemaRef> = node
             .inputs
             .iter()
@@ -63,7 +63,7 @@ impl Lowering<'_> {
             } => {
                 let spec = self.join_spec(node, [left_keys, right_keys], *outer, condition.as_ref());
                 // The state TTL does not apply to a changelog input, because the upstream node retracts expired rows.
-                let ttl_ms = [0, 1].map(|side| ttl_ms.filter(|_| !changes::are_in(&input[side])));
+                let ttl_ms = [0, 1].map(|side| ttl_ms.filter(|_| !changes::has_operation_column(&input[side])));
                 let join = Box::new(UpdatingJoin::new(&spec, ttl_ms));
                 return self.vertex(index, node, spec.keys.map(Route::ByKey).into(), join, &[]);
             }
@@ -83,7 +83,7 @@ impl Lowering<'_> {
                 in_order: true,
             } => return self.stateless(index, node, Box::new(AdjacentConsolidator::new(&schema, keys))),
             Step::Deliver { keys, .. } => {
-                let route = keys.clone().unwrap_or_else(|| whole_row(&schema));
+                let route = keys.clone().unwrap_or_else(|| all_hashable_columns(&schema));
                 let allows_duplicates = self.plan.nodes.iter().any(|consumer| match &consumer.kind {
                     Kind::Sink(spec) if consumer.inputs.contains(&index) => {
                         matches!(connect::accepts(&spec.schema, &spec.options), ChangelogMode::Changes)
@@ -95,7 +95,7 @@ impl Lowering<'_> {
             }
             // `Settle` reduces a changelog to its final rows, at the end of the input.
             Step::Settle => {
-                let route = whole_row(&schema);
+                let route = all_hashable_columns(&schema);
                 (Box::new(FinalRows::new(schema, route.clone())), route)
             }
             Step::Pattern(pattern) => {

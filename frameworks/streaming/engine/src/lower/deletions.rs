@@ -57,7 +57,7 @@ impl Lowering<'_> {
     }
 
     /// Counts the nodes that read the deletes of a source.
-    pub(super) fn deletion_readers(&self, index: usize) -> usize {
+    pub(super) fn deletion_consumer_count(&self, index: usize) -> usize {
         let reads = |node: &&Node| match &node.kind {
             Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == index,
             _ => false,

@@ -136,7 +136,7 @@ impl Operator for FinalRows {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         if std::mem::take(&mut self.is_emitted) {
-            writer.replace();
+            writer.force_base();
         }
         let is_base = writer.is_base();
         let mut rows: Vec<(&[u8], RowState)> = self.rows.iter().map(|(row, state)| (&**row, *state)).collect();
@@ -148,7 +148,7 @@ impl Operator for FinalRows {
             return Ok(());
         }
         rows.sort_unstable_by_key(|(row, state)| (state.group, *row));
-        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
         for rows in rows.chunk_by(|(_, one), (_, other)| one.group == other.group) {
             writer.block(rows[0].1.group, |bytes| {
                 for (row, state) in rows {

@@ -167,7 +167,7 @@ impl Operator for Union {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let rows = batch.num_rows();
         let mut columns = batch.columns().to_vec();
-        if columns.len() < self.0.fields().len() && changes::are_in(&self.0) {
+        if columns.len() < self.0.fields().len() && changes::has_operation_column(&self.0) {
             columns.push(Arc::new(Int8Array::from(vec![changes::INSERT; rows])));
         }
         output.emit(batch_with_rows(&self.0, columns, rows)?);

@@ -13,11 +13,11 @@ use crate::operators::{Operator, Output};
 use crate::state::{Part, Writer, is_needed};
 
 /// A snapshot part: whether it is a base (the full state) or a delta, its range of key groups, and its bytes.
-pub(crate) type Written = (bool, Option<(KeyGroup, KeyGroup)>, Vec<u8>);
+pub(crate) type SnapshotPart = (bool, Option<(KeyGroup, KeyGroup)>, Vec<u8>);
 
 /// An action between two batches.
 #[derive(Debug, Clone)]
-pub(crate) enum Between {
+pub(crate) enum TestAction {
     /// The default: all instances get the watermark, and nothing else happens.
     Nothing,
     /// Only one instance gets the watermark.
@@ -28,12 +28,12 @@ pub(crate) enum Between {
     Restart(usize),
 }
 
-pub(crate) fn between() -> impl Strategy<Value = Between> {
+pub(crate) fn between() -> impl Strategy<Value = TestAction> {
     prop_oneof![
-        3 => Just(Between::Nothing),
-        2 => (0_usize..4).prop_map(Between::Ahead),
-        2 => any::<bool>().prop_map(Between::Snapshot),
-        1 => (1_usize..5).prop_map(Between::Restart),
+        3 => Just(TestAction::Nothing),
+        2 => (0_usize..4).prop_map(TestAction::Ahead),
+        2 => any::<bool>().prop_map(TestAction::Snapshot),
+        1 => (1_usize..5).prop_map(TestAction::Restart),
     ]
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Instances<F> {
     keys: Vec<Vec<usize>>,
     operators: Vec<Box<dyn Operator>>,
     /// The snapshot parts that each worker has written since its last base snapshot.
-    chains: Vec<Vec<Written>>,
+    chains: Vec<Vec<SnapshotPart>>,
     output: Vec<(usize, RecordBatch)>,
 }
 
@@ -153,12 +153,12 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
     }
 
     /// Performs an action, with a watermark that makes no row late.
-    pub(crate) fn between(&mut self, between: &Between, watermark: EventTime) {
+    pub(crate) fn between(&mut self, between: &TestAction, watermark: EventTime) {
         match *between {
-            Between::Nothing => self.watermark(watermark),
-            Between::Ahead(index) => self.watermark_of(index % self.count(), watermark),
-            Between::Snapshot(base) => self.snapshot(base),
-            Between::Restart(count) => {
+            TestAction::Nothing => self.watermark(watermark),
+            TestAction::Ahead(index) => self.watermark_of(index % self.count(), watermark),
+            TestAction::Snapshot(base) => self.snapshot(base),
+            TestAction::Restart(count) => {
                 self.snapshot(false);
                 self.restart(count);
             }
@@ -166,12 +166,12 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
     }
 
     /// The materialized output so far, as sorted strings. In a changelog, the last value of a row is its operation.
-    pub(crate) fn left(&self) -> Vec<String> {
-        self.left_after(&[])
+    pub(crate) fn materialized(&self) -> Vec<String> {
+        self.materialized_after(&[])
     }
 
-    /// Like `left`, starting from the rows `before`.
-    pub(crate) fn left_after(&self, before: &[&str]) -> Vec<String> {
+    /// Like `materialized`, starting from the rows `before`.
+    pub(crate) fn materialized_after(&self, before: &[&str]) -> Vec<String> {
         let mut counts: BTreeMap<String, i64> = BTreeMap::new();
         for row in before {
             *counts.entry((*row).to_owned()).or_default() += 1;
@@ -198,12 +198,12 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
     }
 
     /// The parts of all workers since their last base.
-    pub(crate) fn written(&self) -> Vec<Written> {
+    pub(crate) fn written(&self) -> Vec<SnapshotPart> {
         self.chains.iter().flatten().cloned().collect()
     }
 
     /// Restores `written` into `count` new instances.
-    pub(crate) fn restore(&mut self, written: &[Written], count: usize) {
+    pub(crate) fn restore(&mut self, written: &[SnapshotPart], count: usize) {
         self.chains = vec![written.to_vec()];
         self.restart(count);
     }

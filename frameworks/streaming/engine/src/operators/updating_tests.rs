@@ -18,7 +18,7 @@ use crate::operators::deduplicate::FirstRows;
 use crate::operators::final_rows::FinalRows;
 use crate::operators::join::JoinSpec;
 use crate::operators::join::updating::UpdatingJoin;
-use crate::operators::testing::{Instances, Written};
+use crate::operators::testing::{Instances, SnapshotPart};
 use crate::operators::top::TopN;
 use crate::operators::top::updating::{TopSelection, UpdatingTop};
 use crate::plan::{Aggregate, Descending, Function, JoinKind, Window};
@@ -122,7 +122,7 @@ fn check<F: FnMut() -> Box<dyn Operator>>(
         instances.end_epoch();
         let mut wanted = expected(&there);
         wanted.sort();
-        prop_assert_eq!(instances.left(), wanted);
+        prop_assert_eq!(instances.materialized(), wanted);
         match epoch.restart {
             Some((base, workers)) => {
                 instances.snapshot(base);
@@ -331,7 +331,7 @@ fn idle_groups_expire_and_restart_empty() {
         if restart {
             instances.restart(3);
         }
-        instances.left()
+        instances.materialized()
     };
     assert_eq!(at(0, &[(1, 5), (2, 6)], false), ["1 1 1 5 5 5 1", "2 1 1 6 6 6 1"]);
     assert_eq!(at(5, &[(1, 5)], true), ["1 2 2 10 5 5 1", "2 1 1 6 6 6 1"]);
@@ -386,7 +386,7 @@ fn expired_join_rows_retract_their_pairs_unless_append_only() {
             instances.end_epoch();
             instances.snapshot(false);
             instances.restart(2);
-            instances.left()
+            instances.materialized()
         };
         assert_eq!(at(0, 0, &[(1, 5)]).len(), usize::from(outer == JoinKind::Left));
         assert_eq!(at(5, 1, &[(1, 6)]), ["1 5 1 6"]);
@@ -608,7 +608,7 @@ fn state_that_was_recorded_is_read() {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, text).unwrap();
         }
-        let written: Vec<Written> = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
+        let written: Vec<SnapshotPart> = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
         let mut instances = Instances::new(&make, keys, 1);
         instances.restore(&written, 3);
         let more = if name.starts_with("first") {
@@ -633,6 +633,6 @@ fn state_that_was_recorded_is_read() {
             "join-changes-1" => &["1 3 NULL NULL", "2 6 NULL NULL"],
             _ => &[],
         };
-        assert_eq!(instances.left_after(before), expected, "{name}");
+        assert_eq!(instances.materialized_after(before), expected, "{name}");
     }
 }

@@ -95,8 +95,14 @@ pub enum Step {
 
 impl Node {
     /// Returns true if the node's output is a changelog.
+    pub fn emits_changelog(&self) -> bool {
+        changes::has_operation_column(&self.schema)
+    }
+
+    /// The former name of [`Self::emits_changelog`].
+    #[deprecated(note = "renamed to `emits_changelog`")]
     pub fn gives_changes(&self) -> bool {
-        changes::are_in(&self.schema)
+        self.emits_changelog()
     }
 }
 
@@ -129,7 +135,7 @@ impl ChangelogNode {
 }
 
 impl NodeDescription<'_> {
-    pub(super) fn changing(&self, f: &mut fmt::Formatter<'_>, changing: &ChangelogNode) -> fmt::Result {
+    pub(super) fn changelog_node(&self, f: &mut fmt::Formatter<'_>, changing: &ChangelogNode) -> fmt::Result {
         match &changing.step {
             Step::Group { keys, aggregates, .. } => {
                 f.write_str(if aggregates.is_empty() { "distinct" } else { "group" })?;
@@ -176,7 +182,7 @@ impl NodeDescription<'_> {
         }
         let mut notes: Vec<String> = Vec::new();
         let is_adapter = matches!(changing.step, Step::Deliver { .. } | Step::Settle | Step::Deletions);
-        if self.node.gives_changes() && !is_adapter {
+        if self.node.emits_changelog() && !is_adapter {
             notes.push("emits updates".to_owned());
         }
         if changing.grows() {

@@ -266,7 +266,7 @@ impl fmt::Display for NodeDescription<'_> {
                 }
             }
             Kind::Latest { keys } => write!(f, "latest row per {}", self.columns(0, keys)),
-            Kind::Changing(changing) => self.changing(f, changing),
+            Kind::Changing(changing) => self.changelog_node(f, changing),
             Kind::Over {
                 partition,
                 order,

@@ -119,7 +119,7 @@ impl Rules {
     }
 
     /// Records that the row `offset` rows before a row of `variables` is read.
-    pub(crate) fn read_previous(&mut self, variables: Variables, offset: usize) {
+    pub(crate) fn extend_lookback(&mut self, variables: Variables, offset: usize) {
         let before_start = offset - self.automaton.rows_before(variables, offset);
         self.lookback = self.lookback.max(before_start);
     }

@@ -40,8 +40,8 @@ pub(crate) enum UpsertHandling {
     Forwards,
     /// The node keeps the last row of each key itself.
     Applies,
-    /// The node would also count rows that were replaced, so its input must first be reduced to the current rows.
-    Miscounts,
+    /// The node would count replaced rows too, so its input must first be reduced to the current row of each key.
+    NeedsNormalization,
     /// The node is a sink, whose options decide how upserts are written.
     Writes,
     /// The node has no input, or reads a side output, so upserts do not reach it.
@@ -57,11 +57,11 @@ pub(crate) struct Properties {
     /// A key for which the retraction of an updated row is directly followed by the new row, in the same batch.
     pub(crate) adjacent_key: Option<Key>,
     /// The index of an unbounded source upstream of the node, if there is one.
-    pub(crate) unbounded: Option<usize>,
+    pub(crate) unbounded_source: Option<usize>,
 }
 
 impl Kind {
-    pub(crate) fn upserts(&self, port: usize) -> UpsertHandling {
+    pub(crate) fn upsert_handling(&self, port: usize) -> UpsertHandling {
         match self {
             Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union => {
                 UpsertHandling::Forwards
@@ -73,7 +73,7 @@ impl Kind {
             | Kind::WindowJoin { .. }
             | Kind::Join { .. }
             | Kind::TopN { .. }
-            | Kind::Over { .. } => UpsertHandling::Miscounts,
+            | Kind::Over { .. } => UpsertHandling::NeedsNormalization,
             Kind::Changing(changing) => match changing.step {
                 Step::Deletions => UpsertHandling::Forwards,
                 Step::Latest { .. } => UpsertHandling::Applies,
@@ -84,7 +84,7 @@ impl Kind {
                 | Step::BoundedJoin { .. }
                 | Step::Pattern(_)
                 | Step::Deliver { .. }
-                | Step::Settle => UpsertHandling::Miscounts,
+                | Step::Settle => UpsertHandling::NeedsNormalization,
             },
             Kind::Sink(_) => UpsertHandling::Writes,
             Kind::Source(_) | Kind::Late | Kind::Rejected => UpsertHandling::Ignores,
@@ -112,9 +112,9 @@ impl Properties {
             mode: mode(node, &inputs),
             keys,
             adjacent_key: adjacent_key(node, &inputs),
-            unbounded: match &node.kind {
+            unbounded_source: match &node.kind {
                 Kind::Source(spec) if !capabilities::has_end(&spec.options) => Some(derived.len()),
-                _ => inputs.iter().find_map(|input| input.unbounded),
+                _ => inputs.iter().find_map(|input| input.unbounded_source),
             },
         }
     }
@@ -135,12 +135,12 @@ impl Properties {
 fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
     let is_upsert = |input: &&Properties| matches!(input.mode, UpdateMode::Upsert { .. });
     let inherited = inputs.iter().enumerate().map(|(port, input)| {
-        match (node.kind.upserts(port), input.mode) {
+        match (node.kind.upsert_handling(port), input.mode) {
             (UpsertHandling::Applies | UpsertHandling::Ignores, _) => UpdateMode::Append,
-            (UpsertHandling::Miscounts, UpdateMode::Upsert { .. } | UpdateMode::Retract) => UpdateMode::AtEnd,
+            (UpsertHandling::NeedsNormalization, UpdateMode::Upsert { .. } | UpdateMode::Retract) => UpdateMode::AtEnd,
             // A projection that drops the operation leaves the upserts.
             (UpsertHandling::Forwards, UpdateMode::Retract) => UpdateMode::Upsert { deletes: false },
-            (UpsertHandling::Forwards | UpsertHandling::Miscounts | UpsertHandling::Writes, mode) => mode,
+            (UpsertHandling::Forwards | UpsertHandling::NeedsNormalization | UpsertHandling::Writes, mode) => mode,
         }
     });
     let inherited = inherited.max().unwrap_or(UpdateMode::Append);
@@ -151,7 +151,8 @@ fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
     // A node that appends columns has the operation column in the middle.
     if node.schema.column_with_name(changes::OPERATION).is_some() {
         // The deletions of a table have the column too, but name only a key.
-        let are_table_records = inputs.iter().all(is_upsert) && node.kind.upserts(0) == UpsertHandling::Forwards;
+        let are_table_records =
+            inputs.iter().all(is_upsert) && node.kind.upsert_handling(0) == UpsertHandling::Forwards;
         return if are_table_records {
             filtered
         } else {

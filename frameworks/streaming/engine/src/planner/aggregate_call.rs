@@ -275,7 +275,7 @@ impl CallRewriter<'_> {
     }
 
     fn skip_nulls(&mut self, value: &Expr) -> Result<(), CallError> {
-        self.add_filter(value.clone().is_null().opposite()?)
+        self.add_filter(value.clone().is_null().logical_not()?)
     }
 
     /// Registers an aggregate that operators implement directly.

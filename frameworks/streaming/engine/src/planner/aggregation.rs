@@ -9,7 +9,7 @@ use super::aggregate_function::AggregateCall;
 use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{
-    Bounds, Column, FIRST_AGGREGATE_COLUMN, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Relation, Shape, WINDOW_START,
+    Bounds, Column, FIRST_AGGREGATE_COLUMN, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Relation, WINDOW_START, WindowShape,
     Windows, last_millisecond, uses, window_end, window_fields, window_start,
 };
 use super::select::is_sort_column;
@@ -20,7 +20,7 @@ use crate::plan::{Aggregate, Kind, Window};
 
 /// An aggregate node, and the mapping from input expressions to its columns.
 #[derive(Debug)]
-pub(super) struct Grouped {
+pub(super) struct GroupedOutput {
     pub(super) node: usize,
     pub(super) windows: Windows,
     /// Each grouping key as a pair: its expression over the node's input, and its expression over the node's output.
@@ -28,7 +28,7 @@ pub(super) struct Grouped {
     pub(super) aggregates: Vec<Expr>,
 }
 
-impl Grouped {
+impl GroupedOutput {
     /// Adds the bounds of the window, which follow the keys in `schema`. `input` has the windows of the input rows.
     fn add_window_bounds(&mut self, windowed: WindowGrouping, input: &Windows, schema: &Schema) {
         let (start, end) = (self.keys.len(), self.keys.len() + 1);
@@ -109,7 +109,7 @@ struct WindowGrouping {
     lateness_ms: i64,
     /// The sink for late rows.
     late: Option<Ident>,
-    shape: Option<Shape>,
+    shape: Option<WindowShape>,
     /// The window's start and end, as expressions over the input.
     input_start: Option<Expr>,
     input_end: Expr,
@@ -127,7 +127,7 @@ impl Planner {
         group_by: Option<Vec<Expr>>,
         calls: &[NamedAggregate],
         scope: &str,
-    ) -> Result<Grouped, PlanError> {
+    ) -> Result<GroupedOutput, PlanError> {
         if inputs(calls).any(|expr| uses(expr, |column| column >= WINDOW_START)) {
             return plan_err!(
                 Span::empty(),
@@ -211,7 +211,7 @@ impl Planner {
         }
 
         let column = |index: usize| Expr::column(&schema, index);
-        let mut grouped = Grouped {
+        let mut grouped = GroupedOutput {
             node: output,
             windows: Windows::None,
             keys: keys.into_iter().zip((0..).map(column)).collect(),
@@ -247,7 +247,7 @@ impl Planner {
                     window: pending.window,
                     lateness_ms: pending.lateness_ms,
                     late: pending.late.clone(),
-                    shape: Shape::of(&pending.window),
+                    shape: WindowShape::of(&pending.window),
                     input_start: Some(window_start()),
                     input_end: window_end(),
                 }))
@@ -256,7 +256,7 @@ impl Planner {
                 let schema = self.schema(*node);
                 let end = Expr::column(&schema, bounds.end);
                 let start = bounds.start.map(|start| Expr::column(&schema, start));
-                let is_fixed_size = matches!(bounds.shape, Shape::Fixed { .. });
+                let is_fixed_size = matches!(bounds.shape, WindowShape::Fixed { .. });
                 // The end identifies a window. So does the start, if all windows have the same size.
                 let mut columns = vec![bounds.end];
                 columns.extend(bounds.start.filter(|_| is_fixed_size));
@@ -269,8 +269,8 @@ impl Planner {
                 let (projection, indices) = self.materialize(*node, &[last_millisecond(end.clone())], scope)?;
                 *node = projection;
                 let (size_ms, offset_ms) = match bounds.shape {
-                    Shape::Fixed { slide_ms, end_ms, .. } => (slide_ms, end_ms),
-                    Shape::Irregular => (1, 0),
+                    WindowShape::Fixed { slide_ms, end_ms, .. } => (slide_ms, end_ms),
+                    WindowShape::Irregular => (1, 0),
                 };
                 Ok(Some(WindowGrouping {
                     window: Window::Tumble {
@@ -347,8 +347,8 @@ fn inputs(calls: &[NamedAggregate]) -> impl Iterator<Item = &Expr> {
 /// end alone, so their start is computed.
 fn window_start_expr(windowed: &WindowGrouping, start: Expr, end: Expr) -> (Expr, bool) {
     let size = match (windowed.shape, windowed.window) {
-        (Some(Shape::Fixed { size_ms, .. }), Window::Tumble { size_ms: step, .. }) if size_ms != step => size_ms,
-        (Some(Shape::Irregular), Window::Tumble { .. }) => return (start, false),
+        (Some(WindowShape::Fixed { size_ms, .. }), Window::Tumble { size_ms: step, .. }) if size_ms != step => size_ms,
+        (Some(WindowShape::Irregular), Window::Tumble { .. }) => return (start, false),
         _ => return (start, true),
     };
     let computed = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(size)));

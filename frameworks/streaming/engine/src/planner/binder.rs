@@ -29,7 +29,7 @@ pub(super) struct Binder<'a> {
     /// Collects the first ROW_NUMBER call, which may become a top-N node. `None` where ROW_NUMBER is not allowed.
     pub(super) ranking: Option<&'a mut Option<Ranking>>,
     /// Collects OVER calls. `None` where they are not allowed.
-    pub(super) overs: Option<&'a mut OverCalls>,
+    pub(super) over_calls: Option<&'a mut OverCalls>,
     /// Collects subqueries to plan later. `None` where they are not allowed.
     pub(super) queries: Option<&'a mut Vec<Subquery>>,
     /// Collects the values that the clauses DEFINE and MEASURES of MATCH_RECOGNIZE read from a match. `None` elsewhere.
@@ -42,7 +42,7 @@ impl<'a> Binder<'a> {
             columns,
             aggregates: None,
             ranking: None,
-            overs: None,
+            over_calls: None,
             queries: None,
             pattern: None,
         }
@@ -97,13 +97,13 @@ impl<'a> Binder<'a> {
             Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
             Ast::UnaryOp { op, expr } => self.unary(op, expr),
             Ast::IsNull(inner) => Ok(self.bind(inner)?.is_null()),
-            Ast::IsNotNull(inner) => self.bind(inner)?.is_null().opposite().or_at(&[inner]),
+            Ast::IsNotNull(inner) => self.bind(inner)?.is_null().logical_not().or_at(&[inner]),
             Ast::IsTrue(inner) => self.bind(inner)?.is(true).or_at(&[inner]),
             Ast::IsFalse(inner) => self.bind(inner)?.is(false).or_at(&[inner]),
-            Ast::IsNotTrue(inner) => self.bind(inner)?.is(true).and_then(Expr::opposite).or_at(&[inner]),
-            Ast::IsNotFalse(inner) => self.bind(inner)?.is(false).and_then(Expr::opposite).or_at(&[inner]),
+            Ast::IsNotTrue(inner) => self.bind(inner)?.is(true).and_then(Expr::logical_not).or_at(&[inner]),
+            Ast::IsNotFalse(inner) => self.bind(inner)?.is(false).and_then(Expr::logical_not).or_at(&[inner]),
             Ast::IsUnknown(inner) => Ok(self.condition(inner)?.is_null()),
-            Ast::IsNotUnknown(inner) => self.condition(inner)?.is_null().opposite().or_at(&[inner]),
+            Ast::IsNotUnknown(inner) => self.condition(inner)?.is_null().logical_not().or_at(&[inner]),
             Ast::IsDistinctFrom(left, right) => {
                 Expr::distinct(false, self.bind(left)?, self.bind(right)?).or_at(&[left, right])
             }
@@ -463,7 +463,7 @@ impl<'a> Binder<'a> {
 
     fn unary(&mut self, op: &UnaryOperator, inner: &Ast) -> Result<Expr, PlanError> {
         match op {
-            UnaryOperator::Not => self.bind(inner)?.opposite().or_at(&[inner]),
+            UnaryOperator::Not => self.bind(inner)?.logical_not().or_at(&[inner]),
             UnaryOperator::Plus => self.bind(inner),
             UnaryOperator::Minus => self.bind(inner)?.negated().or_at(&[inner]),
             _ => plan_err!(
@@ -615,7 +615,7 @@ impl WithArgumentSpan for Result<Expr, CallError> {
 
 fn negate(negated: bool, expr: Expr) -> Result<Expr, PlanError> {
     match negated {
-        true => Ok(expr.opposite()?),
+        true => Ok(expr.logical_not()?),
         false => Ok(expr),
     }
 }

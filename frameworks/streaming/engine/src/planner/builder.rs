@@ -6,13 +6,13 @@ use std::sync::Arc;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 
-use super::changelog::{self, ChangelogSettings, time_to_live};
+use super::changelog::{self, ChangelogSettings, parse_ttl_ms};
 use super::column_pruning::optimize;
 use super::column_type::is_storable;
 use super::error::PlanError;
 use super::parse::{Declaration, Setting, Statement, find, validated_name};
 use super::relation::{
-    Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, append_fields, intern, is_last_millisecond,
+    Bounds, Relation, WINDOW_END, WINDOW_START, WindowShape, Windows, append_fields, intern, is_last_millisecond,
     named_columns, window_fields,
 };
 use super::{flink_options, routines, version, volatile};
@@ -51,7 +51,7 @@ pub(super) struct Planner {
     /// The nodes whose event time is the end of the window that produced the row.
     pub(super) window_ends: HashSet<usize>,
     pub(super) names: HashSet<String>,
-    selects: usize,
+    planned_select_count: usize,
     /// The declared sources, tables and views, in script order.
     pub(super) tables: Vec<(String, Relation)>,
     pub(super) sinks: Vec<Sink>,
@@ -73,18 +73,18 @@ pub(super) struct Sink {
 }
 
 impl Planner {
-    /// If `updates` is true, operators without windows emit a changelog. Otherwise they emit at the end of their input.
-    pub(super) fn new(updates: bool, connectors: &'static dyn Connectors) -> Planner {
+    /// With `changelog_enabled`, operators without windows emit a changelog. Otherwise they emit when their input ends.
+    pub(super) fn new(changelog_enabled: bool, connectors: &'static dyn Connectors) -> Planner {
         Planner {
             settings: ChangelogSettings {
-                updates,
+                changelog_enabled,
                 ..ChangelogSettings::default()
             },
             connectors,
             nodes: Vec::new(),
             window_ends: HashSet::new(),
             names: HashSet::new(),
-            selects: 0,
+            planned_select_count: 0,
             tables: Vec::new(),
             sinks: Vec::new(),
             dead_letters: Vec::new(),
@@ -140,7 +140,7 @@ impl Planner {
                 });
             }
         }
-        self.normalize_upserts(self.settings.updates)?;
+        self.normalize_upserts(self.settings.changelog_enabled)?;
         let (plan, roots) = optimize(Plan { nodes: self.nodes }, &self.roots);
         let (plan, roots) = changelog::apply(&plan, &roots, &self.settings)?;
         volatile::check_retractions(&plan, &self.settings)?;
@@ -211,11 +211,11 @@ impl Planner {
                 setting.key
             );
         }
-        let ttl_ms = time_to_live(&setting.value);
+        let ttl_ms = parse_ttl_ms(&setting.value);
         let message = format!("{STATE_TTL}: expected a duration such as '1 day', '12 hours' or '30 minutes'");
         let ttl_ms = ttl_ms.ok_or_else(|| PlanError::new(setting.at, message))?;
         match statement {
-            Some(name) => drop(self.settings.ttls_ms.insert(name.to_owned(), ttl_ms)),
+            Some(name) => drop(self.settings.ttl_overrides_ms.insert(name.to_owned(), ttl_ms)),
             None => self.settings.ttl_ms = Some(ttl_ms),
         }
         Ok(())
@@ -223,8 +223,8 @@ impl Planner {
 
     /// Counts a planned SELECT, which bounds the planning time of nested subqueries.
     pub(super) fn count_select(&mut self, at: Span) -> Result<(), PlanError> {
-        self.selects += 1;
-        match self.selects <= SELECTS_MAX {
+        self.planned_select_count += 1;
+        match self.planned_select_count <= SELECTS_MAX {
             true => Ok(()),
             false => plan_err!(
                 at,
@@ -242,7 +242,7 @@ impl Planner {
     }
 
     /// Runs `action` and rolls back its changes to the plan if it fails.
-    pub(super) fn attempt<T>(
+    pub(super) fn try_or_roll_back<T>(
         &mut self,
         action: impl FnOnce(&mut Planner) -> Result<T, PlanError>,
     ) -> Result<T, PlanError> {
@@ -416,7 +416,7 @@ impl Planner {
     }
 
     pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, PlanError> {
-        let node = self.store_copied(node, &mut conditions, scope)?;
+        let node = self.materialize_duplicated_calls(node, &mut conditions, scope)?;
         let Some(condition) = conjunction(conditions) else {
             return Ok(node);
         };
@@ -460,7 +460,7 @@ impl Planner {
             WINDOW_END => Some(Expr::column(&schema, end)),
             _ => None,
         });
-        relation.windows = match Shape::of(&pending.window) {
+        relation.windows = match WindowShape::of(&pending.window) {
             Some(shape) => Windows::Columns(Bounds {
                 start: Some(start),
                 end,
@@ -472,14 +472,14 @@ impl Planner {
     }
 
     /// Like [`Planner::assign_windows`], and also rewrites the window bounds in `exprs`.
-    pub(super) fn assign_windows_along<'a>(
+    pub(super) fn assign_windows_with_exprs<'a>(
         &mut self,
         relation: &mut Relation,
         exprs: impl IntoIterator<Item = &'a mut Expr>,
         scope: &str,
     ) -> Result<(), PlanError> {
         match relation.windows {
-            Windows::Pending(_) => relation.rewrite_along(exprs, |relation| self.assign_windows(relation, scope)),
+            Windows::Pending(_) => relation.rewrite_with_exprs(exprs, |relation| self.assign_windows(relation, scope)),
             _ => Ok(()),
         }
     }
@@ -488,7 +488,7 @@ impl Planner {
     /// inlined at each use. A view of a TABLE keeps its primary key.
     pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
         relation.primary_key = self.table_key(&relation).unwrap_or_default();
-        self.store_volatile(&mut relation, scope)?;
+        self.materialize_volatile(&mut relation, scope)?;
         let is_large = |expr: &Expr| {
             (expr.size() > INLINE_MAX || !expr.scalar_functions().is_empty())
                 && !super::relation::uses(expr, |column| column >= WINDOW_START)

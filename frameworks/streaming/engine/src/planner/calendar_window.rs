@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Span;
 use super::builder::Planner;
 use super::error::{AtPosition, PlanError};
 use super::literal::interval_length;
-use super::relation::{Bounds, Relation, Shape, Windows, append_fields};
+use super::relation::{Bounds, Relation, WindowShape, Windows, append_fields};
 use super::window::{STEPS_MAX, WindowArguments, time_column};
 use crate::batch::{EVENT_TIME, Field};
 use crate::calendar::Length;
@@ -70,7 +70,7 @@ impl Planner {
         args.next("size");
         args.finish(CALENDAR_USAGE)?;
         let window_bounds = window(&time, unit, &zone).at(span)?;
-        let has_time = time.is_null().opposite().at(span)?;
+        let has_time = time.is_null().logical_not().at(span)?;
         relation.node = self.filter(relation.node, vec![has_time], scope)?;
         let (node, indices) = self.materialize(relation.node, &window_bounds, scope)?;
         relation.node = node;
@@ -108,14 +108,14 @@ fn bounds(start: usize, end: usize) -> Windows {
     Windows::Columns(Bounds {
         start: Some(start),
         end,
-        shape: Shape::Irregular,
+        shape: WindowShape::Irregular,
     })
 }
 
 /// Returns the unit of a calendar window: one that has a time zone or a length in months.
 fn calendar_unit(args: &WindowArguments<'_>) -> Result<Option<Unit>, PlanError> {
     let has_zone = args.has("zone");
-    let size = args.second("size");
+    let size = args.peek_second("size");
     let Some(Ast::Interval(interval)) = size else {
         return match has_zone {
             true => Err(PlanError::new(args.span, CALENDAR_USAGE)),

@@ -32,12 +32,12 @@ use crate::plan::{
 pub(super) struct ChangelogSettings {
     /// True if nodes emit updates continuously. Otherwise they emit at the end of their input, as in jobs of earlier
     /// releases.
-    pub(super) updates: bool,
+    pub(super) changelog_enabled: bool,
     /// For each sink, by name, the script positions of the statements that write to it.
     pub(super) positions: BTreeMap<String, Vec<Location>>,
-    /// The default state TTL in milliseconds. `ttls_ms` overrides it for single sinks and views, by name.
+    /// The default state TTL in milliseconds. `ttl_overrides_ms` overrides it for single sinks and views, by name.
     pub(super) ttl_ms: Option<i64>,
-    pub(super) ttls_ms: BTreeMap<String, i64>,
+    pub(super) ttl_overrides_ms: BTreeMap<String, i64>,
 }
 
 impl ChangelogSettings {
@@ -48,12 +48,12 @@ impl ChangelogSettings {
 
     fn ttl_ms(&self, step: &str) -> Option<i64> {
         let statement = step.split('.').next().unwrap_or_default();
-        self.ttls_ms.get(statement).copied().or(self.ttl_ms)
+        self.ttl_overrides_ms.get(statement).copied().or(self.ttl_ms)
     }
 }
 
 /// Parses a positive duration such as `1 day` or `90 min` to milliseconds.
-pub(super) fn time_to_live(text: &str) -> Option<i64> {
+pub(super) fn parse_ttl_ms(text: &str) -> Option<i64> {
     let (number, unit) = split_unit(text)?;
     let unit = match unit.as_str() {
         "s" | "second" | "seconds" => 1_000,
@@ -87,7 +87,7 @@ pub(super) fn apply(
         let added = planner.node(index)?;
         planner.new_indices.push(added);
     }
-    let root = |root: &usize| match settings.updates {
+    let root = |root: &usize| match settings.changelog_enabled {
         true => Ok(planner.new_indices[*root]),
         false => planner.append_only_input(*root, "the query"),
     };
@@ -167,14 +167,14 @@ impl<'a> ChangelogPlanner<'a> {
         let node = self.plan.nodes[index].clone();
         let is_unbounded_changelog =
             |input: &usize| self.has_retractions(*input) && self.unbounded_source(*input).is_some();
-        let without_window = match self.settings.updates && node.inputs.iter().any(is_unbounded_changelog) {
+        let without_window = match self.settings.changelog_enabled && node.inputs.iter().any(is_unbounded_changelog) {
             true => self.without_window(&node),
             false => None,
         };
         let (node, inputs) = without_window.unwrap_or_else(|| (node.clone(), self.inputs(&node)));
         let changes = node.inputs.iter().any(|input| self.has_retractions(*input));
         let is_unbounded = self.unbounded_source(index).is_some();
-        let emits_updates = self.settings.updates && (is_unbounded || self.feeds_changelog_sink[index]);
+        let emits_updates = self.settings.changelog_enabled && (is_unbounded || self.feeds_changelog_sink[index]);
         let ttl_ms = self
             .settings
             .ttl_ms(&node.name)
@@ -190,7 +190,7 @@ impl<'a> ChangelogPlanner<'a> {
                 Ok(self.add_passthrough(node, inputs))
             }
             Kind::Union if changes => Ok(self.add_passthrough(node, inputs)),
-            Kind::Assign(_) | Kind::Unnest { .. } if changes => Ok(self.add_widening(&node)),
+            Kind::Assign(_) | Kind::Unnest { .. } if changes => Ok(self.add_appending_columns(&node)),
             Kind::Aggregate {
                 window: window @ (Window::Global | Window::All),
                 keys,
@@ -200,7 +200,7 @@ impl<'a> ChangelogPlanner<'a> {
                 self.group(index, &node, inputs, (keys, aggregates), *window == Window::All, ttl_ms)
             }
             Kind::TopN { window: None, .. } if emits_updates => Ok(self.top_n(&node, inputs, ttl_ms)),
-            Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), emits_updates)),
+            Kind::Latest { keys } => Ok(self.add_latest_rows(node.clone(), keys.clone(), emits_updates)),
             Kind::Join { .. } if let Some(step) = self.bounded_join(&node, emits_updates) => {
                 let kind = Kind::Changing(ChangelogNode { step, ttl_ms: None });
                 let node = self.append_only(Node { kind, ..node })?;
@@ -221,7 +221,7 @@ impl<'a> ChangelogPlanner<'a> {
             }
             Kind::Aggregate { lateness_ms: 1.., .. } if self.is_normalized(index) => {
                 let window = self.append_only(node)?;
-                Ok(self.retracting_window(index, window))
+                Ok(self.add_retracting_window(index, window))
             }
             // A side output belongs to the operator itself.
             Kind::Late => {
@@ -258,7 +258,7 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     fn unbounded_source(&self, old: usize) -> Option<&'a str> {
-        Some(&self.plan.nodes[self.old_properties[old].unbounded?].name)
+        Some(&self.plan.nodes[self.old_properties[old].unbounded_source?].name)
     }
 
     fn retracts(&self, index: usize) -> bool {
@@ -323,7 +323,7 @@ impl<'a> ChangelogPlanner<'a> {
     }
 
     /// Adds a node that appends columns, and a projection that moves the operation column back to the end.
-    fn add_widening(&mut self, old: &Node) -> usize {
+    fn add_appending_columns(&mut self, old: &Node) -> usize {
         let inputs = self.inputs(old);
         let operation = self.nodes[inputs[0]].schema.fields().len() - 1;
         let mut kind = old.kind.clone();
@@ -549,13 +549,13 @@ impl<'a> ChangelogPlanner<'a> {
                     let adjacent_key = self.properties[input].adjacent_key.as_ref();
                     let in_order =
                         adjacent_key.is_some_and(|unique_key| unique_key.iter().all(|key| keys.contains(key)));
-                    self.add_delivery(&spec.name, input, Some(keys.clone()), in_order)
+                    self.add_consolidation(&spec.name, input, Some(keys.clone()), in_order)
                 }
                 (ChangelogMode::Changes, _) => match self.properties[input].adjacent_key.clone() {
-                    Some(keys) => self.add_delivery(&spec.name, input, Some(keys), true),
+                    Some(keys) => self.add_consolidation(&spec.name, input, Some(keys), true),
                     None => {
                         let keys = self.properties[input].keys.first().cloned();
-                        self.add_delivery(&spec.name, input, keys, false)
+                        self.add_consolidation(&spec.name, input, keys, false)
                     }
                 },
             });
@@ -563,7 +563,7 @@ impl<'a> ChangelogPlanner<'a> {
         Ok(self.add(Node { inputs, ..node }))
     }
 
-    fn add_delivery(&mut self, sink: &str, input: usize, keys: Option<Vec<usize>>, in_order: bool) -> usize {
+    fn add_consolidation(&mut self, sink: &str, input: usize, keys: Option<Vec<usize>>, in_order: bool) -> usize {
         let step = Step::Deliver { keys, in_order };
         let old = Node {
             name: format!("{sink}.changes"),
@@ -600,7 +600,7 @@ impl<'a> ChangelogPlanner<'a> {
             Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union
         ) {
             let mut inputs = node.inputs.iter().map(|input| &self.nodes[*input]);
-            match inputs.find(|input| input.gives_changes()) {
+            match inputs.find(|input| input.emits_changelog()) {
                 Some(input) => node = input,
                 None => break,
             }
@@ -681,7 +681,7 @@ mod tests {
             (" 2 Hours", 7_200_000),
             ("30 s", 30_000),
         ] {
-            assert_eq!(time_to_live(text), Some(ms), "{text}");
+            assert_eq!(parse_ttl_ms(text), Some(ms), "{text}");
         }
         for text in [
             "",
@@ -693,7 +693,7 @@ mod tests {
             "99999999999999999 d",
             "1 day ago",
         ] {
-            assert_eq!(time_to_live(text), None, "{text}");
+            assert_eq!(parse_ttl_ms(text), None, "{text}");
         }
     }
 }

@@ -97,7 +97,7 @@ impl Planner {
             });
             spec.watermark = Some(Watermark { column, delay_ms });
         }
-        volatile::store_at_source(&mut spec, &mut output, &mut all_columns);
+        volatile::materialize_at_source(&mut spec, &mut output, &mut all_columns);
         for key in &declaration.primary_key {
             let index = find_index(key, "column", all_columns.iter().map(|column| column.name.as_str()))?;
             let column = all_columns[index].expr.as_column();

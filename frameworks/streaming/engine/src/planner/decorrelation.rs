@@ -41,7 +41,7 @@ pub(super) enum SubqueryUsage {
 /// A subquery that was rewritten so that it can be joined with the enclosing query.
 #[derive(Debug)]
 pub(super) struct Decorrelated {
-    pub(super) rows: Rows,
+    pub(super) rows: SubqueryPlan,
     /// The expressions of the enclosing query that the join compares with the subquery's keys.
     pub(super) outer: Vec<Expr>,
     /// The types of the columns that the subquery selects.
@@ -49,7 +49,7 @@ pub(super) struct Decorrelated {
 }
 
 #[derive(Debug)]
-pub(super) enum Rows {
+pub(super) enum SubqueryPlan {
     Keyed(Box<KeyedRows>),
     /// The subquery needs a domain, so it is planned once the rows of the enclosing query are known.
     Dependent(Box<DependentSubquery>),
@@ -62,46 +62,46 @@ pub(super) struct KeyedRows {
     /// The selected columns, followed by the key columns.
     pub(super) relation: Relation,
     /// The number of keys: one for each outer value.
-    pub(super) keys: usize,
+    pub(super) key_count: usize,
     /// True if a NULL key matches a NULL outer value.
     pub(super) is_null_safe: bool,
     /// True if each key has at most one row.
     pub(super) is_unique: bool,
     /// The value of a scalar subquery for a key without rows, such as 0 for COUNT. `None` means NULL.
-    pub(super) empty: Option<Expr>,
+    pub(super) empty_value: Option<Expr>,
 }
 
 impl Decorrelated {
     fn keyed(rows: KeyedRows, outer: Vec<Expr>) -> Decorrelated {
         Decorrelated {
             types: rows.types(),
-            rows: Rows::Keyed(Box::new(rows)),
+            rows: SubqueryPlan::Keyed(Box::new(rows)),
             outer,
         }
     }
 
     pub(super) fn as_lookup(&self) -> Option<&Lookup> {
         match &self.rows {
-            Rows::Lookup(lookup) => Some(lookup),
+            SubqueryPlan::Lookup(lookup) => Some(lookup),
             _ => None,
         }
     }
 }
 
 impl KeyedRows {
-    /// Wraps a relation whose last `keys` columns come from the subquery's domain.
-    pub(super) fn by_domain(relation: Relation, keys: usize) -> KeyedRows {
+    /// Wraps a relation whose last `key_count` columns come from the subquery's domain.
+    pub(super) fn by_domain(relation: Relation, key_count: usize) -> KeyedRows {
         KeyedRows {
             relation,
-            keys,
+            key_count,
             is_null_safe: true,
             is_unique: false,
-            empty: None,
+            empty_value: None,
         }
     }
 
     pub(super) fn values(&self) -> &[Column] {
-        &self.relation.columns[..self.relation.columns.len() - self.keys]
+        &self.relation.columns[..self.relation.columns.len() - self.key_count]
     }
 
     pub(super) fn key_columns(&self) -> &[Column] {
@@ -116,7 +116,7 @@ impl KeyedRows {
     /// Returns the join condition that equates outer values and keys. `left` begins with the outer values, and `right`
     /// ends with the keys.
     pub(super) fn condition(&self, left: &[Expr], right: &[Expr]) -> Result<Vec<Expr>, PlanError> {
-        let pairs = left.iter().zip(&right[right.len() - self.keys..]);
+        let pairs = left.iter().zip(&right[right.len() - self.key_count..]);
         pairs
             .map(|(outer, key)| same_key(outer.clone(), key.clone(), self.is_null_safe))
             .collect()
@@ -158,20 +158,20 @@ impl Planner {
         scope: &str,
     ) -> Result<Decorrelated, PlanError> {
         let query = &normalized(query, usage);
-        let unresolved = match self.attempt(|planner| planner.uncorrelated(query, ctes, scope)) {
+        let unresolved = match self.try_or_roll_back(|planner| planner.uncorrelated(query, ctes, scope)) {
             Ok(rows) => return Ok(Decorrelated::keyed(rows, Vec::new())),
             Err(error) => error.or_at(query.span()),
         };
         outer_column(outer, &unresolved)?;
         let mut needs_domain = false;
-        let by_equalities = self.attempt(|planner| {
-            let plan = planner.by_equalities(query, usage, outer, ctes, scope)?;
+        let by_equalities = self.try_or_roll_back(|planner| {
+            let plan = planner.decorrelate_by_equalities(query, usage, outer, ctes, scope)?;
             needs_domain = plan.is_none();
             plan.ok_or_else(|| unresolved.clone())
         });
         match by_equalities {
             Err(error) if needs_domain || error.unresolved.is_some() => {
-                self.dependent(query, outer, unresolved, ctes, scope)
+                self.plan_dependent(query, outer, unresolved, ctes, scope)
             }
             other => other.map_err(|error| error.or_at(query.span())),
         }
@@ -187,9 +187,9 @@ impl Planner {
         scope: &str,
     ) -> Result<KeyedRows, PlanError> {
         match &plan.rows {
-            Rows::Keyed(rows) => Ok(rows.as_ref().clone()),
-            Rows::Dependent(dependent) => self.plan_over_domain(dependent, relation, outer, scope),
-            Rows::Lookup(_) => unreachable!("a lookup joins its table directly"),
+            SubqueryPlan::Keyed(rows) => Ok(rows.as_ref().clone()),
+            SubqueryPlan::Dependent(dependent) => self.plan_over_domain(dependent, relation, outer, scope),
+            SubqueryPlan::Lookup(_) => unreachable!("a lookup joins its table directly"),
         }
     }
 
@@ -204,7 +204,7 @@ impl Planner {
     }
 
     /// Decorrelates a subquery by its equalities. Returns `None` if it needs a domain.
-    fn by_equalities(
+    fn decorrelate_by_equalities(
         &mut self,
         query: &Query,
         usage: SubqueryUsage,
@@ -246,7 +246,7 @@ impl Planner {
                 return Ok(None);
             }
             let empty = row.map(|row| inlined(&rows.relation.columns[0].expr, &row));
-            rows.empty = empty.filter(|empty| empty.as_literal() != Some(&Value::Null));
+            rows.empty_value = empty.filter(|empty| empty.as_literal() != Some(&Value::Null));
         }
         Ok(Some(Decorrelated::keyed(rows, outer)))
     }
@@ -422,7 +422,7 @@ fn normalized(query: &Query, usage: SubqueryUsage) -> Query {
 
 /// The columns of a subquery, numbered after the outer ones. The outer columns are hidden, so that an inner name takes
 /// precedence.
-pub(super) fn scoped(outer: &[Column], inner: &[Column]) -> Vec<Column> {
+pub(super) fn correlated_scope(outer: &[Column], inner: &[Column]) -> Vec<Column> {
     let mut columns = numbered(outer, 0);
     columns.iter_mut().for_each(|column| column.hidden = true);
     columns.extend(numbered(inner, outer.len()));
@@ -434,7 +434,7 @@ fn take_equalities(select: &mut Select, inner: &[Column], outer: &[Column]) -> V
     let Some(condition) = select.selection.take() else {
         return Vec::new();
     };
-    let all_columns = scoped(outer, inner);
+    let all_columns = correlated_scope(outer, inner);
     let is_inner = |ast: &Ast| Binder::new(inner).bind(ast).is_ok();
     let as_outer = |ast: &Ast| {
         let bound = Binder::new(&all_columns).bind(ast);

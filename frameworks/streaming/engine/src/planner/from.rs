@@ -10,12 +10,12 @@ use super::error::{AtPosition, PlanError};
 use super::join::JoinSide;
 use super::join_order::{Constraint, FromItem};
 use super::relation::{
-    Bounds, Column, ROW_NUMBER_COLUMN, Relation, Shape, WINDOW_START, Windows, append_fields, uses, window_end,
+    Bounds, Column, ROW_NUMBER_COLUMN, Relation, WINDOW_START, WindowShape, Windows, append_fields, uses, window_end,
     window_start,
 };
 use super::scalar_subquery::find_subqueries;
 use super::select::{Ctes, row_number_limit, unquoted_name};
-use super::table_factor::{Alias, Rows, TableRef, join_kind_and_constraint};
+use super::table_factor::{Alias, TableKind, TableRef, join_kind_and_constraint};
 use super::unnest::UnnestClause;
 use super::volatile::is_volatile;
 use super::{relation, subquery_predicate, window};
@@ -83,7 +83,7 @@ impl Planner {
             // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
             if !tables.items.is_empty() && joins.iter().any(pads_left) && !compat::is_version_1() {
                 let joined = self.nested(item, ctes, scope)?;
-                tables.items.push(FromItem::listed(joined, relation.span()));
+                tables.items.push(FromItem::comma_joined(joined, relation.span()));
                 continue;
             }
             self.add_item(&mut tables, &TableRef::of(relation)?, None, ctes, scope)?;
@@ -114,11 +114,15 @@ impl Planner {
         let (outer, constraint) = join.unwrap_or((JoinKind::Inner, Constraint::None));
         let (mut as_of_time, mut lateral) = (None, Vec::new());
         let relation = match factor.rows {
-            Rows::Unnest { array, number } => {
-                let array = UnnestClause { array, alias, number };
+            TableKind::Unnest { array, with_ordinality } => {
+                let array = UnnestClause {
+                    array,
+                    alias,
+                    with_ordinality,
+                };
                 return self.join_unnest(tables, &array, (outer, constraint), span, scope);
             }
-            Rows::Named { name, as_of: time } => {
+            TableKind::Named { name, as_of: time } => {
                 let relation = self.table(name, ctes)?;
                 if let Some(time) = time {
                     let preceding = if follows_comma { &[][..] } else { &tables.items };
@@ -126,15 +130,15 @@ impl Planner {
                 }
                 relation
             }
-            Rows::Function { name, arguments } => {
+            TableKind::Function { name, arguments } => {
                 self.windows(&unquoted_name(name), arguments, name.span(), ctes, scope)?
             }
-            Rows::Joins(joins) => self.nested(joins, ctes, scope)?,
-            Rows::Query { query, lateral: false } => {
+            TableKind::Joins(joins) => self.nested(joins, ctes, scope)?,
+            TableKind::Query { query, lateral: false } => {
                 let inner = alias.map_or_else(|| scope.to_owned(), |alias| format!("{scope}.{}", alias.name));
                 self.query(query, ctes, &inner)?.named("")
             }
-            Rows::Query { query, lateral: true } => {
+            TableKind::Query { query, lateral: true } => {
                 let inner = format!("{scope}.{}", alias.map_or("lateral", |alias| alias.name));
                 let relation;
                 (relation, lateral) = self.lateral(query, tables, ctes, &inner)?;
@@ -183,7 +187,7 @@ impl Planner {
                 );
             }
         }
-        tables.items.push(FromItem::listed(relation, span));
+        tables.items.push(FromItem::comma_joined(relation, span));
         Ok(())
     }
 
@@ -195,13 +199,13 @@ impl Planner {
         ctes: &Ctes,
         scope: &str,
     ) -> Result<(Relation, Vec<Expr>), PlanError> {
-        if let Ok(relation) = self.attempt(|planner| planner.query(query, ctes, scope)) {
+        if let Ok(relation) = self.try_or_roll_back(|planner| planner.query(query, ctes, scope)) {
             return Ok((relation, Vec::new()));
         }
         let outer = subquery_predicate::numbered(&columns_of(&tables.items), 0);
         let mut plan = self.decorrelate_rows(query, SubqueryUsage::Lateral, &outer, ctes, scope)?;
         let mut rows = match plan.rows {
-            decorrelation::Rows::Keyed(rows) => *rows,
+            decorrelation::SubqueryPlan::Keyed(rows) => *rows,
             _ => {
                 // The domain is taken from the joined tables.
                 let preceding = self.join_preceding(tables, query.span(), scope)?;
@@ -210,14 +214,14 @@ impl Planner {
                 let joined = JoinSide::new(preceding.clone());
                 let values: Vec<Expr> = plan.outer.iter().map(|value| joined.resolve(value)).collect();
                 let rows = self.keyed_rows(&plan, &preceding, &values, scope)?;
-                tables.items.push(FromItem::listed(preceding, query.span()));
+                tables.items.push(FromItem::comma_joined(preceding, query.span()));
                 rows
             }
         };
         let columns = subquery_predicate::numbered(&rows.relation.columns, columns_of(&tables.items).len());
         let columns: Vec<Expr> = columns.into_iter().map(|column| column.expr).collect();
         let on = rows.condition(&plan.outer, &columns);
-        let keys = rows.relation.columns.iter_mut().rev().take(rows.keys);
+        let keys = rows.relation.columns.iter_mut().rev().take(rows.key_count);
         keys.for_each(|key| key.hidden = true);
         Ok((rows.relation, on.at(query.span())?))
     }
@@ -266,7 +270,8 @@ impl Planner {
                 .filter(|rows| *rows < i64::MAX);
             let Some(rows) = rows else {
                 relation.ranking = Some(ranking);
-                relation.rewrite_along(&mut conditions, |relation| self.materialize_row_number(relation, scope))?;
+                relation
+                    .rewrite_with_exprs(&mut conditions, |relation| self.materialize_row_number(relation, scope))?;
                 relation.node = self.filter(relation.node, conditions, scope)?;
                 return Ok(relation);
             };
@@ -274,7 +279,7 @@ impl Planner {
             let rows = rows
                 .ok_or_else(|| PlanError::new(span, "this condition is never true, because ROW_NUMBER starts at 1"))?;
             conditions.retain(|condition| row_number_limit(condition).is_none());
-            relation.rewrite_along(&mut conditions, |relation| {
+            relation.rewrite_with_exprs(&mut conditions, |relation| {
                 self.rank(relation, ranking.partition, ranking.order, rows, scope)
             })?;
         }
@@ -285,7 +290,7 @@ impl Planner {
             relation.primary_key.clear();
         }
         if !on_bounds.is_empty() {
-            self.assign_windows_along(&mut relation, &mut on_bounds, scope)
+            self.assign_windows_with_exprs(&mut relation, &mut on_bounds, scope)
                 .at(span)?;
             relation.node = self.filter(relation.node, on_bounds, scope)?;
         }
@@ -302,7 +307,7 @@ impl Planner {
         scope: &str,
     ) -> Result<(), PlanError> {
         let sort_keys = order.iter_mut().map(|(by, _)| by);
-        self.assign_windows_along(relation, partition.iter_mut().chain(sort_keys), scope)?;
+        self.assign_windows_with_exprs(relation, partition.iter_mut().chain(sort_keys), scope)?;
         let mut window = None;
         if let Windows::Columns(bounds) = relation.windows {
             let bound = |expr: &Expr, column: Option<usize>| column.is_some() && expr.as_column() == column;
@@ -348,8 +353,8 @@ impl Planner {
     pub(super) fn window_start(&mut self, node: &mut usize, bounds: Bounds, scope: &str) -> Result<usize, PlanError> {
         let size_ms = match (bounds.start, bounds.shape) {
             (Some(start), _) => return Ok(start),
-            (None, Shape::Fixed { size_ms, .. }) => size_ms,
-            (None, Shape::Irregular) => 1,
+            (None, WindowShape::Fixed { size_ms, .. }) => size_ms,
+            (None, WindowShape::Irregular) => 1,
         };
         let end = Expr::column(&self.schema(*node), bounds.end);
         let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(size_ms)))?;

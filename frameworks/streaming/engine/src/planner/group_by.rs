@@ -6,7 +6,7 @@ use sqlparser::ast::{Expr as Ast, Function as Call, FunctionArguments, GroupByEx
 use sqlparser::tokenizer::Span;
 
 use super::aggregate_function::AggregateCall;
-use super::aggregation::{Grouped, NamedAggregate};
+use super::aggregation::{GroupedOutput, NamedAggregate};
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
@@ -182,7 +182,7 @@ impl Planner {
         selected: &[Column],
         calls: Vec<AggregateCall>,
         scope: &str,
-    ) -> Result<Grouped, PlanError> {
+    ) -> Result<GroupedOutput, PlanError> {
         let (mut named, mut constants): (Vec<NamedAggregate>, _) = (Vec::new(), Vec::new());
         for (index, call) in calls.into_iter().enumerate() {
             if let Some(key) = call.argument.as_ref().filter(|_| call.is_grouping) {

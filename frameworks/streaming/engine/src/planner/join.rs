@@ -14,7 +14,7 @@ use sqlparser::tokenizer::Span;
 pub(super) use self::lookup_table::lookup_table;
 use super::builder::{Planner, conjunction};
 use super::error::{PlanError, column_names};
-use super::relation::{Bounds, Relation, Shape, Windows, inlined, uses};
+use super::relation::{Bounds, Relation, WindowShape, Windows, inlined, uses};
 use super::{disjunction, join_keys, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value, compat};
@@ -344,7 +344,7 @@ impl Planner {
     }
 
     /// Plans a temporal join, which uses the table's version at the event time of each stream row.
-    pub(super) fn version_join(
+    pub(super) fn temporal_join(
         &mut self,
         mut left: JoinSide,
         right: JoinSide,
@@ -584,7 +584,7 @@ fn same_window(left: &JoinSide, right: &JoinSide, condition: &mut JoinCondition)
     let starts = condition.keys.iter().position(are_starts);
     let ends = condition.keys.iter().position(are_ends);
     // One bound identifies a window if both sides have the same fixed-size windows.
-    let is_same_shape = lhs.shape == rhs.shape && lhs.shape != Shape::Irregular;
+    let is_same_shape = lhs.shape == rhs.shape && lhs.shape != WindowShape::Irregular;
     match (starts, ends) {
         (Some(_), Some(_)) => {}
         (Some(_), None) | (None, Some(_)) if is_same_shape => {}
@@ -640,7 +640,7 @@ fn keyed_branches(left: &JoinSide, right: &JoinSide, residual: &[Expr]) -> Optio
             }
         }
         conditions.push(condition);
-        others.push(conjunction(branch)?.is(true).and_then(Expr::opposite).ok()?);
+        others.push(conjunction(branch)?.is(true).and_then(Expr::logical_not).ok()?);
     }
     Some(conditions)
 }

@@ -33,7 +33,7 @@ pub(super) struct FromItem<'a> {
     /// The expression of FOR SYSTEM_TIME AS OF in a temporal join, over the columns of the preceding tables.
     pub(super) as_of_time: Option<Expr>,
     /// The conditions that join a correlated LATERAL subquery to the preceding tables. Columns are numbered as in
-    /// [`Numbering`].
+    /// [`ColumnNumbering`].
     pub(super) lateral: Vec<Expr>,
     pub(super) span: Span,
 }
@@ -48,7 +48,7 @@ pub(super) enum Constraint<'a> {
 
 impl FromItem<'_> {
     /// A table that follows FROM or a comma.
-    pub(super) fn listed(relation: Relation, span: Span) -> Self {
+    pub(super) fn comma_joined(relation: Relation, span: Span) -> Self {
         FromItem {
             relation,
             join_type: JoinKind::Inner,
@@ -68,7 +68,7 @@ impl FromItem<'_> {
 
 /// The columns of all tables, numbered consecutively in the written order.
 #[derive(Default)]
-struct Numbering {
+struct ColumnNumbering {
     /// The columns for name resolution. USING hides columns, and adds one in a FULL JOIN.
     columns: Vec<Column>,
     /// For each table, the exclusive end of its columns' numbers.
@@ -77,7 +77,7 @@ struct Numbering {
     list_item_start: usize,
 }
 
-impl Numbering {
+impl ColumnNumbering {
     /// Adds the columns of a table, and returns the conjuncts of its join condition.
     fn add(&mut self, item: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
         let numbered = |number: usize, column: &Column, padded: bool| {
@@ -194,7 +194,7 @@ struct Conjunct {
 
 /// The strength of the conditions between a table and the tables that are already joined, weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Link {
+enum JoinSelectivity {
     None,
     /// A condition without a key, so all pairs are compared.
     Condition,
@@ -204,7 +204,7 @@ enum Link {
 
 /// The state of join ordering for one FROM.
 struct JoinOrder<'a> {
-    numbering: Numbering,
+    numbering: ColumnNumbering,
     /// The tables that are not joined yet, by written position.
     unjoined: Vec<Option<FromItem<'a>>>,
     /// The conditions that belong to the join of one table.
@@ -234,7 +234,7 @@ impl<'a> JoinOrder<'a> {
             false => items.iter().rposition(FromItem::pads_left).unwrap_or(0),
         };
         let simplified = |conditions: Vec<Expr>| if is_version_1 { conditions } else { factored(conditions) };
-        let (mut numbering, mut join_conditions, mut shared) = (Numbering::default(), Vec::new(), Vec::new());
+        let (mut numbering, mut join_conditions, mut shared) = (ColumnNumbering::default(), Vec::new(), Vec::new());
         for (index, item) in items.iter().enumerate() {
             let mut on = simplified(numbering.add(item)?);
             if !is_version_1 && index > fixed_prefix && item.join_type == JoinKind::Inner && item.as_of_time.is_none() {
@@ -282,7 +282,7 @@ impl<'a> JoinOrder<'a> {
         if first <= self.fixed_prefix || compat::is_version_1() {
             return Some(first);
         }
-        let mut best = (first, Link::None);
+        let mut best = (first, JoinSelectivity::None);
         for (table, item) in self.unjoined.iter().enumerate() {
             let Some(item) = item else { continue };
             let join_conditions = &self.join_conditions[table];
@@ -298,9 +298,9 @@ impl<'a> JoinOrder<'a> {
             let links = join_conditions
                 .iter()
                 .chain(shared)
-                .map(|conjunct| self.link(conjunct, table));
-            match links.max().unwrap_or(Link::None) {
-                Link::Key => return Some(table),
+                .map(|conjunct| self.selectivity(conjunct, table));
+            match links.max().unwrap_or(JoinSelectivity::None) {
+                JoinSelectivity::Key => return Some(table),
                 _ if has_one_row(item.relation.node) => return Some(table),
                 link if link > best.1 => best = (table, link),
                 _ => {}
@@ -309,9 +309,9 @@ impl<'a> JoinOrder<'a> {
         Some(best.0)
     }
 
-    fn link(&self, conjunct: &Conjunct, table: usize) -> Link {
+    fn selectivity(&self, conjunct: &Conjunct, table: usize) -> JoinSelectivity {
         if conjunct.tables.len() < 2 || !conjunct.tables.contains(&table) || !self.is_ready(conjunct, table) {
-            return Link::None;
+            return JoinSelectivity::None;
         }
         let splits = |(lhs, other): (&Expr, &Expr)| {
             let (lhs, other) = (self.numbering.tables(lhs), self.numbering.tables(other));
@@ -324,8 +324,8 @@ impl<'a> JoinOrder<'a> {
             && conjunct.tables.iter().all(|table| self.has_event_time[*table]);
         let has_key = |branch: &Vec<Expr>| branch.iter().filter_map(equality_operands).any(splits);
         match compares_times || branches(&conjunct.expr).iter().all(has_key) {
-            true => Link::Key,
-            false => Link::Condition,
+            true => JoinSelectivity::Key,
+            false => JoinSelectivity::Condition,
         }
     }
 
@@ -373,7 +373,7 @@ impl Planner {
             let right = JoinSide::new(self.materialize_deferred(item.relation, scope).at(item.span)?);
             left = match &item.as_of_time {
                 None => self.join(left, right, item.join_type, on, item.span, scope)?,
-                Some(time) => self.version_join(left, right, item.join_type, on, (time, item.span), scope)?,
+                Some(time) => self.temporal_join(left, right, item.join_type, on, (time, item.span), scope)?,
             };
         }
         let over = |expr: &Expr| left.resolve(&order.to_output_order(expr));

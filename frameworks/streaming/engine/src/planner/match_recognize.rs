@@ -12,7 +12,7 @@ use sqlparser::ast::{Expr as Ast, Spanned};
 
 pub(super) use self::syntax::MatchClause;
 pub(super) use self::terms::PatternScope;
-use self::terms::{BoundTerm, FIRST_TERM};
+use self::terms::{BoundTerm, FIRST_TERM_COLUMN};
 pub(super) use self::tokens::{SUBQUERY, rewrite_tokens};
 use super::binder::Binder;
 use super::builder::{Planner, check_column_count, conjunction, conjuncts};
@@ -32,7 +32,7 @@ struct BoundClause {
     keys: Vec<Column>,
     time: Expr,
     /// The sort keys after the event time, which break ties.
-    ties: Vec<(Expr, Descending)>,
+    tie_breakers: Vec<(Expr, Descending)>,
     scope: PatternScope,
     /// The condition of each variable.
     conditions: Vec<Option<Expr>>,
@@ -57,14 +57,14 @@ impl Planner {
             input = input.named(alias.name);
         }
         let mut input = self.materialize_deferred(input, scope).at(factor.span)?;
-        self.store_volatile(&mut input, scope)?;
+        self.materialize_volatile(&mut input, scope)?;
         let bound = self.bind_clause(clause, &input).at(factor.span)?;
         check_column_count(bound.keys.len() + bound.measures.len(), factor.span)?;
         self.add_pattern(bound, input.node, scope).at(factor.span)
     }
 
     fn bind_clause(&self, clause: &MatchClause<'_>, input: &Relation) -> Result<BoundClause, PlanError> {
-        let (time, ties) = self.bind_order(clause, input)?;
+        let (time, tie_breakers) = self.bind_order(clause, input)?;
         let mut variables = Vec::new();
         let regex = syntax::regex(clause.pattern, &mut variables);
         let automaton = regex
@@ -101,7 +101,7 @@ impl Planner {
         Ok(BoundClause {
             keys,
             time,
-            ties,
+            tie_breakers,
             scope,
             conditions,
             measures,
@@ -136,7 +136,9 @@ impl Planner {
             Binder::new(&input.columns).bind_sort_key(by, &mut order)?;
         }
         match order.split_first() {
-            Some(((time, Descending(false)), ties)) if is_time(time) => Ok((time.clone(), ties.to_vec())),
+            Some(((time, Descending(false)), tie_breakers)) if is_time(time) => {
+                Ok((time.clone(), tie_breakers.to_vec()))
+            }
             _ => {
                 let schema = self.schema(input.node);
                 let named = input.columns.iter().find(|column| is_time(&column.expr));
@@ -164,7 +166,7 @@ impl Planner {
             partition: bound.keys.iter().map(|key| index(&key.expr)).collect(),
             time: index(&bound.time),
             order: bound
-                .ties
+                .tie_breakers
                 .iter()
                 .map(|(expr, descending)| (index(expr), *descending))
                 .collect(),
@@ -174,11 +176,11 @@ impl Planner {
             text: bound.text,
         };
         for term in &pattern.measures {
-            read_previous(&mut pattern.rules, term, last_variables);
+            extend_lookback(&mut pattern.rules, term, last_variables);
         }
         if let Some(expr) = inputs.iter().find(|expr| !is_storable(expr.data_type())) {
             let found = type_name(expr.data_type());
-            return Err(format!("MATCH_RECOGNIZE cannot store {expr}, which has type {found}").into());
+            return Err(format!("MATCH_RECOGNIZE does not support the type {found} of {expr}").into());
         }
         let inputs = inputs.into_iter().map(|expr| (expr.to_string(), expr)).collect();
         let input = self.project(input, inputs, &format!("{scope}.pattern.input"))?;
@@ -191,7 +193,7 @@ impl Planner {
         let schema = Arc::new(Schema::new(fields));
         let key_count = bound.keys.len();
         let mut output_column = |expr: &Expr| {
-            let term = expr.as_column()? - FIRST_TERM;
+            let term = expr.as_column()? - FIRST_TERM_COLUMN;
             let position = measured.iter().position(|other| *other == term);
             let column = position.map_or(match_time, |position| key_count + position);
             Some(Expr::column(&schema, column))
@@ -241,7 +243,7 @@ impl BoundClause {
         let own: Variables = 1 << variable;
         let parts = self.conditions[variable].clone().map_or_else(Vec::new, conjuncts);
         let reads_match = |column: usize| {
-            let (term, _) = &self.scope.terms[column - FIRST_TERM];
+            let (term, _) = &self.scope.terms[column - FIRST_TERM_COLUMN];
             term.variables & own == 0 || !matches!(term.access, Access::Last(0) | Access::Previous(_))
         };
         let (match_parts, row_parts) = parts.into_iter().partition(|part| uses(part, reads_match));
@@ -249,7 +251,7 @@ impl BoundClause {
             let expr = conjunction(parts)?;
             let terms = terms_of([&expr]);
             Some(Condition {
-                expr: expr.remap(&|column| terms.partition_point(|term| *term < column - FIRST_TERM)),
+                expr: expr.remap(&|column| terms.partition_point(|term| *term < column - FIRST_TERM_COLUMN)),
                 terms: terms.iter().map(|term| self.term(*term, arguments)).collect(),
             })
         });
@@ -260,7 +262,7 @@ impl BoundClause {
             .chain(&match_condition)
             .flat_map(|condition| &condition.terms)
         {
-            read_previous(&mut self.rules, term, own);
+            extend_lookback(&mut self.rules, term, own);
         }
         Variable {
             name: self.scope.variables[variable].clone(),
@@ -271,10 +273,10 @@ impl BoundClause {
 }
 
 /// Adds the row that a term reads with PREV to the rules. `latest` has the variables that the latest row can have.
-fn read_previous(rules: &mut Rules, term: &Term, latest: Variables) {
+fn extend_lookback(rules: &mut Rules, term: &Term, latest: Variables) {
     if let Access::Previous(offset) = term.access {
         let reads_latest = latest & !term.variables == 0;
-        rules.read_previous(if reads_latest { latest } else { term.variables }, offset);
+        rules.extend_lookback(if reads_latest { latest } else { term.variables }, offset);
     }
 }
 
@@ -301,7 +303,7 @@ fn bind_key(ast: &Ast, input: &Relation) -> Result<Column, PlanError> {
 fn terms_of<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<usize> {
     let mut terms = Vec::new();
     for expr in exprs {
-        expr.visit_columns(&mut |column| terms.push(column - FIRST_TERM));
+        expr.visit_columns(&mut |column| terms.push(column - FIRST_TERM_COLUMN));
     }
     terms.sort_unstable();
     terms.dedup();

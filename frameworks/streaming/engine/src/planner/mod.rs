@@ -71,7 +71,7 @@ pub use self::error::SqlError;
 pub use self::function_registry::{RegisterError, register_function};
 pub use self::parameters::substitute;
 pub(crate) use self::version::replanned;
-use self::version::{PlanOrigin, SCOPE};
+use self::version::{PlanOrigin, VERSION_SCOPE};
 pub use self::version::{VersionMismatch, for_state, pin_version};
 use crate::capabilities::Connectors;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
@@ -155,11 +155,11 @@ fn on_planner_thread<T: Send>(script: &str, work: impl FnOnce() -> Result<T, Pla
         let message = "failed to start the planner thread; the host may have reached its thread limit";
         PlanError::new(Location::new(1, 1), message)
     };
-    let versions = SCOPE.get();
+    let versions = VERSION_SCOPE.get();
     let work = move || {
-        SCOPE.set(versions);
+        VERSION_SCOPE.set(versions);
         let result = budget::with_budget(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
-        (result, SCOPE.get())
+        (result, VERSION_SCOPE.get())
     };
     thread::scope(|scope| {
         let planner_thread = thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
@@ -167,7 +167,7 @@ fn on_planner_thread<T: Send>(script: &str, work: impl FnOnce() -> Result<T, Pla
         let (result, versions) = planner_thread
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        SCOPE.set(versions);
+        VERSION_SCOPE.set(versions);
         result
     })
     .map_err(|error| error.with_script(script))

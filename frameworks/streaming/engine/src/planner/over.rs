@@ -80,7 +80,7 @@ impl Binder<'_> {
     /// `function(...) OVER (PARTITION BY ... ORDER BY ...)`
     pub(super) fn over(&mut self, name: &str, call: &Call, over: &WindowType) -> Result<Expr, PlanError> {
         let span = call.name.span();
-        let Some(overs) = self.overs.take() else {
+        let Some(over_calls) = self.over_calls.take() else {
             return plan_err!(
                 span,
                 "{name} with OVER is only allowed in SELECT and QUALIFY, and cannot be nested; use its result \
@@ -89,10 +89,10 @@ impl Binder<'_> {
         };
         let ranking = self.ranking.take();
         let first = ranking.as_deref().and_then(Option::as_ref);
-        let result = resolve_window_spec(over, &overs.named, span)
-            .and_then(|spec| self.bind_over_call(name, call, &spec, first, overs));
+        let result = resolve_window_spec(over, &over_calls.named, span)
+            .and_then(|spec| self.bind_over_call(name, call, &spec, first, over_calls));
         self.ranking = ranking;
-        self.overs = Some(overs);
+        self.over_calls = Some(over_calls);
         result
     }
 
@@ -104,7 +104,7 @@ impl Binder<'_> {
         call: &Call,
         spec: &WindowSpec,
         first: Option<&Ranking>,
-        overs: &mut OverCalls,
+        over_calls: &mut OverCalls,
     ) -> Result<Expr, PlanError> {
         let span = call.name.span();
         let Ranking {
@@ -130,9 +130,9 @@ impl Binder<'_> {
         let mut args = self.bind_arguments(name, call)?;
         let frame = is_aggregate_call.then(|| frame(spec, &mut order, span)).transpose()?;
         let mut column = |(function, arguments, data_type): OverFunctionCall| {
-            let index = FIRST_OVER_COLUMN + overs.calls.len();
+            let index = FIRST_OVER_COLUMN + over_calls.calls.len();
             let column = Expr::column_of(index, &name.to_lowercase(), data_type.clone(), true);
-            overs.calls.push(BoundOver {
+            over_calls.calls.push(BoundOver {
                 partition: partition.clone(),
                 order: order.clone(),
                 function,
@@ -163,7 +163,10 @@ impl Binder<'_> {
     /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a filter such as `n <= 10` turns it into a top-N
     /// node.
     pub(super) fn defer_row_number(&mut self, over: &WindowType, span: Span) -> Result<Expr, PlanError> {
-        let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
+        let named = self
+            .over_calls
+            .as_ref()
+            .map_or(&[][..], |over_calls| &over_calls.named[..]);
         let spec = resolve_window_spec(over, named, span)?;
         let slot = self.ranking.take();
         let ranking = self.bind_ranking(&spec, span)?;
@@ -275,7 +278,7 @@ fn lookahead(call: &BoundOver) -> Option<Bound> {
 }
 
 /// Decides when a node sorts and emits its rows, from its order and its window end column.
-fn emit_timing(
+fn over_trigger(
     calls: &[&BoundOver],
     order: &[(usize, Descending)],
     window: Option<usize>,
@@ -315,7 +318,7 @@ impl Planner {
         mut bound: Vec<BoundOver>,
         scope: &str,
     ) -> Result<(), PlanError> {
-        self.assign_windows_along(relation, bound.iter_mut().flat_map(BoundOver::exprs), scope)?;
+        self.assign_windows_with_exprs(relation, bound.iter_mut().flat_map(BoundOver::exprs), scope)?;
         let result = self.add_over_nodes(relation, &bound, scope)?;
         relation.replace(|expr| result.get(expr.as_column()?.checked_sub(FIRST_OVER_COLUMN)?).cloned());
         Ok(())
@@ -398,7 +401,7 @@ impl Planner {
             Windows::Columns(bounds) if partition.contains(&bounds.end) => Some(bounds.end),
             _ => None,
         };
-        let due = emit_timing(group, &order, window, event_time)?;
+        let due = over_trigger(group, &order, window, event_time)?;
         let (mut calls, mut fields, mut rest) = (Vec::new(), Vec::new(), rest.iter().copied());
         for bound in group {
             let mut function = bound.function;

@@ -85,14 +85,14 @@ pub(super) struct Bounds {
     /// `None` if the start must be computed from the end.
     pub(super) start: Option<usize>,
     pub(super) end: usize,
-    pub(super) shape: Shape,
+    pub(super) shape: WindowShape,
 }
 
 impl Bounds {
     pub(super) fn is_start(&self, expr: &Expr) -> bool {
         match (self.start, self.shape, expr.as_call()) {
             (Some(start), ..) => expr.as_column() == Some(start),
-            (None, Shape::Fixed { size_ms, .. }, Some((Function::Subtract, [end, size]))) => {
+            (None, WindowShape::Fixed { size_ms, .. }, Some((Function::Subtract, [end, size]))) => {
                 end.as_column() == Some(self.end) && size.as_literal() == Some(&Value::Interval(size_ms))
             }
             _ => false,
@@ -102,27 +102,27 @@ impl Bounds {
 
 /// The size and alignment of assigned windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum WindowShape {
     /// Windows of a fixed size. Their ends are `end_ms` plus multiples of `slide_ms`.
     Fixed { size_ms: i64, slide_ms: i64, end_ms: i64 },
     /// Sessions, or any other windows whose ends are not evenly spaced.
     Irregular,
 }
 
-impl Shape {
-    pub(super) fn of(window: &Window) -> Option<Shape> {
+impl WindowShape {
+    pub(super) fn of(window: &Window) -> Option<WindowShape> {
         match *window {
-            Window::Tumble { size_ms, offset_ms, .. } => Some(Shape::Fixed {
+            Window::Tumble { size_ms, offset_ms, .. } => Some(WindowShape::Fixed {
                 size_ms,
                 slide_ms: size_ms,
                 end_ms: offset_ms,
             }),
-            Window::Hop { size_ms, slide_ms, .. } => Some(Shape::Fixed {
+            Window::Hop { size_ms, slide_ms, .. } => Some(WindowShape::Fixed {
                 size_ms,
                 slide_ms,
                 end_ms: size_ms % slide_ms,
             }),
-            Window::Session { .. } => Some(Shape::Irregular),
+            Window::Session { .. } => Some(WindowShape::Irregular),
             Window::Processing { .. } | Window::Global | Window::All => None,
         }
     }
@@ -177,7 +177,7 @@ impl Relation {
     }
 
     /// Applies `change` to the relation, and rewrites `exprs` in the same way as its columns.
-    pub(super) fn rewrite_along<'a>(
+    pub(super) fn rewrite_with_exprs<'a>(
         &mut self,
         exprs: impl IntoIterator<Item = &'a mut Expr>,
         change: impl FnOnce(&mut Relation) -> Result<(), PlanError>,

@@ -24,7 +24,7 @@ use crate::plan::{JoinKind, Kind, Window};
 
 /// Each planned subquery is declared to the binder as a hidden column, whose expression is the placeholder. The
 /// column's name is this prefix followed by the [`SubqueryUsage`] and the SQL text, so the binder can look it up.
-const DECLARATION: &str = "subquery: ";
+const SUBQUERY_COLUMN_PREFIX: &str = "subquery: ";
 
 /// A subquery that the binder found and that is not planned yet.
 #[derive(Debug)]
@@ -41,12 +41,12 @@ pub(super) struct PlannedSubquery {
     span: Span,
 }
 
-fn declaration(usage: SubqueryUsage, query: &Query) -> String {
-    format!("{DECLARATION}{usage:?} {query}")
+fn subquery_column_name(usage: SubqueryUsage, query: &Query) -> String {
+    format!("{SUBQUERY_COLUMN_PREFIX}{usage:?} {query}")
 }
 
-fn is_declaration(column: &Column) -> bool {
-    column.hidden && column.name.starts_with(DECLARATION)
+fn is_subquery_column(column: &Column) -> bool {
+    column.hidden && column.name.starts_with(SUBQUERY_COLUMN_PREFIX)
 }
 
 /// Builds a placeholder as `ROW(subquery, arguments...).subquery`. This expression has the type of the subquery's
@@ -106,12 +106,12 @@ impl Binder<'_> {
             );
         };
         let operands = self.bind_all(predicate.operands)?;
-        let truth = self.subquery(predicate.usage, predicate.query, operands)?;
-        if predicate.negated { not(truth) } else { Ok(truth) }
+        let result = self.subquery(predicate.usage, predicate.query, operands)?;
+        if predicate.negated { not(result) } else { Ok(result) }
     }
 
     fn subquery(&mut self, usage: SubqueryUsage, query: &Query, operands: Vec<Expr>) -> Result<Expr, PlanError> {
-        let name = declaration(usage, query);
+        let name = subquery_column_name(usage, query);
         if let Some(resolved) = self.columns.iter().find(|column| column.hidden && column.name == name) {
             return Ok(match as_placeholder(&resolved.expr) {
                 Some((subquery, outer)) => placeholder(subquery.clone(), outer.iter().cloned().chain(operands)),
@@ -177,7 +177,7 @@ impl Planner {
         loop {
             let count_before = subqueries.len();
             for Subquery { usage, query } in find(relation) {
-                let name = declaration(usage, &query);
+                let name = subquery_column_name(usage, &query);
                 if relation.columns.iter().any(|column| column.name == name) {
                     continue;
                 }
@@ -186,11 +186,7 @@ impl Planner {
                 let data_type = match (usage, &plan.types[..]) {
                     (SubqueryUsage::Scalar, [data_type]) => data_type.clone(),
                     (SubqueryUsage::Scalar, types) => {
-                        return plan_err!(
-                            span,
-                            "a scalar subquery must return one column, but this one returns {}",
-                            types.len()
-                        );
+                        return plan_err!(span, "a scalar subquery must return one column, found {}", types.len());
                     }
                     _ => DataType::Boolean,
                 };
@@ -260,8 +256,8 @@ impl Planner {
         if subqueries.is_empty() {
             return Ok(());
         }
-        relation.columns.retain(|column| !is_declaration(column));
-        self.assign_windows_along(relation, others.iter_mut().map(|expr| &mut **expr), scope)?;
+        relation.columns.retain(|column| !is_subquery_column(column));
+        self.assign_windows_with_exprs(relation, others.iter_mut().map(|expr| &mut **expr), scope)?;
         relation.primary_key.clear();
         let scope = format!("{scope}.value");
         loop {
@@ -303,15 +299,15 @@ impl Planner {
         scope: &str,
     ) -> Result<Expr, PlanError> {
         if let Some(lookup) = plan.as_lookup() {
-            return self.lookup_value(relation, lookup, outer, scope);
+            return self.join_scalar_lookup(relation, lookup, outer, scope);
         }
         let rows = self.keyed_rows(plan, relation, outer, scope)?;
         let value = rows.relation.columns[0].expr.clone();
         if !rows.is_unique {
-            return self.join_only_row(relation, &rows, outer, span, scope);
+            return self.join_single_row(relation, &rows, outer, span, scope);
         }
         let joined = self.join_keyed(relation, &rows, outer, scope)?;
-        let Some(empty) = rows.empty else {
+        let Some(empty) = rows.empty_value else {
             return Ok(joined[0].clone());
         };
         if !value.nullable() {
@@ -327,7 +323,7 @@ impl Planner {
     }
 
     /// Joins a scalar subquery that may have several rows for a key. The job fails if an outer row finds more than one.
-    fn join_only_row(
+    fn join_single_row(
         &mut self,
         relation: &mut Relation,
         rows: &KeyedRows,
@@ -340,7 +336,7 @@ impl Planner {
             ("value", "MIN", Some(encode_key(value)), None),
             ("rows", "COUNT", None, None),
         ];
-        let summary = self.summarize(rows, aggregates, scope)?;
+        let summary = self.aggregate_per_key(rows, aggregates, scope)?;
         let joined = self.join_keyed(relation, &summary, outer, scope)?;
         let has_many_rows = Expr::compare(Comparison::Greater, joined[1].clone(), Expr::literal(Value::Int(1)))?;
         let message = format!(
@@ -353,7 +349,7 @@ impl Planner {
     }
 
     /// Aggregates the rows of each key. Each aggregate is given as column name, function, argument and filter.
-    pub(super) fn summarize(
+    pub(super) fn aggregate_per_key(
         &mut self,
         rows: &KeyedRows,
         aggregates: Vec<(&str, &str, Option<Expr>, Option<Expr>)>,
@@ -368,7 +364,7 @@ impl Planner {
             calls.push((name.to_owned(), aggregate));
         }
         columns.extend(rows.key_columns().iter().cloned());
-        let by = (rows.keys > 0).then(|| rows.key_columns().iter().map(|key| key.expr.clone()).collect());
+        let by = (rows.key_count > 0).then(|| rows.key_columns().iter().map(|key| key.expr.clone()).collect());
         let grouped = self.group(&rows.relation, by, &calls, scope)?;
         grouped.rewrite_columns(&mut columns)?;
         let relation = Relation {
@@ -392,7 +388,7 @@ impl Planner {
         outer: &[Expr],
         scope: &str,
     ) -> Result<Vec<Expr>, PlanError> {
-        let (left, right) = sides(outer, &rows.relation);
+        let (left, right) = join_input_columns(outer, &rows.relation);
         let on = rows.condition(&left, &right)?;
         let mut joined = self.left_join(relation, outer, rows.relation.clone(), on, scope)?;
         Ok(joined.exprs.split_off(outer.len()))
@@ -427,7 +423,7 @@ pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
 }
 
 /// Numbers the columns of both sides as a join condition needs them.
-pub(super) fn sides(left: &[Expr], right: &Relation) -> (Vec<Expr>, Vec<Expr>) {
+pub(super) fn join_input_columns(left: &[Expr], right: &Relation) -> (Vec<Expr>, Vec<Expr>) {
     let right = numbered(&right.columns, left.len())
         .into_iter()
         .map(|column| column.expr);

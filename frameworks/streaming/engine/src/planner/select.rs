@@ -196,9 +196,18 @@ impl Planner {
             outer = selected.outer;
         }
         let relation = self.union(parts, select.span(), scope)?;
-        let (relation, overs) = outer.map_or((relation.clone(), Vec::new()), |outer| outer.over(relation));
+        let (relation, over_calls) = outer.map_or((relation.clone(), Vec::new()), |outer| outer.over(relation));
         let outer = None;
-        self.finish(SelectedRows { relation, overs, outer }, select, order, scope)
+        self.finish(
+            SelectedRows {
+                relation,
+                over_calls,
+                outer,
+            },
+            select,
+            order,
+            scope,
+        )
     }
 
     /// Plans FROM, WHERE, GROUP BY and HAVING for one grouping set.
@@ -228,7 +237,7 @@ impl Planner {
             mut having,
             mut aggregates,
             mut ranking,
-            mut overs,
+            mut over_calls,
         } = select_list;
         check_aggregates(&relation, &aggregates, ctes, select.span())?;
         self.join_aggregated_subqueries(&mut relation, &subqueries, &mut aggregates, scope)?;
@@ -248,7 +257,7 @@ impl Planner {
             // From here on, expressions are over the groups instead of the input rows.
             let mut others: Vec<&mut Expr> = having.iter_mut().collect();
             others.extend(ranking.iter_mut().flat_map(Ranking::exprs));
-            others.extend(overs.iter_mut().flat_map(BoundOver::exprs));
+            others.extend(over_calls.iter_mut().flat_map(BoundOver::exprs));
             let selected_exprs = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
             for (expr, span) in selected_exprs.chain(others.into_iter().map(|expr| (expr, span))) {
                 *expr = grouped.rewrite_expr(expr).at(span)?;
@@ -259,10 +268,16 @@ impl Planner {
         relation.ranking = ranking;
         relation.primary_key.clear();
         self.add_empty_groups(&mut relation, select, ctes, scope)?;
-        let others = having.iter_mut().chain(overs.iter_mut().flat_map(BoundOver::exprs));
+        let others = having
+            .iter_mut()
+            .chain(over_calls.iter_mut().flat_map(BoundOver::exprs));
         self.join_subqueries(&mut relation, &subqueries, others.collect(), scope)?;
         relation.node = self.filter(relation.node, having.map_or_else(Vec::new, conjuncts), scope)?;
-        Ok(SelectedRows { relation, overs, outer })
+        Ok(SelectedRows {
+            relation,
+            over_calls,
+            outer,
+        })
     }
 
     /// Plans what follows HAVING: OVER, QUALIFY and DISTINCT.
@@ -274,8 +289,9 @@ impl Planner {
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let (mut relation, span) = (selected.relation, select.span());
-        if !selected.overs.is_empty() {
-            self.plan_over_calls(&mut relation, selected.overs, scope).at(span)?;
+        if !selected.over_calls.is_empty() {
+            self.plan_over_calls(&mut relation, selected.over_calls, scope)
+                .at(span)?;
         }
         let uses_window_bounds =
             |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
@@ -295,7 +311,7 @@ impl Planner {
         }
         match &select.distinct {
             None | Some(Distinct::All) => {}
-            Some(Distinct::Distinct) if is_unique_by_number(&relation) => {}
+            Some(Distinct::Distinct) if is_unique_by_row_number(&relation) => {}
             Some(Distinct::Distinct) => {
                 self.materialize_row_number(&mut relation, scope).map_err(|error| {
                     let message = "DISTINCT with ROW_NUMBER over an unbounded input requires a limit in the same SELECT, \
@@ -322,7 +338,7 @@ impl Planner {
 struct SelectedRows {
     relation: Relation,
     /// The OVER calls that are not planned yet.
-    overs: Vec<BoundOver>,
+    over_calls: Vec<BoundOver>,
     /// For one of several grouping sets: the part that is computed over their union.
     outer: Option<items::OuterSelect>,
 }
@@ -334,7 +350,7 @@ fn has_over(expr: &Expr) -> bool {
 }
 
 /// Returns true if the columns include a ROW_NUMBER and its whole partition, so that all rows are distinct.
-fn is_unique_by_number(relation: &Relation) -> bool {
+fn is_unique_by_row_number(relation: &Relation) -> bool {
     let is_selected = |expr: &Expr| relation.visible().any(|column| column.expr == *expr);
     let ranking = relation.ranking.as_ref();
     ranking.is_some_and(|ranking| is_selected(&row_number()) && ranking.partition.iter().all(is_selected))

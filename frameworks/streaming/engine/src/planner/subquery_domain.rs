@@ -14,12 +14,12 @@ use sqlparser::tokenizer::Span;
 use super::aggregate_function::AggregateCall;
 use super::binder::Binder;
 use super::builder::Planner;
-use super::decorrelation::{Decorrelated, KeyedRows, Rows, group_keys, key_name, same_key};
+use super::decorrelation::{Decorrelated, KeyedRows, SubqueryPlan, group_keys, key_name, same_key};
 use super::error::PlanError;
 use super::relation::{self, Column, Relation, Windows, uses};
-use super::scalar_subquery::{sides, with_columns};
+use super::scalar_subquery::{join_input_columns, with_columns};
 use super::select::{Ctes, has_limit, order_by_keys};
-use super::subquery_predicate::truth;
+use super::subquery_predicate::boolean_literal;
 use crate::batch::DataType;
 use crate::encoding::json_nested::is_nested;
 use crate::expr::{Expr, Value};
@@ -112,7 +112,7 @@ pub(super) fn check_aggregates(
 
 impl Planner {
     /// Finds the outer columns that a subquery uses. `error` is the error from planning it without any outer column.
-    pub(super) fn dependent(
+    pub(super) fn plan_dependent(
         &mut self,
         query: &Query,
         outer: &[Column],
@@ -144,7 +144,7 @@ impl Planner {
             match self.dry_run(|planner| planner.plan_over_null_row(&dependent, &outer, scope)) {
                 Ok((types, has_lookup)) => {
                     dependent.has_lookup = has_lookup;
-                    let rows = Rows::Dependent(Box::new(dependent));
+                    let rows = SubqueryPlan::Dependent(Box::new(dependent));
                     return Ok(Decorrelated { rows, outer, types });
                 }
                 Err(next) => error = next,
@@ -208,7 +208,7 @@ impl Planner {
         if dependent.has_lookup {
             let rows = KeyedRows::by_domain(domain, outer.len());
             domain = self
-                .summarize(&rows, vec![("rows", "COUNT", None, None)], scope)?
+                .aggregate_per_key(&rows, vec![("rows", "COUNT", None, None)], scope)?
                 .relation;
             domain.columns.remove(0);
             domain.primary_key.clear();
@@ -313,7 +313,7 @@ impl Planner {
         };
         let schema = self.schema(relation.node);
         let mut columns: Vec<Expr> = (0..row.len()).map(|index| Expr::column(&schema, index)).collect();
-        columns.push(truth(true));
+        columns.push(boolean_literal(true));
         let groups = with_columns(relation, &columns);
         let outer: Vec<Expr> = domain.columns[..keys.len()]
             .iter()
@@ -322,7 +322,7 @@ impl Planner {
         let keys = (0..keys.len()).map(|key| relation::column(&relation.columns, &[Ident::new(key_name(key))]));
         let keys = keys.map(|key| Ok(key?.expr.clone()));
         let keys = keys.collect::<Result<Vec<Expr>, PlanError>>()?;
-        let pairs = sides(&outer, &groups).0.into_iter().zip(&keys);
+        let pairs = join_input_columns(&outer, &groups).0.into_iter().zip(&keys);
         let on = pairs.map(|(value, key)| same_key(value, key.remap(&|column| column + outer.len()), true));
         let on = on.collect::<Result<_, _>>()?;
         let scope = format!("{scope}.empty");

@@ -1,33 +1,32 @@
-//! Subqueries that are planned as a direct join, without general decorrelation. The rows of the enclosing (outer) query
-//! are then neither stored forever nor retracted. There are two cases: primary key lookups in a TABLE, and NOT EXISTS
-//! within an event-time interval.
+//! Subqueries that are planned as a single join: primary key lookups in a TABLE, and NOT EXISTS within an event-time
+//! interval. Unlike general decorrelation, these joins neither retract outer rows nor store them forever.
 
 use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
 use super::binder::Binder;
 use super::builder::{Planner, conjunction, conjuncts};
-use super::decorrelation::{Decorrelated, Rows, SubqueryUsage, scoped};
+use super::decorrelation::{Decorrelated, SubqueryPlan, SubqueryUsage, correlated_scope};
 use super::error::PlanError;
 use super::relation::{Relation, Windows, uses};
-use super::scalar_subquery::sides;
+use super::scalar_subquery::join_input_columns;
 use super::select::{Ctes, has_limit};
-use super::subquery_predicate::{SubqueryPredicate, not, split_and, three_valued, truth};
+use super::subquery_predicate::{SubqueryPredicate, boolean_literal, not, split_and, three_valued};
 use super::table_factor::{self, TableRef};
 use crate::expr::{Comparison, Expr, Function, common_type, compat};
 use crate::plan::Kind;
 
-/// A subquery that filters a single table. `conditions` is its WHERE, and `values` is its select list. In both, column
-/// indexes below `outer` refer to values of the outer query, and the table's columns follow.
+/// A subquery of the form `SELECT select_list FROM table WHERE conditions`. Its expressions number the correlated
+/// columns of the outer query first, and then the columns of the table.
 #[derive(Debug)]
 pub(super) struct Lookup {
     pub(super) table: Relation,
-    outer: usize,
+    outer_column_count: usize,
     conditions: Vec<Expr>,
-    values: Vec<Expr>,
+    select_list: Vec<Expr>,
     /// A column of the table that is never NULL in a matching row, so that NULL after a left join means no match.
-    key: usize,
-    /// True for `x IN (SELECT key ...)`, where `x` supplies a primary key column that WHERE leaves open.
-    is_by_operand: bool,
+    match_marker: usize,
+    /// True for `x IN (SELECT id ...)` if `id` is a primary key column without an equality in WHERE.
+    key_from_in_operand: bool,
 }
 
 impl Lookup {
@@ -38,37 +37,47 @@ impl Lookup {
     }
 
     /// Returns true if a condition equates the column with a constant or with outer values.
-    fn constrains(&self, column: usize) -> bool {
-        let is_outer = |expr: &Expr| !uses(expr, |column| column >= self.outer);
-        let constrains = |left: &Expr, other: &Expr| left.as_column() == Some(column) && is_outer(other);
+    fn has_equality_on(&self, column: usize) -> bool {
+        let is_outer = |expr: &Expr| !uses(expr, |column| column >= self.outer_column_count);
+        let equates = |left: &Expr, other: &Expr| left.as_column() == Some(column) && is_outer(other);
         self.conditions.iter().any(|condition| match condition.as_call() {
-            Some((Function::Compare(Comparison::Equal), [left, other])) => {
-                constrains(left, other) || constrains(other, left)
-            }
+            Some((Function::Compare(Comparison::Equal), [left, other])) => equates(left, other) || equates(other, left),
             _ => false,
         })
     }
 
-    /// Shifts the table's column indexes in `expr`, so that they start at `arguments.len()` instead of `self.outer`.
-    fn shifted(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
-        expr.remap(&|column| match column < self.outer {
+    /// Renumbers the table's columns in `expr` to follow `arguments`, the left side of the join: the correlated
+    /// columns, then the left operands of IN or ANY.
+    fn shift_table_columns(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
+        expr.remap(&|column| match column < self.outer_column_count {
             true => column,
-            false => column - self.outer + arguments.len(),
+            false => column - self.outer_column_count + arguments.len(),
         })
     }
 
     fn conditions(&self, arguments: &[Expr]) -> Vec<Expr> {
         let conditions = self.conditions.iter();
-        conditions.map(|conjunct| self.shifted(conjunct, arguments)).collect()
+        conditions
+            .map(|conjunct| self.shift_table_columns(conjunct, arguments))
+            .collect()
     }
 
     fn comparisons(&self, usage: SubqueryUsage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         let SubqueryUsage::Any(comparison) = usage else {
             return Ok(Vec::new());
         };
-        let operands = sides(arguments, &self.table).0.into_iter().skip(self.outer);
-        let compare = |(operand, value)| Ok(Expr::compare(comparison, operand, self.shifted(value, arguments))?);
-        operands.zip(&self.values).map(compare).collect()
+        let operands = join_input_columns(arguments, &self.table)
+            .0
+            .into_iter()
+            .skip(self.outer_column_count);
+        let compare = |(operand, value)| {
+            Ok(Expr::compare(
+                comparison,
+                operand,
+                self.shift_table_columns(value, arguments),
+            )?)
+        };
+        operands.zip(&self.select_list).map(compare).collect()
     }
 
     /// Returns the join condition that a table row must meet to make EXISTS or ANY true.
@@ -89,9 +98,9 @@ impl Planner {
     ) -> Option<Decorrelated> {
         let plan = self.lookup(predicate.query, predicate.usage, outer, ctes)?;
         let lookup = plan.as_lookup()?;
-        if let (true, [operand], [key]) = (lookup.is_by_operand, operands, &plan.types[..]) {
+        if let (true, [operand], [key]) = (lookup.key_from_in_operand, operands, &plan.types[..]) {
             let casts_key = common_type(operand.data_type(), key).as_ref() != Some(key);
-            let is_inexact = predicate.negated && operand.nullable() && self.is_batch(lookup, outer);
+            let is_inexact = predicate.negated && operand.nullable() && self.prefers_decorrelation(lookup, outer);
             if casts_key || (is_inexact && !compat::is_version_1()) {
                 return None;
             }
@@ -109,13 +118,13 @@ impl Planner {
     ) -> Option<Decorrelated> {
         let plan = self.lookup(query, usage, outer, ctes)?;
         let lookup = plan.as_lookup()?;
-        (!lookup.is_by_operand || !self.is_batch(lookup, outer)).then_some(plan)
+        (!lookup.key_from_in_operand || !self.prefers_decorrelation(lookup, outer)).then_some(plan)
     }
 
     /// Returns true if both sides are bounded and the outer rows have no event time. General decorrelation then costs
     /// no more than a lookup, and is more exact: `NULL IN (subquery)` is FALSE for an empty subquery, which a lookup
     /// cannot detect.
-    fn is_batch(&self, lookup: &Lookup, outer: &Relation) -> bool {
+    fn prefers_decorrelation(&self, lookup: &Lookup, outer: &Relation) -> bool {
         self.is_bounded(outer.node) && self.is_bounded(lookup.table.node) && self.nodes[outer.node].event_time.is_none()
     }
 
@@ -124,10 +133,10 @@ impl Planner {
         let (mut lookup, outer) = self.bind_lookup(query, usage, outer, ctes)?;
         let keys = lookup.table.primary_key.iter().map(|key| lookup.index_of(*key));
         let keys = keys.collect::<Option<Vec<usize>>>()?;
-        lookup.key = *keys.first()?;
-        let unbound_keys = keys.iter().map(|key| lookup.outer + key);
-        let unbound_keys: Vec<usize> = unbound_keys.filter(|key| !lookup.constrains(*key)).collect();
-        lookup.is_by_operand = match (&unbound_keys[..], &lookup.values[..]) {
+        lookup.match_marker = *keys.first()?;
+        let unbound_keys = keys.iter().map(|key| lookup.outer_column_count + key);
+        let unbound_keys: Vec<usize> = unbound_keys.filter(|key| !lookup.has_equality_on(*key)).collect();
+        lookup.key_from_in_operand = match (&unbound_keys[..], &lookup.select_list[..]) {
             ([], _) => false,
             ([key], [value]) if usage == SubqueryUsage::Any(Comparison::Equal) && value.as_column() == Some(*key) => {
                 true
@@ -135,8 +144,12 @@ impl Planner {
             _ => return None,
         };
         Some(Decorrelated {
-            types: lookup.values.iter().map(|value| value.data_type().clone()).collect(),
-            rows: Rows::Lookup(Box::new(lookup)),
+            types: lookup
+                .select_list
+                .iter()
+                .map(|value| value.data_type().clone())
+                .collect(),
+            rows: SubqueryPlan::Lookup(Box::new(lookup)),
             outer,
         })
     }
@@ -152,10 +165,10 @@ impl Planner {
     ) -> Option<Relation> {
         let (mut lookup, outer) = self.bind_lookup(query, SubqueryUsage::Exists, relation, ctes)?;
         let time = self.nodes[lookup.table.node].event_time;
-        lookup.key = lookup.index_of(time.filter(|_| lookup.table.primary_key.is_empty())?)?;
+        lookup.match_marker = lookup.index_of(time.filter(|_| lookup.table.primary_key.is_empty())?)?;
         let mut relation = relation.clone();
-        let planned = self.attempt(|planner| {
-            let found = planner.lookup_truth(&mut relation, SubqueryUsage::Exists, &lookup, &outer, scope)?;
+        let planned = self.try_or_roll_back(|planner| {
+            let found = planner.join_predicate_lookup(&mut relation, SubqueryUsage::Exists, &lookup, &outer, scope)?;
             match planner.nodes[relation.node].kind {
                 Kind::IntervalJoin { .. } => planner.filter(relation.node, vec![not(found)?], scope),
                 _ => plan_err!(query.span(), "NOT EXISTS does not bound the event times of both sides"),
@@ -178,25 +191,27 @@ impl Planner {
         if table.ranking.is_some() || matches!(table.windows, Windows::Pending(_)) {
             return None;
         }
-        let columns = scoped(&outer.columns, &table.columns);
+        let columns = correlated_scope(&outer.columns, &table.columns);
         let count = outer.columns.len();
-        let (mut conditions, mut values) = (Vec::new(), Vec::new());
+        let (mut conditions, mut select_list) = (Vec::new(), Vec::new());
         // A hidden column of the table also takes precedence over an outer one.
         let bind = |ast| {
             let inner = Binder::new(&columns[count..]).bind(ast);
             inner.or_else(|_| Binder::new(&columns).bind(ast)).ok()
         };
         for conjunct in select.selection.iter().flat_map(split_and) {
-            conditions.extend(conjuncts(Expr::and(truth(true), bind(conjunct)?).ok()?));
+            conditions.extend(conjuncts(Expr::and(boolean_literal(true), bind(conjunct)?).ok()?));
         }
         for item in &select.projection {
             match item {
-                SelectItem::UnnamedExpr(ast) | SelectItem::ExprWithAlias { expr: ast, .. } => values.push(bind(ast)?),
+                SelectItem::UnnamedExpr(ast) | SelectItem::ExprWithAlias { expr: ast, .. } => {
+                    select_list.push(bind(ast)?)
+                }
                 _ if usage == SubqueryUsage::Exists => {}
                 _ => return None,
             }
         }
-        let exprs = || conditions.iter().chain(&values);
+        let exprs = || conditions.iter().chain(&select_list);
         let is_used = |outer: &usize| exprs().any(|expr| uses(expr, |column| column == *outer));
         let used: Vec<usize> = (0..count).filter(is_used).collect();
         let renumber = |column: usize| match used.iter().position(|outer| *outer == column) {
@@ -204,18 +219,18 @@ impl Planner {
             None => column - count + used.len(),
         };
         let lookup = Lookup {
-            outer: used.len(),
+            outer_column_count: used.len(),
             conditions: conditions.iter().map(|conjunct| conjunct.remap(&renumber)).collect(),
-            values: values.iter().map(|value| value.remap(&renumber)).collect(),
-            key: 0,
-            is_by_operand: false,
+            select_list: select_list.iter().map(|value| value.remap(&renumber)).collect(),
+            match_marker: 0,
+            key_from_in_operand: false,
             table,
         };
         let outer_values = used.iter().map(|index| outer.columns[*index].expr.clone());
         Some((lookup, outer_values.collect()))
     }
 
-    pub(super) fn lookup_value(
+    pub(super) fn join_scalar_lookup(
         &mut self,
         relation: &mut Relation,
         lookup: &Lookup,
@@ -223,16 +238,16 @@ impl Planner {
         scope: &str,
     ) -> Result<Expr, PlanError> {
         let joined = self.left_join(relation, outer, lookup.table.clone(), lookup.conditions(outer), scope)?;
-        let value = joined.resolve(&lookup.values[0]);
-        if lookup.values[0].as_column() >= Some(outer.len()) {
+        let value = joined.resolve(&lookup.select_list[0]);
+        if lookup.select_list[0].as_column() >= Some(outer.len()) {
             return Ok(value);
         }
-        let found = not(joined.exprs[outer.len() + lookup.key].clone().is_null())?;
+        let found = not(joined.exprs[outer.len() + lookup.match_marker].clone().is_null())?;
         Ok(Expr::case(vec![(found, value)], None)?)
     }
 
     /// Joins the lookup of EXISTS or ANY, and returns the truth value.
-    pub(super) fn lookup_truth(
+    pub(super) fn join_predicate_lookup(
         &mut self,
         relation: &mut Relation,
         usage: SubqueryUsage,
@@ -240,16 +255,16 @@ impl Planner {
         arguments: &[Expr],
         scope: &str,
     ) -> Result<Expr, PlanError> {
-        let on = match lookup.is_by_operand {
+        let on = match lookup.key_from_in_operand {
             true => lookup.match_condition(usage, arguments)?,
             false => lookup.conditions(arguments),
         };
         let joined = self.left_join(relation, arguments, lookup.table.clone(), on, scope)?;
-        let found = not(joined.exprs[arguments.len() + lookup.key].clone().is_null())?;
-        if lookup.is_by_operand {
-            return three_valued(found, joined.exprs[lookup.outer].clone().is_null());
+        let found = not(joined.exprs[arguments.len() + lookup.match_marker].clone().is_null())?;
+        if lookup.key_from_in_operand {
+            return three_valued(found, joined.exprs[lookup.outer_column_count].clone().is_null());
         }
-        let comparison = conjunction(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
+        let comparison = conjunction(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| boolean_literal(true));
         Ok(Expr::and(found, joined.resolve(&comparison))?)
     }
 }
@@ -268,7 +283,7 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
     let factor = TableRef::of(&from.relation)
         .ok()
         .filter(|factor| factor.pattern.is_none())?;
-    let table_factor::Rows::Named { name, as_of: None } = factor.rows else {
+    let table_factor::TableKind::Named { name, as_of: None } = factor.rows else {
         return None;
     };
     let renames = factor.alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());

@@ -13,7 +13,7 @@ use super::decorrelation::{Decorrelated, KeyedRows, SubqueryUsage};
 use super::error::{AtPosition, PlanError};
 use super::join::JoinSide;
 use super::relation::{Column, Relation};
-use super::scalar_subquery::{find_subqueries, sides, with_columns};
+use super::scalar_subquery::{find_subqueries, join_input_columns, with_columns};
 use super::select::Ctes;
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Value, compat};
@@ -164,13 +164,13 @@ impl Planner {
             (None, true) => {
                 let rows = self.distinct_rows(&plan, &relation, &arguments, scope)?;
                 let mut unmatched = vec![not(self.join_match(&mut relation, &rows, &arguments, scope)?)?];
-                if compat::is_version_1() && rows.values().len() == 1 && rows.keys == 0 {
+                if compat::is_version_1() && rows.values().len() == 1 && rows.key_count == 0 {
                     // Planner version 1 does not count the subquery's rows, so `NULL NOT IN` an empty subquery is not
                     // TRUE.
                     unmatched.push(not(arguments[0].clone().is_null())?);
                 }
                 relation.node = self.filter(relation.node, unmatched, scope)?;
-                let count_rows = !compat::is_version_1() || rows.keys > 0;
+                let count_rows = !compat::is_version_1() || rows.key_count > 0;
                 not(self.join_unknown(&mut relation, &rows, &arguments, count_rows, scope)?)?
             }
         };
@@ -218,13 +218,13 @@ impl Planner {
     ) -> Result<Expr, PlanError> {
         let arguments = &check_operands(usage, plan, arguments)?;
         if let Some(lookup) = plan.as_lookup() {
-            return self.lookup_truth(relation, usage, lookup, arguments, scope);
+            return self.join_predicate_lookup(relation, usage, lookup, arguments, scope);
         }
         if let SubqueryUsage::Any(comparison) = usage
             && comparison != Comparison::Equal
         {
             let rows = self.comparable_rows(plan, relation, arguments, scope)?;
-            return self.join_extremes(relation, comparison, &rows, arguments, scope);
+            return self.join_min_max(relation, comparison, &rows, arguments, scope);
         }
         let rows = self.distinct_rows(plan, relation, arguments, scope)?;
         let found = self.join_match(relation, &rows, arguments, scope)?;
@@ -275,10 +275,10 @@ impl Planner {
         let on = match_condition(rows, arguments)?;
         let mut right = rows.relation.clone();
         // A column that is compared by `=` is NULL only without a match.
-        let marker = match rows.values().is_empty() && (rows.keys == 0 || rows.is_null_safe) {
+        let marker = match rows.values().is_empty() && (rows.key_count == 0 || rows.is_null_safe) {
             true => {
-                right.columns.push(Column::new("found", truth(true)));
-                rows.keys
+                right.columns.push(Column::new("found", boolean_literal(true)));
+                rows.key_count
             }
             false => 0,
         };
@@ -295,16 +295,16 @@ impl Planner {
         count_rows: bool,
         scope: &str,
     ) -> Result<Expr, PlanError> {
-        let (outer, operands) = arguments.split_at(rows.keys);
+        let (outer, operands) = arguments.split_at(rows.key_count);
         let ([operand], [value]) = (operands, rows.values()) else {
             return self.join_partial_match(relation, rows, arguments, scope);
         };
         if count_rows && !operand.nullable() && !value.expr.nullable() {
-            return Ok(truth(false));
+            return Ok(boolean_literal(false));
         }
         let mut counts = vec![("unknown", "COUNT", None, Some(value.expr.clone().is_null()))];
         counts.extend(count_rows.then_some(("rows", "COUNT", None, None)));
-        let summary = self.summarize(rows, counts, scope)?;
+        let summary = self.aggregate_per_key(rows, counts, scope)?;
         let counts = self.join_keyed(relation, &summary, outer, &format!("{scope}.value"))?;
         match count_rows {
             true => is_unknown(operand, &counts[0], &counts[1]),
@@ -320,13 +320,15 @@ impl Planner {
         arguments: &[Expr],
         scope: &str,
     ) -> Result<Expr, PlanError> {
-        let (left, right) = sides(arguments, &rows.relation);
-        let (operands, values) = (&left[rows.keys..], &right[..rows.values().len()]);
-        let mut unknown = truth(false);
+        let (left, right) = join_input_columns(arguments, &rows.relation);
+        let (operands, values) = (&left[rows.key_count..], &right[..rows.values().len()]);
+        let mut unknown = boolean_literal(false);
         // Each of the two joins pairs all rows of a key, but takes only those with a NULL from one side.
         for side in [operands, values] {
             let mut nullable = side.iter().filter(|expr| expr.nullable());
-            let has_null = nullable.try_fold(truth(false), |any, expr| Expr::or(any, expr.clone().is_null()))?;
+            let has_null = nullable.try_fold(boolean_literal(false), |any, expr| {
+                Expr::or(any, expr.clone().is_null())
+            })?;
             if has_null.as_literal().is_some() {
                 continue;
             }
@@ -347,7 +349,7 @@ impl Planner {
     }
 
     /// Plans `x < ANY` and similar, which only need the minimum or maximum.
-    fn join_extremes(
+    fn join_min_max(
         &mut self,
         relation: &mut Relation,
         comparison: Comparison,
@@ -355,7 +357,7 @@ impl Planner {
         arguments: &[Expr],
         scope: &str,
     ) -> Result<Expr, PlanError> {
-        let (outer, operand) = (&arguments[..rows.keys], &arguments[rows.keys]);
+        let (outer, operand) = (&arguments[..rows.key_count], &arguments[rows.key_count]);
         let value = &rows.values()[0].expr;
         let extremes: &[&str] = match comparison {
             Comparison::Less | Comparison::LessEqual => &["MAX"],
@@ -367,9 +369,9 @@ impl Planner {
             ("rows", "COUNT", None, None),
         ];
         aggregates.extend(extremes.iter().map(|name| (*name, *name, Some(value.clone()), None)));
-        let summary = self.summarize(rows, aggregates, scope)?;
+        let summary = self.aggregate_per_key(rows, aggregates, scope)?;
         let joined = self.join_keyed(relation, &summary, outer, scope)?;
-        let mut found = truth(false);
+        let mut found = boolean_literal(false);
         for extreme in &joined[2..2 + extremes.len()] {
             let is_satisfied = Expr::compare(comparison, operand.clone(), extreme.clone())?;
             found = Expr::or(found, is_satisfied.is(true)?)?;
@@ -411,9 +413,9 @@ fn check_operands(usage: SubqueryUsage, plan: &Decorrelated, arguments: &[Expr])
 
 /// The join condition under which a row has the outer values as its keys, and the operands as its values.
 fn match_condition(rows: &KeyedRows, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
-    let (left, right) = sides(arguments, &rows.relation);
+    let (left, right) = join_input_columns(arguments, &rows.relation);
     let mut on = rows.condition(&left, &right)?;
-    for (operand, value) in left[rows.keys..].iter().zip(right) {
+    for (operand, value) in left[rows.key_count..].iter().zip(right) {
         on.push(equal(operand.clone(), value, Span::empty())?);
     }
     Ok(on)
@@ -434,14 +436,14 @@ pub(super) fn three_valued(found: Expr, unknown: Expr) -> Result<Expr, PlanError
     Ok(Expr::or(found, Expr::and(unknown, Expr::null(DataType::Boolean))?)?)
 }
 
-pub(super) fn truth(value: bool) -> Expr {
+pub(super) fn boolean_literal(value: bool) -> Expr {
     Expr::literal(Value::Boolean(value))
 }
 
 pub(super) fn not(condition: Expr) -> Result<Expr, PlanError> {
     match condition.as_call() {
         Some((Function::Not, [inner])) => Ok(inner.clone()),
-        _ => Ok(condition.opposite()?),
+        _ => Ok(condition.logical_not()?),
     }
 }
 

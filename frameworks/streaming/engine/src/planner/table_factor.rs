@@ -17,7 +17,7 @@ use crate::expr::compat;
 use crate::plan::JoinKind;
 
 pub(super) struct TableRef<'a> {
-    pub(super) rows: Rows<'a>,
+    pub(super) rows: TableKind<'a>,
     pub(super) alias: Option<Alias<'a>>,
     pub(super) span: Span,
     /// A MATCH_RECOGNIZE clause over `rows`. The alias then belongs to its result.
@@ -25,7 +25,7 @@ pub(super) struct TableRef<'a> {
 }
 
 /// The kind of a FROM item.
-pub(super) enum Rows<'a> {
+pub(super) enum TableKind<'a> {
     /// A source, table or view, with the expression of FOR SYSTEM_TIME AS OF.
     Named {
         name: &'a Ident,
@@ -40,10 +40,10 @@ pub(super) enum Rows<'a> {
         query: &'a Query,
         lateral: bool,
     },
-    /// `UNNEST(array)`. `number` is true for WITH ORDINALITY.
+    /// `UNNEST(array) [WITH ORDINALITY]`
     Unnest {
         array: &'a Ast,
-        number: bool,
+        with_ordinality: bool,
     },
     /// Joins in parentheses.
     Joins(&'a TableWithJoins),
@@ -58,7 +58,7 @@ pub(super) struct Alias<'a> {
 
 /// Rejects the first clause whose flag is true. Stored jobs of planner version 1 are exempt: earlier releases ignored
 /// these clauses, and such jobs must be able to restart.
-fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
+fn reject_unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
     match clauses.iter().find(|(is_present, _)| *is_present) {
         Some((_, clause)) if !compat::is_stored_v1_job() => {
             plan_err!(span, "FROM does not support {clause}")
@@ -95,7 +95,7 @@ impl<'a> TableRef<'a> {
                     (!index_directives.is_empty(), "index hints"),
                     (inheritance.is_some(), "table inheritance (ONLY or *)"),
                 ];
-                unsupported(span, &clauses)?;
+                reject_unsupported(span, &clauses)?;
                 let rows = table(name, args.as_ref(), version.as_ref(), *with_ordinality, span)?;
                 (rows, alias)
             }
@@ -105,9 +105,9 @@ impl<'a> TableRef<'a> {
                 alias,
                 sample,
             } => {
-                unsupported(span, &[(sample.is_some(), SAMPLE)])?;
+                reject_unsupported(span, &[(sample.is_some(), SAMPLE)])?;
                 let (query, lateral) = (&**subquery, *lateral);
-                (Rows::Query { query, lateral }, alias)
+                (TableKind::Query { query, lateral }, alias)
             }
             TableFactor::TableFunction { expr, alias } => (wrapped_function(expr, span)?, alias),
             // UNNEST may reference the preceding tables with or without LATERAL.
@@ -126,20 +126,20 @@ impl<'a> TableRef<'a> {
                 with_ordinality,
             } => {
                 let has_offset = *with_offset || with_offset_alias.is_some();
-                unsupported(
+                reject_unsupported(
                     span,
                     &[(has_offset, "WITH OFFSET; use WITH ORDINALITY, which counts from 1")],
                 )?;
                 let [array] = &array_exprs[..] else {
                     return Err(PlanError::new(span, ONE_ARRAY));
                 };
-                let number = *with_ordinality;
-                (Rows::Unnest { array, number }, alias)
+                let with_ordinality = *with_ordinality;
+                (TableKind::Unnest { array, with_ordinality }, alias)
             }
             TableFactor::NestedJoin {
                 table_with_joins,
                 alias,
-            } => (Rows::Joins(table_with_joins), alias),
+            } => (TableKind::Joins(table_with_joins), alias),
             // `match_recognize::rewrite_tokens` has rejected ALL ROWS PER MATCH before parsing.
             TableFactor::MatchRecognize {
                 table,
@@ -153,7 +153,10 @@ impl<'a> TableRef<'a> {
                 alias,
             } => {
                 let input = TableRef::of(table)?;
-                if matches!(input.rows, Rows::Unnest { .. } | Rows::Named { as_of: Some(_), .. }) {
+                if matches!(
+                    input.rows,
+                    TableKind::Unnest { .. } | TableKind::Named { as_of: Some(_), .. }
+                ) {
                     return plan_err!(span, "MATCH_RECOGNIZE cannot follow UNNEST or FOR SYSTEM_TIME AS OF");
                 }
                 pattern = Some(MatchClause {
@@ -202,7 +205,7 @@ fn table<'a>(
     version: Option<&'a TableVersion>,
     with_ordinality: bool,
     span: Span,
-) -> Result<Rows<'a>, PlanError> {
+) -> Result<TableKind<'a>, PlanError> {
     let as_of = match version {
         None => None,
         Some(TableVersion::ForSystemTimeAsOf(time)) => Some(time),
@@ -215,12 +218,12 @@ fn table<'a>(
             (settings.is_some(), "SETTINGS"),
             (as_of.is_some(), "FOR SYSTEM_TIME AS OF after a table function"),
         ];
-        unsupported(span, &clauses)?;
+        reject_unsupported(span, &clauses)?;
         return function(name, args, with_ordinality, span);
     }
-    unsupported(span, &[(with_ordinality, ORDINALITY)])?;
+    reject_unsupported(span, &[(with_ordinality, ORDINALITY)])?;
     match &name.0[..] {
-        [part] if let Some(name) = part.as_ident() => Ok(Rows::Named { name, as_of }),
+        [part] if let Some(name) = part.as_ident() => Ok(TableKind::Named { name, as_of }),
         _ => plan_err!(name.span(), "qualified table names are not supported"),
     }
 }
@@ -230,32 +233,32 @@ const ORDINALITY: &str = "WITH ORDINALITY, except after UNNEST";
 fn function<'a>(
     name: &'a ObjectName,
     arguments: &'a [FunctionArg],
-    number: bool,
+    with_ordinality: bool,
     span: Span,
-) -> Result<Rows<'a>, PlanError> {
+) -> Result<TableKind<'a>, PlanError> {
     if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Subquery(query)))] = arguments
         && unquoted_name(name) == SUBQUERY
-        && !number
+        && !with_ordinality
     {
-        return Ok(Rows::Query { query, lateral: false });
+        return Ok(TableKind::Query { query, lateral: false });
     }
     if !unquoted_name(name).eq_ignore_ascii_case("UNNEST") {
-        unsupported(span, &[(number, ORDINALITY)])?;
-        return Ok(Rows::Function { name, arguments });
+        reject_unsupported(span, &[(with_ordinality, ORDINALITY)])?;
+        return Ok(TableKind::Function { name, arguments });
     }
     match arguments {
-        [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] => Ok(Rows::Unnest { array, number }),
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] => Ok(TableKind::Unnest { array, with_ordinality }),
         _ => Err(PlanError::new(span, ONE_ARRAY)),
     }
 }
 
 /// `TABLE(TUMBLE(...))`
-fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, PlanError> {
+fn wrapped_function(expr: &Ast, span: Span) -> Result<TableKind<'_>, PlanError> {
     if let Ast::Function(call) = expr
         && let FunctionArguments::List(list) = &call.args
     {
         call_modifiers::check(&unquoted_name(&call.name).to_ascii_uppercase(), call)?;
-        unsupported(span, &[(call.over.is_some(), "OVER after a table function")])?;
+        reject_unsupported(span, &[(call.over.is_some(), "OVER after a table function")])?;
         return function(&call.name, &list.args, false, span);
     }
     plan_err!(span, "TABLE(...) must contain a call of TUMBLE, HOP or SESSION")
@@ -278,10 +281,10 @@ impl<'a> Alias<'a> {
                 "POSITIONAL JOIN; to use this word as an alias, write AS before it",
             ),
         ];
-        unsupported(name.span, &clauses)?;
+        reject_unsupported(name.span, &clauses)?;
         let column = |TableAliasColumnDef { name, data_type }: &TableAliasColumnDef| {
             let typed = (data_type.is_some(), "types in a list of column names; use CAST");
-            unsupported(name.span, &[typed]).map(|()| name.clone())
+            reject_unsupported(name.span, &[typed]).map(|()| name.clone())
         };
         Ok(Alias {
             name: &name.value,
@@ -332,7 +335,7 @@ pub(super) fn join_kind_and_constraint(join: &Join) -> Result<(JoinKind, Constra
         JoinConstraint::Natural => Constraint::Natural,
         JoinConstraint::Using(names) => {
             let is_qualified = names.iter().any(|name| name.0.len() > 1);
-            unsupported(relation.span(), &[(is_qualified, "qualified names in USING")])?;
+            reject_unsupported(relation.span(), &[(is_qualified, "qualified names in USING")])?;
             let idents = names.iter().filter_map(|name| name.0.first()?.as_ident().cloned());
             Constraint::Using(idents.collect())
         }

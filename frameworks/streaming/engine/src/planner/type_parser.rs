@@ -6,8 +6,8 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
 pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<DataType, ParserError> {
-    let (data_type, closes_outer) = parse_nested(parser)?;
-    match closes_outer {
+    let (data_type, closes_enclosing_type) = parse_nested(parser)?;
+    match closes_enclosing_type {
         false => Ok(data_type),
         true => parser.expected("matching < and > in the type", parser.peek_token()),
     }
@@ -35,14 +35,14 @@ pub(super) fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
 /// Parses a type. The returned flag is true if the type ended with `>>`, which also closes the enclosing type.
 fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
     let has_parameters = matches!(parser.peek_nth_token_ref(1).token, Token::Lt | Token::LParen);
-    let (mut data_type, closes_outer) = match word(parser, 0).as_str() {
+    let (mut data_type, closes_enclosing_type) = match word(parser, 0).as_str() {
         "ARRAY" if has_parameters => {
             parser.next_token();
             let end = open_bracket(parser);
             let element = element(parser)?;
-            let closes_outer = close_bracket(parser, &end, element.1)?;
+            let closes_enclosing_type = close_bracket(parser, &end, element.1)?;
             let element = ArrayElemTypeDef::AngleBracket(Box::new(element.0));
-            (DataType::Array(element), closes_outer)
+            (DataType::Array(element), closes_enclosing_type)
         }
         "ROW" | "STRUCT" if has_parameters => {
             parser.next_token();
@@ -57,8 +57,11 @@ fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError
                     break;
                 }
             }
-            let closes_outer = close_bracket(parser, &end, inner_closed)?;
-            (DataType::Struct(fields, StructBracketKind::AngleBrackets), closes_outer)
+            let closes_enclosing_type = close_bracket(parser, &end, inner_closed)?;
+            (
+                DataType::Struct(fields, StructBracketKind::AngleBrackets),
+                closes_enclosing_type,
+            )
         }
         "MAP" if has_parameters => {
             parser.next_token();
@@ -66,9 +69,12 @@ fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError
             let (key, _) = element(parser)?;
             parser.expect_token(&Token::Comma)?;
             let (value, inner_closed) = element(parser)?;
-            let closes_outer = close_bracket(parser, &end, inner_closed)?;
+            let closes_enclosing_type = close_bracket(parser, &end, inner_closed)?;
             let (key, value) = (Box::new(key), Box::new(value));
-            (DataType::Map(key, value, MapBracketKind::AngleBrackets), closes_outer)
+            (
+                DataType::Map(key, value, MapBracketKind::AngleBrackets),
+                closes_enclosing_type,
+            )
         }
         // All timestamps are UTC, so these are the same as TIMESTAMP.
         "TIMESTAMP_LTZ" | "TIMESTAMP_NTZ" | "TIMESTAMPTZ" => {
@@ -81,30 +87,30 @@ fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError
         }
         _ => (parser.parse_data_type()?, false),
     };
-    if !closes_outer {
+    if !closes_enclosing_type {
         skip(parser, &["WITH", "LOCAL", "TIME", "ZONE"]);
         while skip(parser, &["ARRAY"]) {
             data_type = DataType::Array(ArrayElemTypeDef::AngleBracket(Box::new(data_type)));
         }
     }
-    Ok((data_type, closes_outer))
+    Ok((data_type, closes_enclosing_type))
 }
 
 /// Parses an element type. NOT NULL is ignored: elements are always nullable.
 fn element(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
-    let (data_type, closes_outer) = parse_nested(parser)?;
-    if !closes_outer && !parser.parse_keywords(&[Keyword::NOT, Keyword::NULL]) {
+    let (data_type, closes_enclosing_type) = parse_nested(parser)?;
+    if !closes_enclosing_type && !parser.parse_keywords(&[Keyword::NOT, Keyword::NULL]) {
         let _ = parser.parse_keyword(Keyword::NULL);
     }
-    Ok((data_type, closes_outer))
+    Ok((data_type, closes_enclosing_type))
 }
 
 /// `name TYPE`, or `name: TYPE`
 fn field(parser: &mut Parser<'_>) -> Result<(StructField, bool), ParserError> {
     let name: Ident = parser.parse_identifier()?;
     let _ = parser.consume_token(&Token::Colon);
-    let (field_type, closes_outer) = element(parser)?;
-    if !closes_outer && skip(parser, &["COMMENT"]) {
+    let (field_type, closes_enclosing_type) = element(parser)?;
+    if !closes_enclosing_type && skip(parser, &["COMMENT"]) {
         parser.next_token();
     }
     let field = StructField {
@@ -112,7 +118,7 @@ fn field(parser: &mut Parser<'_>) -> Result<(StructField, bool), ParserError> {
         field_type,
         options: None,
     };
-    Ok((field, closes_outer))
+    Ok((field, closes_enclosing_type))
 }
 
 /// Consumes an opening bracket and returns the matching closing one.

@@ -15,8 +15,7 @@ use crate::plan::Kind;
 pub(super) struct UnnestClause<'a> {
     pub(super) array: &'a Ast,
     pub(super) alias: Option<&'a Alias<'a>>,
-    /// True for WITH ORDINALITY.
-    pub(super) number: bool,
+    pub(super) with_ordinality: bool,
 }
 
 impl Planner {
@@ -45,7 +44,7 @@ impl Planner {
                 vec![Field::new(name, other.clone(), true)]
             }
         };
-        if unnested.number {
+        if unnested.with_ordinality {
             fields.push(Field::new("ordinality", DataType::Int64, true));
         }
         let names = unnested.alias.map_or(&[][..], |alias| &alias.columns);
@@ -66,7 +65,7 @@ impl Planner {
             column: indices[0],
             kept: (0..input_width).collect(),
             outer,
-            number: unnested.number,
+            number: unnested.with_ordinality,
         };
         relation.node = self.push_unary(&format!("{scope}.unnest"), node, schema.clone(), kind)?;
         relation.primary_key.clear();

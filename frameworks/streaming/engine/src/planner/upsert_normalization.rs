@@ -49,8 +49,8 @@ impl UpsertSources {
 
     /// Returns the upsert sources that must be normalized for one input of a node.
     fn required(kind: &Kind, port: usize, input: &Properties) -> Option<UpsertSources> {
-        match (kind.upserts(port), kind) {
-            (UpsertHandling::Miscounts, _) => Some(UpsertSources::All),
+        match (kind.upsert_handling(port), kind) {
+            (UpsertHandling::NeedsNormalization, _) => Some(UpsertSources::All),
             (UpsertHandling::Writes, Kind::Sink(spec)) => Some(UpsertSources::for_sink(spec, input)),
             // Normalize tables on the left side too, so that the join sees one row for each key on both sides.
             (UpsertHandling::Forwards, Kind::TableJoin { .. } | Kind::VersionJoin { .. }) => {
@@ -98,7 +98,7 @@ fn passes_updates(kind: &Kind, port: usize) -> bool {
         Kind::Aggregate {
             window: Window::Global, ..
         } => !kind.emits_at_end(),
-        kind => kind.upserts(port) == UpsertHandling::Forwards,
+        kind => kind.upsert_handling(port) == UpsertHandling::Forwards,
     }
 }
 
@@ -107,7 +107,7 @@ type Copies = BTreeMap<UpsertSources, BTreeMap<usize, usize>>;
 
 impl Planner {
     /// Replaces upsert inputs by their current rows, for every node that needs them.
-    pub(super) fn normalize_upserts(&mut self, updates: bool) -> Result<(), PlanError> {
+    pub(super) fn normalize_upserts(&mut self, changelog_enabled: bool) -> Result<(), PlanError> {
         let is_version_1 = compat::is_version_1();
         if !is_version_1 {
             self.avoid_self_lookups();
@@ -137,7 +137,7 @@ impl Planner {
         for number in 0..self.roots.len() {
             let root = self.roots[number];
             // Without updates, an unbounded table would never emit its current rows.
-            if !is_version_1 && (updates || properties[root].unbounded.is_none()) {
+            if !is_version_1 && (changelog_enabled || properties[root].unbounded_source.is_none()) {
                 self.roots[number] = self.current_rows(root, UpsertSources::Cdc, &mut copies)?;
             }
         }
@@ -214,7 +214,8 @@ impl Planner {
             else {
                 continue;
             };
-            let is_streamed = |kind: &Kind, port: usize| port == 0 || kind.upserts(port) != UpsertHandling::Applies;
+            let is_streamed =
+                |kind: &Kind, port: usize| port == 0 || kind.upsert_handling(port) != UpsertHandling::Applies;
             let streamed = self.reachable(vec![node.inputs[0]], is_streamed);
             if self.base_table(node.inputs[1]).is_some_and(|table| streamed[table]) {
                 self.nodes[index].kind = Kind::Join {

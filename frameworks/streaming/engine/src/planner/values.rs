@@ -32,7 +32,7 @@ impl Planner {
         for row in rows {
             if row.len() != width {
                 let message = format!(
-                    "all rows of VALUES must have the same length: the first has {width} columns, this one has {}",
+                    "all rows of VALUES must have the same length: expected {width} columns, found {}",
                     row.len()
                 );
                 let at = row.first().map_or(span, Ast::span);

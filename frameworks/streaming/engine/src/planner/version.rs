@@ -19,7 +19,7 @@ use crate::plan::{Kind, Plan};
 pub(super) const SETTING: &str = "planner_version";
 /// The metadata key of the [`PlanOrigin`] in the output schema of a sink node. It is stored there because the public
 /// struct `Plan` cannot get a new field, and because a sink has no output rows to affect.
-const ORIGIN: &str = "proffer.origin";
+const ORIGIN_METADATA_KEY: &str = "proffer.origin";
 
 /// A script was planned with a different version than the job's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -39,13 +39,13 @@ pub struct VersionMismatch {
 /// The planner version in effect during a call of [`for_state`], and any mismatch found so far. When planning runs on
 /// another thread, that thread gets a copy of the scope, and returns the updated copy.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Scope {
+pub(super) struct VersionScope {
     version: Option<PlannerVersion>,
     mismatch: Option<VersionMismatch>,
 }
 
 thread_local! {
-    pub(super) static SCOPE: Cell<Option<Scope>> = const { Cell::new(None) };
+    pub(super) static VERSION_SCOPE: Cell<Option<VersionScope>> = const { Cell::new(None) };
 }
 
 /// The script of a plan, and the arguments that it was planned with.
@@ -84,12 +84,12 @@ pub fn for_state<T>(
     state: Option<PlannerVersion>,
     build: impl FnOnce() -> T,
 ) -> Result<(T, PlannerVersion), VersionMismatch> {
-    let outer = SCOPE.replace(Some(Scope {
+    let outer = VERSION_SCOPE.replace(Some(VersionScope {
         version: state,
         mismatch: None,
     }));
     let built = build();
-    let scope = SCOPE
+    let scope = VERSION_SCOPE
         .replace(outer)
         .expect("the planner version scope stays set during `for_state`");
     let version = scope.version.unwrap_or(PlannerVersion::CURRENT);
@@ -116,16 +116,16 @@ pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
 }
 
 fn state_version() -> Option<PlannerVersion> {
-    SCOPE.get()?.version
+    VERSION_SCOPE.get()?.version
 }
 
 fn record(script: PlannerVersion) {
-    let Some(mut scope) = SCOPE.get() else { return };
+    let Some(mut scope) = VERSION_SCOPE.get() else { return };
     let state = *scope.version.get_or_insert(script);
     if state != script {
         scope.mismatch = Some(VersionMismatch { state, script });
     }
-    SCOPE.set(Some(scope));
+    VERSION_SCOPE.set(Some(scope));
 }
 
 impl PlanOrigin {
@@ -135,11 +135,16 @@ impl PlanOrigin {
             return;
         };
         let text = serde_json::to_string(self).expect("an origin has only strings and numbers");
-        Arc::make_mut(&mut sink.schema).metadata.insert(ORIGIN.to_owned(), text);
+        Arc::make_mut(&mut sink.schema)
+            .metadata
+            .insert(ORIGIN_METADATA_KEY.to_owned(), text);
     }
 
     fn of(plan: &Plan) -> Option<PlanOrigin> {
-        let text = plan.nodes.iter().find_map(|node| node.schema.metadata.get(ORIGIN))?;
+        let text = plan
+            .nodes
+            .iter()
+            .find_map(|node| node.schema.metadata.get(ORIGIN_METADATA_KEY))?;
         serde_json::from_str(text).ok()
     }
 
@@ -151,7 +156,7 @@ impl PlanOrigin {
 
 /// Returns the plan from which to build the dataflow graph instead of `plan`, if the job's state has another version.
 pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Option<Plan> {
-    SCOPE.get()?;
+    VERSION_SCOPE.get()?;
     let origin = PlanOrigin::of(plan)?;
     let version = PlannerVersion::from_number(origin.version)?;
     let target =

@@ -160,7 +160,7 @@ fn stored_reference(call: &Expr, column: Expr) -> Expr {
 }
 
 /// Makes a source evaluate the volatile calls of its computed columns, and appends them to `output`.
-pub(super) fn store_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, columns: &mut [Column]) {
+pub(super) fn materialize_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, columns: &mut [Column]) {
     for call in distinct_calls(columns.iter().map(|column| &column.expr)) {
         let name = call.to_string();
         *output = append_fields(output, [Field::new(&name, call.data_type().clone(), call.nullable())]);
@@ -176,7 +176,7 @@ pub(super) fn store_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, col
 
 impl Planner {
     /// Computes the volatile calls in the columns of a relation, so that every later use reads the same value.
-    pub(super) fn store_volatile(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
+    pub(super) fn materialize_volatile(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let calls = distinct_calls(relation.columns.iter().map(|column| &column.expr));
         let has_random = calls.iter().any(is_random_call);
         // The processing time of a TABLE's row is that of the lookup.
@@ -189,7 +189,7 @@ impl Planner {
         {
             self.assign_windows(relation, scope)?;
         }
-        let (node, replace) = self.store_calls(relation.node, calls, scope)?;
+        let (node, replace) = self.materialize_calls(relation.node, calls, scope)?;
         relation.node = node;
         relation.primary_key.clear();
         relation.replace(replace);
@@ -197,7 +197,7 @@ impl Planner {
     }
 
     /// Materializes the calls that were copied within `conditions`. Returns the node that the conditions now refer to.
-    pub(super) fn store_copied(
+    pub(super) fn materialize_duplicated_calls(
         &mut self,
         node: usize,
         conditions: &mut [Expr],
@@ -207,7 +207,7 @@ impl Planner {
         if calls.is_empty() {
             return Ok(node);
         }
-        let (node, mut replace) = self.store_calls(node, calls, scope)?;
+        let (node, mut replace) = self.materialize_calls(node, calls, scope)?;
         for condition in conditions {
             *condition = condition.transform(&mut replace);
         }
@@ -215,7 +215,7 @@ impl Planner {
     }
 
     /// Adds a column for each call. Returns the new node and a function that replaces the calls.
-    fn store_calls(
+    fn materialize_calls(
         &mut self,
         node: usize,
         calls: Vec<Expr>,

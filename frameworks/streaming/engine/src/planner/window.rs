@@ -84,7 +84,7 @@ impl<'a> WindowArguments<'a> {
     }
 
     /// Peeks at a named argument, or else the second positional one.
-    pub(super) fn second(&self, name: &str) -> Option<&'a Ast> {
+    pub(super) fn peek_second(&self, name: &str) -> Option<&'a Ast> {
         let named = self.position(name).map(|index| self.named[index].1);
         named.or_else(|| self.unnamed.get(1).copied())
     }

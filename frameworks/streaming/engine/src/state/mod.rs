@@ -1,11 +1,10 @@
 //! Snapshots: the state format of operators, sources and sinks, and the store that holds it.
 //!
-//! A snapshot is taken at the end of each numbered interval, called an *epoch*. Each *participant* (an operator, a
-//! source or a sink) then writes a *part*: either a *base* with its whole state, or a *delta* with the changes since
-//! its last part.
+//! A snapshot is taken at the end of each *epoch* (checkpoint interval). Each operator, source and sink writes its
+//! state as one *part* of the snapshot. A part is either full (a *base*) or incremental (a *delta*).
 //!
-//! A part consists of blocks, which only their participant can decode. A block either belongs to one *key group*, a
-//! fixed range of key hashes that one worker owns, or is *common*, and belongs to no key group.
+//! A part is a list of opaque blocks. Keyed state is stored by *key group*, a fixed range of key hashes, as in Flink.
+//! State without a key, such as a watermark, is stored in *common* blocks.
 //!
 //! ```text
 //! part:  block ...  · CRC-32C of the blocks u32
@@ -32,8 +31,8 @@ pub use self::restore::Restore;
 pub use self::written::{LAST, WrittenEpoch, WrittenPart};
 use crate::key::{KEY_GROUPS, KeyGroup};
 
-const COMMON: u16 = KEY_GROUPS as u16;
-const HEADER_BYTES: usize = 6;
+const NO_KEY_GROUP: u16 = KEY_GROUPS as u16;
+const BLOCK_HEADER_BYTES: usize = 6;
 
 /// Builds one part of a snapshot.
 #[derive(Debug)]
@@ -42,8 +41,9 @@ pub struct Writer {
     epoch: u64,
     owned: Range<usize>,
     bytes: Vec<u8>,
-    groups: Option<(KeyGroup, KeyGroup)>,
-    common: bool,
+    key_group_range: Option<(KeyGroup, KeyGroup)>,
+    /// True if all workers must restore the part.
+    is_broadcast: bool,
 }
 
 impl Writer {
@@ -54,8 +54,8 @@ impl Writer {
             epoch,
             owned,
             bytes: Vec::new(),
-            groups: None,
-            common: false,
+            key_group_range: None,
+            is_broadcast: false,
         }
     }
 
@@ -70,8 +70,14 @@ impl Writer {
     }
 
     /// Makes this part a base, which replaces all earlier parts, even if a delta was requested.
-    pub fn replace(&mut self) {
+    pub fn force_base(&mut self) {
         self.base = true;
+    }
+
+    /// The former name of [`Self::force_base`].
+    #[deprecated(note = "renamed to `force_base`")]
+    pub fn replace(&mut self) {
+        self.force_base();
     }
 
     /// The last epoch that the snapshot covers.
@@ -81,28 +87,34 @@ impl Writer {
 
     /// Writes a block of a key group. A key group may have several blocks.
     pub fn block(&mut self, group: KeyGroup, write: impl FnOnce(&mut Vec<u8>)) {
-        self.include_group(group);
+        self.extend_key_group_range(group);
         self.write(group, write);
     }
 
     /// Writes a common block that is restored only by the workers that take over one of this worker's key groups.
-    pub fn for_owners(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    pub fn common_for_owners(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.owned.is_empty() {
-            self.include_group(self.owned.start as KeyGroup);
-            self.include_group((self.owned.end - 1) as KeyGroup);
+            self.extend_key_group_range(self.owned.start as KeyGroup);
+            self.extend_key_group_range((self.owned.end - 1) as KeyGroup);
         }
-        self.write(COMMON, write);
+        self.write(NO_KEY_GROUP, write);
     }
 
-    fn include_group(&mut self, group: KeyGroup) {
-        let (first, last) = self.groups.unwrap_or((group, group));
-        self.groups = Some((first.min(group), last.max(group)));
+    /// The former name of [`Self::common_for_owners`].
+    #[deprecated(note = "renamed to `common_for_owners`")]
+    pub fn for_owners(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.common_for_owners(write);
+    }
+
+    fn extend_key_group_range(&mut self, group: KeyGroup) {
+        let (first, last) = self.key_group_range.unwrap_or((group, group));
+        self.key_group_range = Some((first.min(group), last.max(group)));
     }
 
     /// Writes a common block that all workers restore.
     pub fn common(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.common = true;
-        self.write(COMMON, write);
+        self.is_broadcast = true;
+        self.write(NO_KEY_GROUP, write);
     }
 
     fn write(&mut self, group: u16, write: impl FnOnce(&mut Vec<u8>)) {
@@ -110,9 +122,9 @@ impl Writer {
         self.bytes.extend_from_slice(&group.to_le_bytes());
         self.bytes.extend_from_slice(&[0; 4]);
         write(&mut self.bytes);
-        let length = self.bytes.len() - head - HEADER_BYTES;
+        let length = self.bytes.len() - head - BLOCK_HEADER_BYTES;
         let length = u32::try_from(length).expect("a snapshot block is smaller than 4 GiB");
-        self.bytes[head + 2..head + HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
+        self.bytes[head + 2..head + BLOCK_HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
     }
 
     /// Returns true if nothing was written.
@@ -124,7 +136,7 @@ impl Writer {
     pub fn finish(mut self) -> (Vec<u8>, Option<(KeyGroup, KeyGroup)>) {
         let checksum = crc32c::crc32c(&self.bytes);
         self.bytes.extend_from_slice(&checksum.to_le_bytes());
-        (self.bytes, self.groups.filter(|_| !self.common))
+        (self.bytes, self.key_group_range.filter(|_| !self.is_broadcast))
     }
 }
 
@@ -173,7 +185,7 @@ impl<'a> Part<'a> {
             let length = u32::from_le_bytes(*length) as usize;
             let (block, after) = after.split_at_checked(length).ok_or(PartError::Cut)?;
             let group = u16::from_le_bytes(*group);
-            if group == COMMON {
+            if group == NO_KEY_GROUP {
                 part.common.push(block);
             } else if groups.contains(&usize::from(group)) {
                 part.blocks.push((group, block));
@@ -215,7 +227,7 @@ mod tests {
     #[test]
     fn a_common_block_reaches_every_new_owner() {
         let mut writer = Writer::new(false, 1, 1_000..3_000);
-        writer.for_owners(|bytes| bytes.push(1));
+        writer.common_for_owners(|bytes| bytes.push(1));
         writer.block(1_500, |bytes| bytes.push(2));
         assert_eq!(writer.finish().1, Some((1_000, 2_999)));
         let mut writer = Writer::new(false, 1, 1_000..3_000);

@@ -86,11 +86,10 @@ pub struct Store {
     directory: Option<PathBuf>,
 }
 
-/// S3 multipart uploads, whose parts are unrelated to snapshot parts: the minimum part size, the parts in flight, and
-/// S3's limit on parts.
-const PART_BYTES: usize = 16 << 20;
-const PARTS_IN_FLIGHT: usize = 4;
-const PARTS_MAX: usize = 10_000;
+/// S3 multipart uploads: the minimum chunk size, the concurrent chunks, and S3's limit on the number of chunks.
+const MULTIPART_CHUNK_BYTES: usize = 16 << 20;
+const MULTIPART_CHUNKS_IN_FLIGHT: usize = 4;
+const MULTIPART_CHUNKS_MAX: usize = 10_000;
 
 const COMMIT_RECORD: &str = "committed";
 
@@ -330,20 +329,20 @@ impl Store {
     fn put_object(&self, path: &str, bytes: PutPayload) -> Result<(), StoreError> {
         let object = Path::from(path);
         let put = async {
-            if self.directory.is_some() || bytes.content_length() <= PART_BYTES {
+            if self.directory.is_some() || bytes.content_length() <= MULTIPART_CHUNK_BYTES {
                 return self.objects.put(&object, bytes).await;
             }
             let upload = self.objects.put_multipart(&object).await?;
-            let part_bytes = PART_BYTES.max(bytes.content_length().div_ceil(PARTS_MAX));
+            let part_bytes = MULTIPART_CHUNK_BYTES.max(bytes.content_length().div_ceil(MULTIPART_CHUNKS_MAX));
             let mut upload = WriteMultipart::new_with_chunk_size(upload, part_bytes);
             for bytes in bytes {
-                for piece in (0..bytes.len()).step_by(PART_BYTES) {
-                    if let Err(error) = upload.wait_for_capacity(PARTS_IN_FLIGHT).await {
+                for piece in (0..bytes.len()).step_by(MULTIPART_CHUNK_BYTES) {
+                    if let Err(error) = upload.wait_for_capacity(MULTIPART_CHUNKS_IN_FLIGHT).await {
                         // Parts of an abandoned upload would be billed until they are deleted.
                         let _ = upload.abort().await;
                         return Err(error);
                     }
-                    upload.put(bytes.slice(piece..bytes.len().min(piece + PART_BYTES)));
+                    upload.put(bytes.slice(piece..bytes.len().min(piece + MULTIPART_CHUNK_BYTES)));
                 }
             }
             upload.finish().await

@@ -128,7 +128,7 @@ fn add_join<K: Record, L: Record, R: Record, Prefix: Record, P: Record>(
     };
     let step = Step::Operator {
         make,
-        sides: Rc::new(SideOutputs::None),
+        side_outputs: Rc::new(SideOutputs::None),
         time_requirement,
     };
     let node = Node::keyed::<K>("join", &[left.output, right.output], join_schema, step);

@@ -127,9 +127,9 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         K: Key,
     {
         let keyed = self.with_key();
-        let sides = Rc::new(SideOutputs::named());
-        keyed.stateful::<K, _>(kind, Rc::clone(&sides), time_requirement, move |step| {
-            Box::new(Processor::<K, T, P>::new(process, step, sides))
+        let side_outputs = Rc::new(SideOutputs::named());
+        keyed.stateful::<K, _>(kind, Rc::clone(&side_outputs), time_requirement, move |step| {
+            Box::new(Processor::<K, T, P>::new(process, step, side_outputs))
         })
     }
 

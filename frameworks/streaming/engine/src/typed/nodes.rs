@@ -92,12 +92,12 @@ pub(super) enum Step {
     Stateless {
         make: OperatorFactory,
         /// True if the step can emit dead letters.
-        rejects: bool,
+        can_reject: bool,
     },
     /// A step with state, or with several inputs.
     Operator {
         make: OperatorFactory,
-        sides: Rc<SideOutputs>,
+        side_outputs: Rc<SideOutputs>,
         time_requirement: TimeRequirement,
     },
     Union,
@@ -173,10 +173,10 @@ impl Nodes {
     }
 
     /// Returns the side outputs of a step or, if it is stateless, of the stateful step before it.
-    pub(super) fn sides(&self, mut node: usize) -> Option<(usize, Rc<SideOutputs>)> {
+    pub(super) fn side_outputs(&self, mut node: usize) -> Option<(usize, Rc<SideOutputs>)> {
         loop {
             match &self.nodes[node].step {
-                Step::Operator { sides, .. } => return Some((node, Rc::clone(sides))),
+                Step::Operator { side_outputs, .. } => return Some((node, Rc::clone(side_outputs))),
                 Step::Stateless { .. } => node = self.nodes[node].inputs[0].0.node,
                 _ => return None,
             }
@@ -238,19 +238,17 @@ impl Nodes {
                 .expect("each step of a job is added to the graph once");
             lowering.node(index, node, &names[index]);
         }
+        let vertices: Vec<Vertex> = lowering.vertices.into_iter().map(|(vertex, _)| vertex).collect();
         let mut used = HashSet::new();
-        if let Some((duplicate, _)) = lowering.vertices.iter().find(|(vertex, _)| !used.insert(&*vertex.name)) {
+        if let Some(duplicate) = vertices.iter().find(|vertex| !used.insert(&*vertex.name)) {
             return Err(JobError::Name(duplicate.name.clone()));
         }
-        let tables = event_time_check::check_event_times(
-            &lowering.vertices,
-            &lowering.time_requirements,
-            &lowering.without_watermark,
-        )?;
+        let tables =
+            event_time_check::check_event_times(&vertices, &lowering.time_requirements, &lowering.without_watermark)?;
         let mut graph = Graph::new();
         for (vertex, requirement) in &lowering.time_requirements {
             if *requirement == TimeRequirement::LookupJoin {
-                graph.mark_lookup_join(&lowering.vertices[*vertex].0.name);
+                graph.mark_lookup_join(&vertices[*vertex].name);
             }
         }
         lowering
@@ -260,7 +258,7 @@ impl Nodes {
         for source in tables.iter().chain(&lowering.without_watermark) {
             graph.exclude_from_watermark(source);
         }
-        for (vertex, _) in lowering.vertices {
+        for vertex in vertices {
             graph.add(vertex);
         }
         Ok(graph)
@@ -304,23 +302,23 @@ impl Lowering {
                     tail: Vec::new(),
                 }
             }
-            Step::Stateless { make, rejects } => {
+            Step::Stateless { make, can_reject } => {
                 let (input, output) = (node.inputs[0].0, (&node.schema, node.event_time));
-                let Some(operator) = self.fuse(index, input, output, make(name), rejects) else {
+                let Some(operator) = self.fuse(index, input, output, make(name), can_reject) else {
                     return;
                 };
-                has_dead_letters = rejects;
-                outputs.extend(rejects.then(rejected_schema));
+                has_dead_letters = can_reject;
+                outputs.extend(can_reject.then(rejected_schema));
                 single_operator(operator)
             }
             Step::Operator {
                 make,
-                sides,
+                side_outputs,
                 time_requirement,
             } => {
                 self.time_requirements.push((self.vertices.len(), time_requirement));
-                has_dead_letters = sides.has_dead_letters();
-                outputs.extend(sides.schemas());
+                has_dead_letters = side_outputs.has_dead_letters();
+                outputs.extend(side_outputs.schemas());
                 single_operator(make(name))
             }
             Step::Query(planned) => return self.query(index, planned),
@@ -358,7 +356,7 @@ impl Lowering {
             let is_source = matches!(vertex.body, Body::Source { .. });
             self.vertices.push((vertex, is_source));
         }
-        self.vertex_of[index] = previous + planned.rows.from;
+        self.vertex_of[index] = previous + planned.result_edge.from;
     }
 
     /// Chains an operator into its input's vertex if it is the only consumer. Otherwise returns the operator.
@@ -368,15 +366,15 @@ impl Lowering {
         input: StepOutput,
         (schema, event_time): (&SchemaRef, Option<usize>),
         operator: Box<dyn Operator>,
-        rejects: bool,
+        can_reject: bool,
     ) -> Option<Box<dyn Operator>> {
         let number = self.vertex_of[input.node];
         let (vertex, has_dead_letters) = &mut self.vertices[number];
-        let can_emit_dead_letters = !rejects || *has_dead_letters || vertex.outputs.len() == DEAD_LETTER_PORT;
+        let can_emit_dead_letters = !can_reject || *has_dead_letters || vertex.outputs.len() == DEAD_LETTER_PORT;
         if input.port > 0 || self.consumers[&input] > 1 || !can_emit_dead_letters {
             return Some(operator);
         }
-        if rejects && !*has_dead_letters {
+        if can_reject && !*has_dead_letters {
             vertex.outputs.push(rejected_schema());
             *has_dead_letters = true;
         }

@@ -239,9 +239,9 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Matches<K, T, F> {
         };
         let input = schema::<(K, Timestamp, T)>();
         let keyed = stream.prepare(input.clone(), move |row| (key(row), row.time()));
-        let sides = Rc::new(SideOutputs::late(self.late, input.clone()));
+        let side_outputs = Rc::new(SideOutputs::late(self.late, input.clone()));
         let closures = Closures::new(self.pattern.variables, select);
-        keyed.stateful::<K, _>("pattern", sides, TimeRequirement::EventTime, move |_| {
+        keyed.stateful::<K, _>("pattern", side_outputs, TimeRequirement::EventTime, move |_| {
             let keys: Vec<usize> = (0..K::WIDTH).collect();
             Box::new(PatternMatcher::new(&input, &keys, K::WIDTH, rules, closures))
         })

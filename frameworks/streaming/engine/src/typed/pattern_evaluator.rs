@@ -12,7 +12,7 @@ use arrow_buffer::BooleanBuffer;
 use super::Record;
 use super::record::{Rows, type_fingerprint};
 use crate::batch::RecordBatch;
-use crate::operators::pattern::{Evaluator, Scope, View};
+use crate::operators::pattern::{ConditionKind, Evaluator, MatchView};
 use crate::operators::{OperatorError, Output};
 use crate::plan::Variables;
 use crate::state::codec::Reader;
@@ -21,7 +21,7 @@ use crate::state::codec::Reader;
 ///
 /// A method that takes the name of a variable panics if the pattern has no such variable.
 pub struct Match<'a, T> {
-    view: View<'a>,
+    view: MatchView<'a>,
     variables: &'a [Variable<T>],
 }
 
@@ -97,7 +97,7 @@ pub(super) fn variables_named<T>(variables: &[Variable<T>], name: &str) -> Resul
     }
 }
 
-fn decode<T: Record>(view: &View<'_>, position: usize) -> T {
+fn decode<T: Record>(view: &MatchView<'_>, position: usize) -> T {
     T::get(&mut Reader(view.record(position))).expect("a stored pattern record has the fingerprinted type")
 }
 
@@ -134,9 +134,14 @@ impl<K: Record, T: Record, U: Record, S: FnMut(&K, &Match<'_, T>) -> U> Evaluato
         Ordering::Equal
     }
 
-    fn test(&mut self, variable: usize, _: Scope, views: &[View<'_>]) -> Result<BooleanBuffer, OperatorError> {
+    fn test(
+        &mut self,
+        variable: usize,
+        _: ConditionKind,
+        views: &[MatchView<'_>],
+    ) -> Result<BooleanBuffer, OperatorError> {
         let variables = &self.variables[..];
-        let holds = |view: &View<'_>| {
+        let holds = |view: &MatchView<'_>| {
             let record = decode(view, view.end());
             match &variables[variable].condition {
                 Condition::Any => true,
@@ -154,7 +159,12 @@ impl<K: Record, T: Record, U: Record, S: FnMut(&K, &Match<'_, T>) -> U> Evaluato
         Ok(views.iter().map(holds).collect())
     }
 
-    fn emit(&mut self, keys: Vec<ArrayRef>, matches: &[View<'_>], output: &mut Output) -> Result<(), OperatorError> {
+    fn emit(
+        &mut self,
+        keys: Vec<ArrayRef>,
+        matches: &[MatchView<'_>],
+        output: &mut Output,
+    ) -> Result<(), OperatorError> {
         let (keys, variables) = (K::reader(&keys), &self.variables[..]);
         for (row, &view) in matches.iter().enumerate() {
             let record = (self.select)(&K::read(&keys, row), &Match { view, variables });

@@ -107,7 +107,7 @@ pub struct Context<'call, K, O: Record> {
 /// The buffered effects of a call.
 pub(super) struct Effects<O: Record> {
     pub(super) rows: Rows<O>,
-    pub(super) sides: Rc<SideOutputs>,
+    pub(super) side_outputs: Rc<SideOutputs>,
     pub(super) dead_letters: DeadLetters,
     /// Timers to set (true) or cancel (false).
     pub(super) timers: Vec<(Timer, bool)>,
@@ -137,7 +137,7 @@ impl<K, O: Record> Context<'_, K, O> {
     /// Emits a record to a side output, which [`Stream::side`](super::Stream::side) reads. It is dropped if there is no
     /// reader.
     pub fn emit_to<S: Record>(&mut self, side: Side<S>, record: &S) {
-        self.effects.sides.emit(side, record, self.output);
+        self.effects.side_outputs.emit(side, record, self.output);
     }
 
     /// The former name of [`Context::emit`].

@@ -49,8 +49,8 @@ struct Entries<K, S> {
     changed: Vec<u32>,
     removed: Vec<(u64, K)>,
     /// The pending timers, each with the slot of its key.
-    event_timers: BTreeSet<(Timestamp, u32)>,
-    clock_timers: BTreeSet<(Timestamp, u32)>,
+    event_time_timers: BTreeSet<(Timestamp, u32)>,
+    processing_time_timers: BTreeSet<(Timestamp, u32)>,
 }
 
 impl<K: Key, S: State> Entries<K, S> {
@@ -61,8 +61,8 @@ impl<K: Key, S: State> Entries<K, S> {
             free: Vec::new(),
             changed: Vec::new(),
             removed: Vec::new(),
-            event_timers: BTreeSet::new(),
-            clock_timers: BTreeSet::new(),
+            event_time_timers: BTreeSet::new(),
+            processing_time_timers: BTreeSet::new(),
         }
     }
 
@@ -122,8 +122,8 @@ impl<K: Key, S: State> Entries<K, S> {
 
     fn timers(&mut self, timer: Timer) -> (&mut BTreeSet<(Timestamp, u32)>, Timestamp) {
         match timer {
-            Timer::Event(time) => (&mut self.event_timers, time),
-            Timer::Clock(time) => (&mut self.clock_timers, time),
+            Timer::Event(time) => (&mut self.event_time_timers, time),
+            Timer::Clock(time) => (&mut self.processing_time_timers, time),
         }
     }
 
@@ -210,13 +210,13 @@ pub(super) struct Processor<K, T, P: Process<K, T>> {
 }
 
 impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
-    pub(super) fn new(process: P, step: &str, sides: Rc<SideOutputs>) -> Processor<K, T, P> {
+    pub(super) fn new(process: P, step: &str, side_outputs: Rc<SideOutputs>) -> Processor<K, T, P> {
         Processor {
             process,
             entries: Entries::new(),
             effects: Effects {
                 rows: Rows::new(),
-                sides,
+                side_outputs,
                 dead_letters: DeadLetters::new(step),
                 timers: Vec::new(),
                 rejected: None,
@@ -285,7 +285,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
 
     fn flush(&mut self, output: &mut Output) {
         self.effects.rows.flush(0, output);
-        self.effects.sides.flush(output);
+        self.effects.side_outputs.flush(output);
         self.effects.dead_letters.flush(output);
     }
 }
@@ -312,9 +312,9 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         self.watermark = watermark;
         self.restored_watermarks.release(watermark);
-        let set = self.entries.event_timers.len() as u64;
+        let set = self.entries.event_time_timers.len() as u64;
         let mut fired = 0;
-        while let Some(&(time, slot)) = self.entries.event_timers.first()
+        while let Some(&(time, slot)) = self.entries.event_time_timers.first()
             && time.millis() <= watermark
         {
             self.fire(slot, Timer::Event(time), output);
@@ -334,15 +334,15 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         // Timers that are set during this call fire at the next one.
         let later = self
             .entries
-            .clock_timers
+            .processing_time_timers
             .split_off(&(Timestamp::from_millis(self.now_ms + 1), 0));
-        let due = std::mem::replace(&mut self.entries.clock_timers, later);
+        let due = std::mem::replace(&mut self.entries.processing_time_timers, later);
         for &(time, slot) in &due {
             debug_assert!(time.millis() <= self.now_ms);
             // An earlier timer may have cancelled this one.
             let current = self.entries.entries[slot as usize].as_ref();
             if current.is_some_and(|entry| entry.timers.contains(&Timer::Clock(time))) {
-                self.entries.clock_timers.insert((time, slot));
+                self.entries.processing_time_timers.insert((time, slot));
                 self.fire(slot, Timer::Clock(time), output);
             }
         }
@@ -351,7 +351,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     }
 
     fn clock_timer(&self) -> Option<i64> {
-        let next = self.entries.clock_timers.first();
+        let next = self.entries.processing_time_timers.first();
         Some(next.map_or(i64::MAX, |(time, _)| time.millis()))
     }
 
@@ -432,7 +432,9 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
 
     fn state_bytes(&self) -> usize {
         let entries = self.entries.entries.capacity() * (size_of::<Option<Entry<K, P::State>>>() + 5);
-        entries + self.base_bytes + (self.entries.event_timers.len() + self.entries.clock_timers.len()) * 32
+        entries
+            + self.base_bytes
+            + (self.entries.event_time_timers.len() + self.entries.processing_time_timers.len()) * 32
     }
 }
 

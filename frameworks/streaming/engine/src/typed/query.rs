@@ -17,7 +17,7 @@ use crate::sql;
 /// The vertices of a query, and the edge that carries its result.
 pub(super) struct PlannedQuery {
     pub(super) vertices: Vec<Vertex>,
-    pub(super) rows: Edge,
+    pub(super) result_edge: Edge,
     /// The names of the query's sources that do not hold back the watermark, such as lookup tables.
     pub(super) without_watermark: Vec<String>,
     /// The names of the query's lookup joins.
@@ -53,14 +53,14 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
         triggers: _,
     } = plan.graph().map_err(|error| query_error(error.to_string()))?;
     let mut last = vertices.pop().expect("the placeholder sink is the last vertex");
-    let rows = last.inputs.remove(0);
+    let result_edge = last.inputs.remove(0);
     let prefixed = |step: &str| format!("{name}/{step}");
     for vertex in &mut vertices {
         vertex.name = prefixed(&vertex.name);
     }
     let query = PlannedQuery {
         vertices,
-        rows,
+        result_edge,
         without_watermark: without_watermark.iter().map(|source| prefixed(source)).collect(),
         lookup_joins: lookup_joins.iter().map(|step| prefixed(step)).collect(),
     };

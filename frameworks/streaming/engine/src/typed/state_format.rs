@@ -78,12 +78,12 @@ impl Writer<'_> {
     }
 }
 
-type Written = Result<(), FormatError>;
+type WriteResult = Result<(), FormatError>;
 
 /// Serializes narrow numbers as their 64-bit type.
 macro_rules! widen {
     ($($method:ident($narrow:ty) => $wide:ident;)*) => {
-        $(fn $method(self, value: $narrow) -> Written {
+        $(fn $method(self, value: $narrow) -> WriteResult {
             self.$wide(value.into())
         })*
     };
@@ -104,7 +104,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         false
     }
 
-    fn serialize_bool(self, value: bool) -> Written {
+    fn serialize_bool(self, value: bool) -> WriteResult {
         self.0.push(if value { TRUE } else { FALSE });
         Ok(())
     }
@@ -119,64 +119,64 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         serialize_f32(f32) => serialize_f64;
     }
 
-    fn serialize_i64(self, value: i64) -> Written {
+    fn serialize_i64(self, value: i64) -> WriteResult {
         let negative = value < 0;
         self.0.push(if negative { NEGATIVE } else { UNSIGNED });
         varint::write(if negative { !value } else { value } as u64, self.0);
         Ok(())
     }
 
-    fn serialize_u64(self, value: u64) -> Written {
+    fn serialize_u64(self, value: u64) -> WriteResult {
         self.0.push(UNSIGNED);
         varint::write(value, self.0);
         Ok(())
     }
 
-    fn serialize_f64(self, value: f64) -> Written {
+    fn serialize_f64(self, value: f64) -> WriteResult {
         self.0.push(FLOAT);
         self.0.extend_from_slice(&value.to_le_bytes());
         Ok(())
     }
 
-    fn serialize_char(self, value: char) -> Written {
+    fn serialize_char(self, value: char) -> WriteResult {
         self.serialize_str(value.encode_utf8(&mut [0; 4]))
     }
 
-    fn serialize_str(self, value: &str) -> Written {
+    fn serialize_str(self, value: &str) -> WriteResult {
         self.length_prefixed(TEXT, value.as_bytes());
         Ok(())
     }
 
-    fn serialize_bytes(self, value: &[u8]) -> Written {
+    fn serialize_bytes(self, value: &[u8]) -> WriteResult {
         self.length_prefixed(BYTES, value);
         Ok(())
     }
 
-    fn serialize_none(self) -> Written {
+    fn serialize_none(self) -> WriteResult {
         self.0.push(NONE);
         Ok(())
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> WriteResult {
         self.0.push(SOME);
         value.serialize(self)
     }
 
-    fn serialize_unit(self) -> Written {
+    fn serialize_unit(self) -> WriteResult {
         self.0.push(UNIT);
         Ok(())
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Written {
+    fn serialize_unit_struct(self, _: &'static str) -> WriteResult {
         self.serialize_unit()
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Written {
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> WriteResult {
         self.variant(variant);
         self.serialize_unit()
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Written {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> WriteResult {
         value.serialize(self)
     }
 
@@ -186,7 +186,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         _: u32,
         variant: &'static str,
         value: &T,
-    ) -> Written {
+    ) -> WriteResult {
         self.variant(variant);
         value.serialize(self)
     }
@@ -230,11 +230,11 @@ macro_rules! values {
             type Ok = ();
             type Error = FormatError;
 
-            fn $add<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+            fn $add<T: Serialize + ?Sized>(&mut self, value: &T) -> WriteResult {
                 value.serialize(&mut **self)
             }
 
-            fn end(self) -> Written {
+            fn end(self) -> WriteResult {
                 self.0.push(END);
                 Ok(())
             }
@@ -253,15 +253,15 @@ impl ser::SerializeMap for &mut Writer<'_> {
     type Ok = ();
     type Error = FormatError;
 
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Written {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> WriteResult {
         key.serialize(&mut **self)
     }
 
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> WriteResult {
         value.serialize(&mut **self)
     }
 
-    fn end(self) -> Written {
+    fn end(self) -> WriteResult {
         self.0.push(END);
         Ok(())
     }
@@ -273,12 +273,12 @@ macro_rules! fields {
             type Ok = ();
             type Error = FormatError;
 
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Written {
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> WriteResult {
                 self.length_prefixed(TEXT, key.as_bytes());
                 value.serialize(&mut **self)
             }
 
-            fn end(self) -> Written {
+            fn end(self) -> WriteResult {
                 self.0.push(END);
                 Ok(())
             }

@@ -49,15 +49,15 @@ impl<T> Stream<T> {
 }
 
 impl<T: Record> Stream<T> {
-    /// Adds a stateless step. `rejects` is true if the step can reject rows, which become dead letters.
+    /// Adds a stateless step. `can_reject` is true if the step can reject rows, which become dead letters.
     pub(super) fn stateless<U: Record>(
         &self,
         kind: &'static str,
-        rejects: bool,
+        can_reject: bool,
         make: impl FnOnce(&str) -> Box<dyn Operator> + 'static,
     ) -> Stream<U> {
         let make = Box::new(make);
-        let node = Node::new::<U>(kind, None, &[self.output], Step::Stateless { make, rejects });
+        let node = Node::new::<U>(kind, None, &[self.output], Step::Stateless { make, can_reject });
         Stream::at(&self.nodes, self.nodes.borrow_mut().add(node))
     }
 
@@ -66,8 +66,8 @@ impl<T: Record> Stream<T> {
     /// record.
     pub(super) fn prepare<U: Record>(&self, schema: SchemaRef, make: impl FnMut(&T) -> U + 'static) -> Stream<U> {
         let prepare = Prepare::new(make, schema.clone());
-        let rejects = false;
-        let prepared = self.stateless("key", rejects, |_| Box::new(prepare));
+        let can_reject = false;
+        let prepared = self.stateless("key", can_reject, |_| Box::new(prepare));
         self.nodes.borrow_mut().widen(prepared.output.node, schema);
         prepared
     }
@@ -76,13 +76,13 @@ impl<T: Record> Stream<T> {
     pub(super) fn stateful<K: Record, U: Record>(
         &self,
         kind: &'static str,
-        sides: Rc<SideOutputs>,
+        side_outputs: Rc<SideOutputs>,
         time_requirement: TimeRequirement,
         make: impl FnOnce(&str) -> Box<dyn Operator> + 'static,
     ) -> Stream<U> {
         let step = Step::Operator {
             make: Box::new(make),
-            sides,
+            side_outputs,
             time_requirement,
         };
         let node = Node::keyed::<K>(kind, &[self.output], schema::<U>(), step);
@@ -153,8 +153,8 @@ impl<T: Record> Stream<T> {
 
     /// Reads a side output of the step that produces this stream, or of the last stateful step before it.
     pub fn side<S: Record>(&self, side: Side<S>) -> Stream<S> {
-        let found = self.nodes.borrow().sides(self.output.node);
-        let found = found.and_then(|(node, sides)| Some((node, sides.read(side)?)));
+        let found = self.nodes.borrow().side_outputs(self.output.node);
+        let found = found.and_then(|(node, side_outputs)| Some((node, side_outputs.read(side)?)));
         let Some((node, side_port)) = found else {
             self.nodes.borrow_mut().fail(JobError::Side(side.name().to_owned()));
             let empty = self.clone().filter(|_| false);

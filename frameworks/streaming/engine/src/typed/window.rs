@@ -163,8 +163,8 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         let output = schema::<InWindow<K, A::Results>>();
         let prepare = move |row: &T| (key(row), row.time(), aggregates.arguments(row));
         let keyed = stream.prepare(input.clone(), prepare);
-        let sides = Rc::new(SideOutputs::late(late, input.clone()));
-        keyed.stateful::<K, _>(kind, sides, TimeRequirement::EventTime, move |_| {
+        let side_outputs = Rc::new(SideOutputs::late(late, input.clone()));
+        keyed.stateful::<K, _>(kind, side_outputs, TimeRequirement::EventTime, move |_| {
             operator::<K>(window, &input, output, calls, lateness_ms)
         })
     }

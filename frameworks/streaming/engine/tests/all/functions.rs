@@ -235,11 +235,11 @@ fn an_error_a_panic_or_a_wrong_result_fails_the_job() {
         (unary("panics", |_| panic!("a bug")), "panicked: a bug"),
         (
             unary("short", |numbers| Ok(Arc::new(numbers.slice(0, 0)))),
-            "returned 0 values for",
+            "wrong result length: found 0 values, expected",
         ),
         (
             unary("narrow", |numbers| Ok(Arc::new(Int32Array::new_null(numbers.len())))),
-            "returned an array of Int32, but is declared to return Int64",
+            "wrong result type: expected Int64, found Int32",
         ),
     ] {
         let callee = function.to_string();

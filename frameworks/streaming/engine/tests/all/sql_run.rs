@@ -24,10 +24,10 @@ pub(crate) fn graph(plan: &Plan, memories: &BTreeMap<String, Memory>) -> Graph {
     for place in 0..plan.nodes.len() {
         let node = &plan.nodes[place];
         if matches!(node.kind, Kind::Sink(_)) {
-            let gives_changes = node.inputs.iter().any(|input| plan.nodes[*input].gives_changes());
+            let emits_changelog = node.inputs.iter().any(|input| plan.nodes[*input].emits_changelog());
             let node = &mut plan.nodes[place];
             node.kind = Kind::Union;
-            if gives_changes {
+            if emits_changelog {
                 node.schema = changes::with(&node.schema);
             }
         }

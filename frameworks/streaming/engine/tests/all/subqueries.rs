@@ -75,7 +75,7 @@ fn a_refusal_names_the_cause() {
             "k IN (SELECT id, k FROM b)",
             "has 1 columns, but its subquery returns 2",
         ),
-        ("k = (SELECT id, k FROM b)", "one column, but this one returns 2"),
+        ("k = (SELECT id, k FROM b)", "must return one column, found 2"),
         (
             "(id, k) < ANY (SELECT id, k FROM b)",
             "a row value can only be compared",

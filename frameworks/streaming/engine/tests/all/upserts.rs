@@ -239,7 +239,7 @@ fn a_kafka_sink_with_the_key_of_a_filtered_table_is_told_deletions() {
              CREATE SINK out WITH (connector = 'kafka', brokers = 'localhost:9092', topic = 'out', key = 'id') AS {query}"
         );
         let plan = proffer_stream_engine::sql::plan(&script).unwrap_or_else(|error| panic!("{error}"));
-        plan.nodes[plan.nodes.last().unwrap().inputs[0]].gives_changes()
+        plan.nodes[plan.nodes.last().unwrap().inputs[0]].emits_changelog()
     };
     assert!(retracts("SELECT id, n FROM t WHERE n > 0"));
     assert!(!retracts("SELECT id, n FROM t"));

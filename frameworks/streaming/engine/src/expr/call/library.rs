@@ -217,7 +217,7 @@ impl Expr {
     pub(crate) fn local_time(self, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         match constant_zone(zone, index)? {
             Some(zone) => self.into_local_time(zone),
-            None => self.by_zone(Library::ToLocalTime, zone, index),
+            None => self.convert_time_zone(Library::ToLocalTime, zone, index),
         }
     }
 
@@ -225,11 +225,11 @@ impl Expr {
     pub(in crate::expr) fn utc_time(self, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         match constant_zone(zone, index)? {
             Some(zone) => Ok(self.into_utc(zone)),
-            None => self.by_zone(Library::FromLocalTime, zone, index),
+            None => self.convert_time_zone(Library::FromLocalTime, zone, index),
         }
     }
 
-    fn by_zone(self, function: Library, zone: &Expr, index: usize) -> Result<Expr, CallError> {
+    fn convert_time_zone(self, function: Library, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         let time = ArgumentType::Time.coerce(self, 0, "AT TIME ZONE")?;
         let zone = ArgumentType::Text.coerce(zone.clone(), index, "time zone")?;
         Ok(library(function, vec![time, zone], EVENT_TIME))

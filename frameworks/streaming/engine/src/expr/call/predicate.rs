@@ -14,13 +14,13 @@ impl Expr {
     /// Binds a comparison such as `left = right`.
     pub fn compare(comparison: Comparison, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
-        Ok(nullable_test(Function::Compare(comparison), vec![left, right]))
+        Ok(nullable_predicate(Function::Compare(comparison), vec![left, right]))
     }
 
     /// Binds `left IS DISTINCT FROM right`, or IS NOT DISTINCT FROM if `not` is true. NULL equals NULL.
     pub fn distinct(not: bool, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
-        Ok(definite_test(Function::Distinct { not }, vec![left, right]))
+        Ok(non_null_predicate(Function::Distinct { not }, vec![left, right]))
     }
 
     /// `left AND right`.
@@ -43,12 +43,21 @@ impl Expr {
                 _ => {}
             }
         }
-        Ok(nullable_test(function, vec![left, right]))
+        Ok(nullable_predicate(function, vec![left, right]))
     }
 
     /// `NOT self`.
+    pub fn logical_not(self) -> Result<Expr, CallError> {
+        Ok(nullable_predicate(
+            Function::Not,
+            vec![self.condition(0, &Function::Not)?],
+        ))
+    }
+
+    /// The former name of [`Self::logical_not`].
+    #[deprecated(note = "renamed to `logical_not`")]
     pub fn opposite(self) -> Result<Expr, CallError> {
-        Ok(nullable_test(Function::Not, vec![self.condition(0, &Function::Not)?]))
+        self.logical_not()
     }
 
     fn condition(self, argument: usize, function: &Function) -> Result<Expr, CallError> {
@@ -64,13 +73,13 @@ impl Expr {
 
     /// `self IS NULL`.
     pub fn is_null(self) -> Expr {
-        definite_test(Function::IsNull, vec![self])
+        non_null_predicate(Function::IsNull, vec![self])
     }
 
     /// `self IS TRUE`, or `self IS FALSE`.
     pub fn is(self, truth: bool) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Is(truth))?;
-        Ok(definite_test(Function::Is(truth), vec![condition]))
+        Ok(non_null_predicate(Function::Is(truth), vec![condition]))
     }
 
     /// `self IN (list)`.
@@ -120,13 +129,13 @@ impl Expr {
 }
 
 /// Builds a Boolean call that can be NULL only if an operand can.
-fn nullable_test(function: Function, operands: Vec<Expr>) -> Expr {
+fn nullable_predicate(function: Function, operands: Vec<Expr>) -> Expr {
     let nullable = operands.iter().any(Expr::nullable);
     Expr::new_call(function, operands, DataType::Boolean, nullable)
 }
 
 /// Builds a Boolean call that is never NULL.
-fn definite_test(function: Function, operands: Vec<Expr>) -> Expr {
+fn non_null_predicate(function: Function, operands: Vec<Expr>) -> Expr {
     Expr::new_call(function, operands, DataType::Boolean, false)
 }
 

@@ -59,13 +59,13 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
 }
 
 impl Expr {
-    /// Binds `self LIKE pattern`, or ILIKE if `any_case` is true.
+    /// Binds `self LIKE pattern`, or ILIKE if `ignore_case` is true.
     ///
     /// # Errors
     /// The operand is not a VARCHAR, or the pattern is not a valid string literal.
-    pub fn like(self, pattern: &Expr, escape: Option<char>, any_case: bool) -> Result<Expr, CallError> {
+    pub fn like(self, pattern: &Expr, escape: Option<char>, ignore_case: bool) -> Result<Expr, CallError> {
         let pattern = constant_text(pattern, 1, "the pattern of LIKE")?;
-        let matcher = Matcher::like(&pattern, escape, any_case).map_err(|message| CallError::at(1, message))?;
+        let matcher = Matcher::like(&pattern, escape, ignore_case).map_err(|message| CallError::at(1, message))?;
         matches(self, matcher)
     }
 

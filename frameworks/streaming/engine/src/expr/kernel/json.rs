@@ -81,7 +81,7 @@ pub(super) fn exists(json: StringOperand<'_>, steps: &[Step], rows: usize) -> Ar
 /// Evaluates STR_TO_MAP: appends the JSON object for a text like `a=1,b=2`. `pairs` matches the separator between
 /// pairs, and `keys` the separator between a key and its value. A key without a separator has the value NULL, and empty
 /// pairs are skipped.
-pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, out: &mut String) -> Option<()> {
+pub(super) fn str_to_map(text: &str, pairs: &Matcher, keys: &Matcher, out: &mut String) -> Option<()> {
     let (pairs, keys) = (pairs.as_regex()?, keys.as_regex()?);
     let entries = pairs.split(text).filter(|pair| !pair.is_empty()).map(|pair| {
         let mut parts = keys.splitn(pair, 2);

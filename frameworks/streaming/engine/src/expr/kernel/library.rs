@@ -34,7 +34,7 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
             json_path::json_exists(text, &[]).then(|| out.push_str(text.trim()))
         }),
         Library::JsonExists(steps) => json::exists(operands[0].texts(), steps, rows),
-        Library::StrToMap(pairs, keys) => texts(rows, |row, out| json::map_of(text(0, row)?, pairs, keys, out)),
+        Library::StrToMap(pairs, keys) => texts(rows, |row, out| json::str_to_map(text(0, row)?, pairs, keys, out)),
         Library::MapKeys => json::map_entries(operands[0].texts(), /* wants_keys */ true, rows),
         Library::MapValues => json::map_entries(operands[0].texts(), /* wants_keys */ false, rows),
         Library::ArrayDistinct => {
@@ -63,13 +63,13 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
             let decoded = (0..rows).map(|row| base64(text(0, row)?.as_bytes()));
             Arc::new(decoded.collect::<BinaryArray>())
         }
-        Library::ToLocalTime => by_zone(operands, rows, Zone::to_local),
-        Library::FromLocalTime => by_zone(operands, rows, Zone::to_utc),
+        Library::ToLocalTime => convert_time_zone(operands, rows, Zone::to_local),
+        Library::FromLocalTime => convert_time_zone(operands, rows, Zone::to_utc),
     }
 }
 
 /// Converts timestamps by the zones that the second operand names. An unknown zone yields NULL.
-fn by_zone(operands: &[Operand], rows: usize, convert: fn(&Zone, i64) -> Option<i64>) -> ArrayRef {
+fn convert_time_zone(operands: &[Operand], rows: usize, convert: fn(&Zone, i64) -> Option<i64>) -> ArrayRef {
     let (times, names) = (operands[0].values::<TimestampMillisecondType>(), operands[1].texts());
     let mut zones: HashMap<&str, Option<Zone>> = HashMap::new();
     let converted = (0..rows).map(|row| {

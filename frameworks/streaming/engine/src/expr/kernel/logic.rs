@@ -13,7 +13,7 @@ use arrow_schema::ArrowError;
 use arrow_select::nullif::nullif;
 use arrow_select::zip::zip;
 
-use super::three_valued::{and, is, is_known, not, or};
+use super::three_valued::{and, is, is_not_null, not, or};
 use super::{Operand, Values};
 use crate::batch::DataType;
 use crate::compare;
@@ -28,7 +28,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
         Function::And => into_array(Ok(and(&operands[0].to_booleans(rows), &operands[1].to_booleans(rows)))),
         Function::Or => into_array(Ok(or(&operands[0].to_booleans(rows), &operands[1].to_booleans(rows)))),
         Function::Not => into_array(Ok(not(&operands[0].to_booleans(rows)))),
-        Function::IsNull => into_array(Ok((!&is_known(&operands[0].array)).into())),
+        Function::IsNull => into_array(Ok((!&is_not_null(&operands[0].array)).into())),
         Function::Is(truth) => into_array(Ok(is(&operands[0].to_booleans(rows), *truth).into())),
         Function::In(set) => Ok(Arc::new(in_set(set, &operands[0], rows)) as ArrayRef),
         Function::Case => case(operands, rows),
@@ -177,7 +177,7 @@ fn coalesce(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
             result = operand.clone();
             continue;
         }
-        let is_present = is_known(&operand.to_array(rows)).into();
+        let is_present = is_not_null(&operand.to_array(rows)).into();
         result = Operand::rows(zip(&is_present, operand.datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.to_array(rows))
@@ -192,7 +192,7 @@ fn greatest(greatest: bool, operands: &[Operand], rows: usize) -> Result<ArrayRe
     let mut result = Operand::rows(operands[0].to_array(rows));
     for operand in &operands[1..] {
         let is_better = is(&compare(comparison, operand, &result, rows)?, true);
-        let replace = (&is_better | &!&is_known(&result.array)).into();
+        let replace = (&is_better | &!&is_not_null(&result.array)).into();
         result = Operand::rows(zip(&replace, operand.datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.array)

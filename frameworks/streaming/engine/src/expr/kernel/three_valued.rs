@@ -15,7 +15,7 @@ pub(super) fn is(condition: &BooleanArray, truth: bool) -> BooleanBuffer {
     }
 }
 
-pub(super) fn is_known(array: &dyn Array) -> BooleanBuffer {
+pub(super) fn is_not_null(array: &dyn Array) -> BooleanBuffer {
     let nulls = array.logical_nulls();
     nulls.map_or_else(|| BooleanBuffer::new_set(array.len()), NullBuffer::into_inner)
 }

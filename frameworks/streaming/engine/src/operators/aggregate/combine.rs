@@ -61,7 +61,7 @@ struct PartialSlice {
 
 /// Returns true if an aggregate may be combined. Its result must be bit-identical for any order and partitioning of the
 /// input.
-fn is_exact((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
+fn is_order_independent((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
     match aggregate.function {
         Function::Count | Function::Min | Function::Max | Function::ApproximatePercentile(_) => true,
         // DISTINCT aggregates keep all their values, so combining saves little.
@@ -85,7 +85,7 @@ impl Combine {
     /// Creates a combiner if all aggregates allow it. `slicing` has the time column and the slices of a windowed
     /// aggregation.
     pub(super) fn combiner(spec: &AggregateSpec, slicing: Option<(usize, Slices)>) -> Option<Combiner> {
-        if !spec.aggregates.iter().all(is_exact) {
+        if !spec.aggregates.iter().all(is_order_independent) {
             return None;
         }
         let keys = spec.key_types.iter().enumerate();
@@ -171,7 +171,7 @@ impl Combine {
         for slots in slots.chunks(ROWS_MAX) {
             let mut columns = pane.groups.columns(slots);
             let slices = TimestampMillisecondArray::from(vec![slice; slots.len()]);
-            columns.extend([Arc::new(slices) as ArrayRef, Arc::new(pane.combined(slots))]);
+            columns.extend([Arc::new(slices) as ArrayRef, Arc::new(pane.serialize_partials(slots))]);
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
             output.emit_to(PARTIALS_PORT, batch.expect("the columns match the schema"));
         }

@@ -58,7 +58,7 @@ enum Slicing {
     /// By the event time in the column `time`.
     Event { time: usize, slices: Slices },
     /// By processing time.
-    Clock { slices: Slices },
+    ProcessingTime { slices: Slices },
     /// No window: all rows are in one slice.
     Unwindowed,
 }
@@ -120,7 +120,7 @@ impl WindowAggregate {
                 time,
                 slices: Slices::hop(size_ms, slide_ms),
             },
-            Window::Processing { size_ms } => Slicing::Clock {
+            Window::Processing { size_ms } => Slicing::ProcessingTime {
                 slices: Slices::tumble(size_ms, 0),
             },
             Window::Global | Window::All => Slicing::Unwindowed,
@@ -145,7 +145,7 @@ impl WindowAggregate {
 
     fn slices(&self) -> Option<Slices> {
         match self.slicing {
-            Slicing::Event { slices, .. } | Slicing::Clock { slices } => Some(slices),
+            Slicing::Event { slices, .. } | Slicing::ProcessingTime { slices } => Some(slices),
             Slicing::Unwindowed => None,
         }
     }
@@ -175,7 +175,7 @@ impl WindowAggregate {
         if batch.num_rows() == 0 {
             return;
         }
-        if changes::are_in(&self.schema) {
+        if changes::has_operation_column(&self.schema) {
             self.emit_late_updates(slices, slice, &batch, DELETE, output);
         }
         self.update(slice, &batch);
@@ -320,7 +320,7 @@ impl WindowAggregate {
                 columns.extend([bound(window), bound(slices.end_of_window(window))]);
             }
             columns.extend(pane.results(slots));
-            if changes::are_in(&self.schema) {
+            if changes::has_operation_column(&self.schema) {
                 columns.push(Arc::new(Int8Array::from(vec![operation; slots.len()])));
             }
             // DISTINCT of constants has no columns.
@@ -407,7 +407,7 @@ impl Operator for WindowAggregate {
                     }
                 }
             }
-            Slicing::Clock { slices } => self.process_slice(slices.slice_of(self.now), batch, output),
+            Slicing::ProcessingTime { slices } => self.process_slice(slices.slice_of(self.now), batch, output),
             Slicing::Unwindowed => self.process_slice(0, batch, output),
         }
         Ok(())
@@ -417,7 +417,7 @@ impl Operator for WindowAggregate {
         match self.slicing {
             Slicing::Event { slices, .. } if watermark >= self.next_deadline => self.advance(slices, watermark, output),
             Slicing::Event { .. } => self.watermark = watermark,
-            Slicing::Clock { slices } if watermark == END => self.advance(slices, watermark, output),
+            Slicing::ProcessingTime { slices } if watermark == END => self.advance(slices, watermark, output),
             Slicing::Unwindowed if watermark == END => {
                 let empty_pane = (self.is_scalar && self.owns_scalar_group).then(|| Pane::with_empty_group(&self.spec));
                 let pane = self.panes.remove(&0).or(empty_pane);
@@ -430,14 +430,14 @@ impl Operator for WindowAggregate {
                 }
                 self.watermark = END;
             }
-            Slicing::Clock { .. } | Slicing::Unwindowed => {}
+            Slicing::ProcessingTime { .. } | Slicing::Unwindowed => {}
         }
         self.restored_watermarks.release(watermark);
         Ok(())
     }
 
     fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, OperatorError> {
-        let Slicing::Clock { slices } = self.slicing else {
+        let Slicing::ProcessingTime { slices } = self.slicing else {
             return Ok(None);
         };
         self.now = self.now.max(now_ms);
@@ -454,7 +454,7 @@ impl Operator for WindowAggregate {
             Slicing::Event { time, slices } => Some((time, slices)),
             // Without aggregates (DISTINCT), each new group is emitted at once, so there is no combiner.
             Slicing::Unwindowed if !self.spec.aggregates.is_empty() => None,
-            Slicing::Clock { .. } | Slicing::Unwindowed => return None,
+            Slicing::ProcessingTime { .. } | Slicing::Unwindowed => return None,
         };
         (self.lateness_ms == 0).then(|| Combine::combiner(&self.spec, slicing))?
     }

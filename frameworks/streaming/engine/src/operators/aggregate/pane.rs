@@ -100,8 +100,8 @@ impl Pane {
     /// Adds rows to their groups.
     pub(super) fn update(&mut self, spec: &AggregateSpec, input: &Input<'_>) {
         self.find(&columns_of(input.batch, &spec.keys), input.hashes);
-        self.mark();
-        self.compute(spec, input);
+        self.mark_batch_changed();
+        self.accumulate(spec, input);
     }
 
     /// Looks up the group of each row, and creates missing groups.
@@ -111,7 +111,7 @@ impl Pane {
     }
 
     /// Updates the accumulators of the groups that [`Pane::find`] looked up.
-    pub(super) fn compute(&mut self, spec: &AggregateSpec, input: &Input<'_>) {
+    pub(super) fn accumulate(&mut self, spec: &AggregateSpec, input: &Input<'_>) {
         let column = |column: usize| input.batch.column(column);
         for (accumulator, (aggregate, _)) in self.accumulators.iter_mut().zip(&spec.aggregates) {
             let rows = AccumulatorInput {
@@ -147,7 +147,7 @@ impl Pane {
     }
 
     /// Serializes the accumulators of `slots`, for [`Pane::merge_combined`] on another worker.
-    pub(super) fn combined(&self, slots: &[u32]) -> BinaryArray {
+    pub(super) fn serialize_partials(&self, slots: &[u32]) -> BinaryArray {
         let mut builder = BinaryBuilder::with_capacity(slots.len(), slots.len() * 8 * self.accumulators.len());
         let mut bytes = Vec::new();
         for &slot in slots {
@@ -169,7 +169,7 @@ impl Pane {
         partials: &BinaryArray,
     ) -> Option<()> {
         self.find(keys, hashes);
-        self.mark();
+        self.mark_batch_changed();
         self.merge_partials(spec, partials)
     }
 
@@ -188,7 +188,7 @@ impl Pane {
     }
 
     /// Marks the groups of the last batch as changed.
-    fn mark(&mut self) {
+    fn mark_batch_changed(&mut self) {
         if self.changed_count < self.changed.len() {
             for &slot in &self.slots {
                 let changed = std::mem::replace(&mut self.changed[slot as usize], true);
@@ -197,8 +197,8 @@ impl Pane {
         }
     }
 
-    /// Like [`Pane::mark`], and returns the slots that were not marked before.
-    pub(super) fn mark_new(&mut self) -> Vec<u32> {
+    /// Like [`Pane::mark_batch_changed`], and returns the slots that were not marked before.
+    pub(super) fn mark_newly_changed(&mut self) -> Vec<u32> {
         if self.changed_count == self.changed.len() {
             return Vec::new();
         }
@@ -208,7 +208,7 @@ impl Pane {
         new
     }
 
-    pub(super) fn mark_all(&mut self, slots: &[u32]) {
+    pub(super) fn mark_changed(&mut self, slots: &[u32]) {
         for &slot in slots {
             let changed = std::mem::replace(&mut self.changed[slot as usize], true);
             self.changed_count += usize::from(!changed);

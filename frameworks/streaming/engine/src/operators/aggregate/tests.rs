@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
-use crate::operators::testing::{Between, Instances, between};
+use crate::operators::testing::{Instances, TestAction, between};
 use crate::plan::Function;
 
 #[derive(Debug, Clone)]
@@ -235,12 +235,12 @@ proptest! {
             combined.first(worker, |first, output| first.batch(0, batch(&rows, text), output));
             all.extend(rows);
             match between {
-                Between::Ahead(ahead) => {
+                TestAction::Ahead(ahead) => {
                     combined.first(ahead % 3, |first, output| first.watermark(now - 6, output));
                     continue;
                 }
-                Between::Nothing => combined.watermark(now - 6),
-                Between::Snapshot(_) | Between::Restart(_) => combined.end_epoch(),
+                TestAction::Nothing => combined.watermark(now - 6),
+                TestAction::Snapshot(_) | TestAction::Restart(_) => combined.end_epoch(),
             }
             combined.owners.between(&between, now - 6);
         }

@@ -81,7 +81,7 @@ impl UpdatingAggregate {
         is_scalar: bool,
         ttl_ms: Option<i64>,
     ) -> UpdatingAggregate {
-        let operation = changes::are_in(input).then(|| input.fields().len() - 1);
+        let operation = changes::has_operation_column(input).then(|| input.fields().len() - 1);
         let mut spec = AggregateSpec::new(input, keys, aggregates, operation.is_some());
         if operation.is_some() {
             // A hidden COUNT(*) shows when a group becomes empty.
@@ -114,7 +114,7 @@ impl UpdatingAggregate {
     /// Saves the previous results of the groups that the current batch changes for the first time in this epoch.
     /// `old_group_count` is the number of groups before the batch.
     fn save_previous(&mut self, old_group_count: usize) {
-        let changed = self.pane.mark_new();
+        let changed = self.pane.mark_newly_changed();
         let existed = |slot: &u32| {
             let is_deleted = self.updated_at.get(*slot as usize) == Some(&DELETED);
             (*slot as usize) < old_group_count && !is_deleted
@@ -147,7 +147,7 @@ impl UpdatingAggregate {
         let Some(expiry) = &mut self.expiry else { return };
         for slots in expiry.take_expired(&mut self.updated_at).chunks(ROWS_MAX) {
             self.save_results(slots.to_vec());
-            self.pane.mark_all(slots);
+            self.pane.mark_changed(slots);
             for &slot in slots {
                 self.pane.reset(slot, &self.empty_state);
             }
@@ -326,7 +326,7 @@ impl Operator for UpdatingAggregate {
             times: &[],
             operations: operations.map_or(&[], |operations| operations.values()),
         };
-        self.pane.compute(&self.spec, &input);
+        self.pane.accumulate(&self.spec, &input);
         Ok(())
     }
 
@@ -378,7 +378,7 @@ impl Operator for UpdatingAggregate {
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
         for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
             let group_slots: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
             let updated_at = self.update_times(&group_slots);

@@ -52,13 +52,13 @@ pub(super) struct JoinBuffer {
     expiry_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
     first_live: u32,
     /// The number of the first row that has not been written to a snapshot.
-    unwritten: u32,
+    first_dirty_row: u32,
     /// Rows that an earlier snapshot stored as unmatched, and that have since found a match.
     newly_matched: Vec<u32>,
     /// True if a compaction has invalidated the row numbers in earlier snapshots.
     renumbered: bool,
     /// The size at which to scan for expired rows in the middle of the buffer.
-    sweep_at: usize,
+    sweep_threshold: usize,
 }
 
 impl JoinBuffer {
@@ -72,15 +72,15 @@ impl JoinBuffer {
             matched: Vec::new(),
             expiry_queue: BinaryHeap::new(),
             first_live: NONE + 1,
-            unwritten: NONE + 1,
+            first_dirty_row: NONE + 1,
             newly_matched: Vec::new(),
             renumbered: false,
-            sweep_at: 4 * ROWS_MAX,
+            sweep_threshold: 4 * ROWS_MAX,
         }
     }
 
     /// Drops all rows, and makes every later row expire at once. The next snapshot must replace the earlier ones.
-    pub(super) fn close(&mut self) {
+    pub(super) fn stop_buffering(&mut self) {
         *self = JoinBuffer::new(EventTime::MIN, self.outer);
         self.renumbered = true;
     }
@@ -93,7 +93,7 @@ impl JoinBuffer {
     }
 
     /// Returns the key hash if all rows appear to have the same one. Checks only the first, middle and last row.
-    pub(super) fn only_hash(&self) -> Option<u64> {
+    pub(super) fn uniform_hash(&self) -> Option<u64> {
         let last = self.len().checked_sub(1)?;
         let hash = |offset: usize| self.link(self.first_live + offset as u32).hash;
         (hash(0) == hash(last) && hash(0) == hash(last / 2)).then(|| hash(0))
@@ -120,7 +120,7 @@ impl JoinBuffer {
         &self.links[self.ring_index(row)]
     }
 
-    /// The newest row in the bucket of a hash. Check it with [`JoinBuffer::has`].
+    /// The newest row in the bucket of a hash. Check it with [`JoinBuffer::contains`].
     pub(super) fn newest(&self, hash: u64) -> u32 {
         // There are as many buckets as links, possibly none.
         let mask = self.heads.len().wrapping_sub(1);
@@ -132,7 +132,7 @@ impl JoinBuffer {
     }
 
     /// Returns true if `row` has not been evicted.
-    pub(super) fn has(&self, row: u32) -> bool {
+    pub(super) fn contains(&self, row: u32) -> bool {
         row >= self.first_live
     }
 
@@ -223,7 +223,7 @@ impl JoinBuffer {
 
     pub(super) fn set_matched(&mut self, row: u32) {
         let ring_index = self.ring_index(row);
-        if self.outer && !std::mem::replace(&mut self.matched[ring_index], true) && row < self.unwritten {
+        if self.outer && !std::mem::replace(&mut self.matched[ring_index], true) && row < self.first_dirty_row {
             self.newly_matched.push(row);
         }
     }
@@ -252,12 +252,12 @@ impl JoinBuffer {
         if self.first_live > previous {
             self.rows.drop_before(self.first_live);
         }
-        if self.len() < self.sweep_at {
+        if self.len() < self.sweep_threshold {
             return Ok(());
         }
         let is_live = |row: &u32| !self.is_expired(self.link(*row).time, watermark);
         let live_count = self.rows().filter(is_live).count();
-        self.sweep_at = (2 * live_count).max(4 * ROWS_MAX);
+        self.sweep_threshold = (2 * live_count).max(4 * ROWS_MAX);
         if live_count < self.len() / 2 {
             self.compact(|_, end| end > watermark)?;
         }
@@ -289,8 +289,8 @@ impl JoinBuffer {
                 }
             }
         }
-        new.sweep_at = self.sweep_at;
-        new.unwritten = new.first_live + rows.partition_point(|&row| row < self.unwritten) as u32;
+        new.sweep_threshold = self.sweep_threshold;
+        new.first_dirty_row = new.first_live + rows.partition_point(|&row| row < self.first_dirty_row) as u32;
         new.renumbered = self.outer;
         *self = new;
         Ok(())
@@ -303,13 +303,13 @@ impl JoinBuffer {
 
     /// Returns the rows to snapshot (all, or the new ones) in batches with their first row number, and marks them as
     /// written.
-    pub(super) fn take_unwritten(&mut self, all: bool) -> Vec<(u32, RecordBatch)> {
+    pub(super) fn take_dirty_rows(&mut self, all: bool) -> Vec<(u32, RecordBatch)> {
         let from = if all {
             self.first_live
         } else {
-            self.unwritten.max(self.first_live)
+            self.first_dirty_row.max(self.first_live)
         };
-        self.unwritten = self.rows.end();
+        self.first_dirty_row = self.rows.end();
         self.renumbered = false;
         self.rows.batches_from(from).collect()
     }

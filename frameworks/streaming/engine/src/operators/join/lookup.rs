@@ -156,7 +156,10 @@ impl Operator for LookupJoin {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let table = &self.table;
-        let slots = table.unsaved(writer.is_base()).into_iter().map(|(_, slot)| slot);
+        let slots = table
+            .slots_to_snapshot(writer.is_base())
+            .into_iter()
+            .map(|(_, slot)| slot);
         let (present, deleted): (Vec<u32>, Vec<u32>) = slots.partition(|slot| table.has_row(*slot));
         for (tag, slots) in [(PRESENT, present), (DELETED, deleted)] {
             for slots in slots.chunks(ROWS_MAX) {
@@ -165,7 +168,7 @@ impl Operator for LookupJoin {
                     .serialize(&table.batch(slots)?, &hashes, tag, writer, |_, _| {});
             }
         }
-        self.table.mark_saved();
+        self.table.clear_dirty();
         Ok(())
     }
 

@@ -85,7 +85,7 @@ impl Matcher {
         let newest = probe.hashes.iter().map(|&hash| other_side.newest(hash));
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.clear();
-        candidates.extend((0..).zip(newest).filter(|(_, row)| other_side.has(*row)));
+        candidates.extend((0..).zip(newest).filter(|(_, row)| other_side.contains(*row)));
         // Advance all chains in lockstep, so that their cache misses overlap.
         while !candidates.is_empty() {
             // Prefetch the links. No branch depends on these loads, so the CPU can issue them in parallel.
@@ -104,7 +104,7 @@ impl Matcher {
                     }
                 }
                 *row = other_side.older(*row);
-                other_side.has(*row)
+                other_side.contains(*row)
             });
             if self.hash_matches.len() >= ROWS_MAX {
                 self.emit(probe, other_side, matched, output)?;
@@ -201,7 +201,7 @@ impl Matcher {
 }
 
 /// Returns true if the keys of all rows have this hash.
-pub(super) fn has_only_hash(batch: &RecordBatch, keys: &[usize], hash: u64) -> bool {
+pub(super) fn has_uniform_hash(batch: &RecordBatch, keys: &[usize], hash: u64) -> bool {
     let mut hashes = Vec::new();
     key::hashes(batch, keys, &mut hashes);
     hashes.iter().all(|other| *other == hash)

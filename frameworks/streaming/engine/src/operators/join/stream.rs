@@ -19,7 +19,7 @@ use arrow_array::types::TimestampMillisecondType;
 
 use super::JoinSpec;
 use super::buffer::JoinBuffer;
-use super::probe::{LEFT, Matcher, ProbeBatch, has_only_hash, split, split_nulls};
+use super::probe::{LEFT, Matcher, ProbeBatch, has_uniform_hash, split, split_nulls};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
 use crate::key::{self, KeyGroup};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
@@ -52,7 +52,7 @@ pub struct StreamJoin {
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
     /// True after a restore, until the rows that had already expired are dropped.
-    restored: bool,
+    needs_finish_restore: bool,
     hashes: Vec<u64>,
 }
 
@@ -101,7 +101,7 @@ impl Side {
     /// Writes the rows added since the last snapshot, or all rows for a full (base) snapshot.
     fn snapshot(&mut self, tag: u8, writer: &mut Writer, hashes: &mut Vec<u64>) {
         let changed = self.buffer.take_newly_matched();
-        for (first, batch) in self.buffer.take_unwritten(writer.is_base()) {
+        for (first, batch) in self.buffer.take_dirty_rows(writer.is_base()) {
             key::hashes(&batch, &self.keys, hashes);
             self.codec.serialize(&batch, hashes, tag, writer, |row, bytes| {
                 if self.outer {
@@ -112,7 +112,7 @@ impl Side {
             });
         }
         if !writer.is_base() {
-            for row in changed.into_iter().filter(|&row| self.buffer.has(row)) {
+            for row in changed.into_iter().filter(|&row| self.buffer.contains(row)) {
                 writer.block(key::group(self.buffer.link(row).hash), |bytes| {
                     bytes.push(tag | MATCHED);
                     bytes.extend_from_slice(&row.to_le_bytes());
@@ -158,7 +158,7 @@ impl StreamJoin {
             delay_ms,
             watermark: BEGINNING,
             restored_watermarks: RestoredWatermarks::default(),
-            restored: false,
+            needs_finish_restore: false,
             hashes: Vec::new(),
         }
     }
@@ -184,7 +184,7 @@ impl StreamJoin {
     /// After a restore, drops the rows that had expired before the snapshot.
     fn finish_restore(&mut self) -> Result<(), OperatorError> {
         let restored_watermarks = &self.restored_watermarks;
-        if !std::mem::take(&mut self.restored) || restored_watermarks.is_empty() {
+        if !std::mem::take(&mut self.needs_finish_restore) || restored_watermarks.is_empty() {
             return Ok(());
         }
         for side in &mut self.sides {
@@ -294,8 +294,8 @@ impl Operator for StreamJoin {
     fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
         let (own, other_side) = (&self.sides[port], &self.sides[1 - port].buffer);
         // The time bounds of an interval join rule out most buffered rows.
-        match other_side.only_hash() {
-            Some(hash) if own.time_bounds.is_none() && has_only_hash(batch, &own.keys, hash) => other_side.len(),
+        match other_side.uniform_hash() {
+            Some(hash) if own.time_bounds.is_none() && has_uniform_hash(batch, &own.keys, hash) => other_side.len(),
             _ => 0,
         }
     }
@@ -307,7 +307,7 @@ impl Operator for StreamJoin {
     fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
         self.emit_expired(1 - port, END, output)?;
-        self.sides[1 - port].buffer.close();
+        self.sides[1 - port].buffer.stop_buffering();
         self.sides[port].buffer.seal();
         Ok(())
     }
@@ -323,7 +323,7 @@ impl Operator for StreamJoin {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.finish_restore()?;
         if self.sides.iter().any(|side| side.buffer.is_renumbered()) {
-            writer.replace();
+            writer.force_base();
         }
         self.restored_watermarks.snapshot(self.watermark, writer);
         for (number, side) in self.sides.iter_mut().enumerate() {
@@ -333,7 +333,7 @@ impl Operator for StreamJoin {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        self.restored = true;
+        self.needs_finish_restore = true;
         self.restored_watermarks.restore(part)?;
         let mut restored_rows = [RestoredRows::default(), RestoredRows::default()];
         for (group, block) in &part.blocks {

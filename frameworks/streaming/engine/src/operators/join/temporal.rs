@@ -34,8 +34,8 @@ use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
 /// The tag bytes of the blocks in a snapshot.
-const VERSIONS: u8 = 0;
-const WAITING: u8 = 1;
+const VERSIONS_TAG: u8 = 0;
+const BUFFERED_ROWS_TAG: u8 = 1;
 
 type Row = Box<[u8]>;
 
@@ -54,7 +54,7 @@ pub struct TemporalJoin {
     changed: Vec<bool>,
     /// The stream rows that wait for the watermark, by event time. Each entry has the hash of the key, the row, and
     /// whether the row has been written to a snapshot.
-    waiting: BTreeMap<EventTime, Vec<(u64, Row, bool)>>,
+    buffered_rows: BTreeMap<EventTime, Vec<(u64, Row, bool)>>,
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
@@ -85,7 +85,7 @@ impl TemporalJoin {
             groups: Groups::new(&types_of(right, &spec.keys[1])),
             versions: Vec::new(),
             changed: Vec::new(),
-            waiting: BTreeMap::new(),
+            buffered_rows: BTreeMap::new(),
             watermark: BEGINNING,
             restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
@@ -139,7 +139,7 @@ impl TemporalJoin {
             match time.filter(|time| *time > self.restored_watermarks.effective(self.watermark, hash)) {
                 Some(time) => {
                     let row = rows.row(row).as_ref().into();
-                    self.waiting.entry(time).or_default().push((hash, row, false));
+                    self.buffered_rows.entry(time).or_default().push((hash, row, false));
                 }
                 None => late.push(row as u32),
             }
@@ -177,9 +177,12 @@ impl TemporalJoin {
     }
 
     fn deserialize(&mut self, tag: u8, reader: &mut Reader<'_>) -> Option<()> {
-        if tag == WAITING {
+        if tag == BUFFERED_ROWS_TAG {
             let (time, hash, row) = (reader.i64()?, reader.u64()?, reader.bytes()?);
-            self.waiting.entry(time).or_default().push((hash, row.into(), true));
+            self.buffered_rows
+                .entry(time)
+                .or_default()
+                .push((hash, row.into(), true));
             return Some(());
         }
         let slot = self.groups.deserialize(reader)? as usize;
@@ -215,7 +218,7 @@ impl Operator for TemporalJoin {
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         let mut due = Vec::new();
-        while let Some(entry) = self.waiting.first_entry()
+        while let Some(entry) = self.buffered_rows.first_entry()
             && *entry.key() <= watermark
         {
             let (time, mut rows) = entry.remove_entry();
@@ -242,7 +245,7 @@ impl Operator for TemporalJoin {
         self.restored_watermarks.snapshot(self.watermark, writer);
         let all = writer.is_base();
         let slots = self.groups.slots_to_write(&self.changed, all);
-        write_blocks(writer, &slots, &[VERSIONS], |slot, bytes| {
+        write_blocks(writer, &slots, &[VERSIONS_TAG], |slot, bytes| {
             let versions = &self.versions[slot as usize];
             self.groups.serialize(slot as usize, bytes);
             bytes.extend_from_slice(&(versions.len() as u32).to_le_bytes());
@@ -252,10 +255,10 @@ impl Operator for TemporalJoin {
             }
         });
         self.changed.fill(false);
-        for (time, rows) in &mut self.waiting {
+        for (time, rows) in &mut self.buffered_rows {
             for (hash, row, _) in rows.iter().filter(|(.., written)| all || !written) {
                 writer.block(key::group(*hash), |bytes| {
-                    bytes.push(WAITING);
+                    bytes.push(BUFFERED_ROWS_TAG);
                     bytes.extend_from_slice(&time.to_le_bytes());
                     bytes.extend_from_slice(&hash.to_le_bytes());
                     put_bytes(bytes, row);
@@ -276,7 +279,7 @@ impl Operator for TemporalJoin {
 
     fn state_bytes(&self) -> usize {
         let versions = self.versions.iter().flatten().map(|(_, row)| 32 + row.len());
-        let waiting = self.waiting.values().flatten().map(|(_, row, _)| 40 + row.len());
-        self.groups.bytes() + versions.chain(waiting).sum::<usize>()
+        let buffered_rows = self.buffered_rows.values().flatten().map(|(_, row, _)| 40 + row.len());
+        self.groups.bytes() + versions.chain(buffered_rows).sum::<usize>()
     }
 }

@@ -10,7 +10,7 @@ use super::window::{self, WindowJoin};
 use super::*;
 use crate::batch::{DataType, END, EVENT_TIME, Field, Schema};
 use crate::changes;
-use crate::operators::testing::{Instances, Written, between};
+use crate::operators::testing::{Instances, SnapshotPart, between};
 use crate::operators::{Operator, Output};
 
 /// A row of either side, assigned to a 10 ms window.
@@ -125,7 +125,7 @@ type Step = (
     usize,
     Vec<(i64, Option<i64>, Option<bool>)>,
     i64,
-    crate::operators::testing::Between,
+    crate::operators::testing::TestAction,
 );
 
 /// Random steps: rows of one side at most 10 ms out of order, a time advance, and an action.
@@ -434,7 +434,7 @@ fn versioned_state_that_was_recorded_is_read() {
         recorded.snapshot(true);
         std::fs::write(path, serde_json::to_string(&recorded.written()).unwrap()).unwrap();
     }
-    let written: Vec<Written> = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+    let written: Vec<SnapshotPart> = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let mut instances = Instances::new(make, vec![vec![1], vec![1]], 1);
     instances.restore(&written, 3);
     instances.batch(0, &batch(&[row(15), row(25), row(35)]));

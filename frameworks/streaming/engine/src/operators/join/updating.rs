@@ -22,7 +22,7 @@ use arrow_select::take::take_record_batch;
 
 use super::JoinSpec;
 use super::changelog_side::SideRows;
-use super::probe::{LEFT, Matcher, has_only_hash, split_nulls};
+use super::probe::{LEFT, Matcher, has_uniform_hash, split_nulls};
 use crate::batch::{BEGINNING, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
@@ -48,7 +48,7 @@ struct Side {
     format: RowFormat,
     rows: SideRows,
     /// Changes since the last snapshot: slot, row, count increment and arrival time.
-    unwritten: Vec<(u32, Box<[u8]>, i32, u32)>,
+    dirty_rows: Vec<(u32, Box<[u8]>, i32, u32)>,
     expiry: Option<Expiry>,
 }
 
@@ -64,7 +64,7 @@ pub struct UpdatingJoin {
     /// The TTL cutoff of each key group in the restored snapshot. Cutoffs are stored like watermarks.
     restored_cutoffs: RestoredWatermarks,
     ttl_cutoff: i64,
-    restored: bool,
+    needs_finish_restore: bool,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -86,8 +86,8 @@ impl UpdatingJoin {
             keys: spec.keys[side].clone(),
             outer: spec.is_outer(side),
             format: RowFormat::for_schema(&inputs[side]),
-            rows: SideRows::new(changes::are_in(&spec.inputs[side])),
-            unwritten: Vec::new(),
+            rows: SideRows::new(changes::has_operation_column(&spec.inputs[side])),
+            dirty_rows: Vec::new(),
             expiry: ttl_ms[side].map(Expiry::new),
         };
 
@@ -98,14 +98,14 @@ impl UpdatingJoin {
             groups: Groups::new(&types_of(&inputs[LEFT], &spec.keys[LEFT])),
             restored_cutoffs: RestoredWatermarks::default(),
             ttl_cutoff: BEGINNING,
-            restored: false,
+            needs_finish_restore: false,
             hashes: Vec::new(),
             slots: Vec::new(),
         }
     }
 
     fn emit(&self, batch: RecordBatch, signs: Vec<i8>, output: &mut Output) -> Result<(), OperatorError> {
-        if !changes::are_in(&self.schema) {
+        if !changes::has_operation_column(&self.schema) {
             output.emit(batch);
             return Ok(());
         }
@@ -264,7 +264,7 @@ impl UpdatingJoin {
             let (bytes, delta) = (row.as_ref(), i32::from(incoming.signs[index]));
             let match_count = match_count.get(index).copied().unwrap_or(0);
             side.add(slot, bytes, delta, match_count, arrived_at);
-            side.unwritten.push((slot, bytes.into(), delta, arrived_at));
+            side.dirty_rows.push((slot, bytes.into(), delta, arrived_at));
         }
     }
 
@@ -287,7 +287,7 @@ impl UpdatingJoin {
             }
         }
         self.ttl_cutoff = self.ttl_cutoff.max(i64::from(cutoff));
-        if !changes::are_in(&self.schema) {
+        if !changes::has_operation_column(&self.schema) {
             let rows = &mut self.sides[side].rows;
             expired.into_iter().for_each(|number| drop(rows.remove(number)));
             return Ok(());
@@ -308,7 +308,7 @@ impl UpdatingJoin {
     /// After a restore, drops the rows that had expired before the snapshot, and recomputes the match counts of outer
     /// sides.
     fn finish_restore(&mut self) -> Result<(), OperatorError> {
-        if !std::mem::take(&mut self.restored) {
+        if !std::mem::take(&mut self.needs_finish_restore) {
             return Ok(());
         }
         let restored_cutoffs = std::mem::take(&mut self.restored_cutoffs);
@@ -422,7 +422,7 @@ impl Side {
 
     /// Writes the changed rows, or all rows for a base snapshot.
     fn write(&mut self, tag: u8, groups: &Groups, writer: &mut Writer) {
-        let unwritten = std::mem::take(&mut self.unwritten);
+        let dirty_rows = std::mem::take(&mut self.dirty_rows);
         let is_absolute = self.rows.is_indexed();
         let mut rows: Vec<(u16, &[u8], i32, u32)> = Vec::new();
         let group = |slot: u32| key::group(groups.hash(slot as usize));
@@ -430,7 +430,7 @@ impl Side {
             let stored = self.rows.all().map(|number| self.rows.row(number));
             rows.extend(stored.map(|row| (group(row.slot), &*row.bytes, row.count, row.arrived_at)));
         } else {
-            for (slot, bytes, delta, arrived_at) in &unwritten {
+            for (slot, bytes, delta, arrived_at) in &dirty_rows {
                 let count = match is_absolute {
                     true => self
                         .rows
@@ -496,7 +496,9 @@ impl Operator for UpdatingJoin {
 
     fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
         match self.groups.len() {
-            1 if has_only_hash(batch, &self.sides[port].keys, self.groups.hash(0)) => self.sides[1 - port].rows.len(),
+            1 if has_uniform_hash(batch, &self.sides[port].keys, self.groups.hash(0)) => {
+                self.sides[1 - port].rows.len()
+            }
             _ => 0,
         }
     }
@@ -523,13 +525,13 @@ impl Operator for UpdatingJoin {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.finish_restore()?;
-        let is_new = self.sides.iter().any(|side| !side.unwritten.is_empty());
+        let is_new = self.sides.iter().any(|side| !side.dirty_rows.is_empty());
         let expires = self.sides.iter().any(|side| side.expiry.is_some());
         if !writer.is_base() && !is_new && !expires {
             return Ok(());
         }
         let (owned, ttl_cutoff) = (writer.owned(), self.ttl_cutoff);
-        writer.for_owners(|bytes| {
+        writer.common_for_owners(|bytes| {
             bytes.push(FORMAT_VERSION);
             RestoredWatermarks::default().serialize(owned, ttl_cutoff, bytes);
         });
@@ -540,7 +542,7 @@ impl Operator for UpdatingJoin {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        self.restored = true;
+        self.needs_finish_restore = true;
         for block in &part.common {
             match block.split_first() {
                 Some((&FORMAT_VERSION, floor)) => self.restored_cutoffs.deserialize(floor).ok_or_else(corrupt_state)?,

@@ -54,7 +54,7 @@ struct Side {
 struct WindowRows {
     buffer: RowBuffer,
     /// The number of the first row that has not been written to a snapshot.
-    unwritten: u32,
+    first_dirty_row: u32,
 }
 
 impl WindowJoin {
@@ -214,13 +214,13 @@ impl Operator for WindowJoin {
         self.restored_watermarks.snapshot(self.watermark, writer);
         for rows in self.windows.values_mut() {
             for (number, (side, rows)) in self.sides.iter().zip(rows).enumerate() {
-                let from = if writer.is_base() { 0 } else { rows.unwritten };
+                let from = if writer.is_base() { 0 } else { rows.first_dirty_row };
                 for (_, batch) in rows.buffer.batches_from(from) {
                     key::hashes(&batch, &side.partition_columns, &mut self.hashes);
                     side.codec
                         .serialize(&batch, &self.hashes, number as u8, writer, |_, _| {});
                 }
-                rows.unwritten = rows.buffer.end();
+                rows.first_dirty_row = rows.buffer.end();
             }
         }
         Ok(())

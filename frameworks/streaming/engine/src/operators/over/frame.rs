@@ -18,7 +18,7 @@ pub(super) struct PartitionRows {
     /// All buffered rows.
     pub(super) all: Range<usize>,
     /// The rows to emit now.
-    pub(super) emitted: Range<usize>,
+    pub(super) to_emit: Range<usize>,
 }
 
 /// The sorted rows of several partitions, concatenated.
@@ -30,7 +30,7 @@ pub(super) struct SortedRows {
     /// The peer group of each row.
     groups: Vec<usize>,
     /// The first row of each peer group, followed by the total number of rows.
-    starts: Vec<usize>,
+    peer_group_starts: Vec<usize>,
 }
 
 impl SortedRows {
@@ -44,7 +44,7 @@ impl SortedRows {
             columns,
             order,
             groups: Vec::new(),
-            starts: Vec::new(),
+            peer_group_starts: Vec::new(),
         };
         for partition in partitions {
             for position in partition.all.clone() {
@@ -52,12 +52,12 @@ impl SortedRows {
                     || !has_peers
                     || sorted.order_of(position) != sorted.order_of(position - 1)
                 {
-                    sorted.starts.push(position);
+                    sorted.peer_group_starts.push(position);
                 }
-                sorted.groups.push(sorted.starts.len() - 1);
+                sorted.groups.push(sorted.peer_group_starts.len() - 1);
             }
         }
-        sorted.starts.push(sorted.groups.len());
+        sorted.peer_group_starts.push(sorted.groups.len());
         sorted
     }
 
@@ -68,7 +68,7 @@ impl SortedRows {
 
     /// A row and its peers.
     pub(super) fn peers(&self, position: usize) -> Range<usize> {
-        self.starts[self.groups[position]]..self.starts[self.groups[position] + 1]
+        self.peer_group_starts[self.groups[position]]..self.peer_group_starts[self.groups[position] + 1]
     }
 }
 
@@ -159,7 +159,7 @@ impl<'a> Frames<'a> {
             (Bound::Groups(distance), _) => {
                 let start = self
                     .sorted
-                    .starts
+                    .peer_group_starts
                     .get(with_offset(self.sorted.groups[position], distance));
                 start.copied().unwrap_or(usize::MAX)
             }

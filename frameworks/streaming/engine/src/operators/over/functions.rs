@@ -27,10 +27,10 @@ pub(super) struct WindowFunction {
 }
 
 /// The rows to emit, each with its partition, in output order.
-fn emitted(partitions: &[PartitionRows]) -> impl Iterator<Item = (&PartitionRows, usize)> {
+fn to_emit(partitions: &[PartitionRows]) -> impl Iterator<Item = (&PartitionRows, usize)> {
     partitions
         .iter()
-        .flat_map(|partition| partition.emitted.clone().map(move |position| (partition, position)))
+        .flat_map(|partition| partition.to_emit.clone().map(move |position| (partition, position)))
 }
 
 impl WindowFunction {
@@ -99,17 +99,17 @@ impl WindowFunction {
         accumulator
     }
 
-    /// The position of the first row of a partition that later frames still need, once the rows in `partition.emitted`
+    /// The position of the first row of a partition that later frames still need, once the rows in `partition.to_emit`
     /// are emitted.
     pub(super) fn first_needed(&self, frames: &Frames<'_>, partition: &PartitionRows) -> usize {
-        let last = partition.emitted.end - 1;
+        let last = partition.to_emit.end - 1;
         match self.frame() {
-            Frame::Before { .. } | Frame::All => partition.emitted.end,
+            Frame::Before { .. } | Frame::All => partition.to_emit.end,
             // Keep the last emitted row: its frame shows how far the accumulator has read.
             _ if self.is_running() => frames.range(partition, last).end.min(last),
             frame => match frame.bounds().0 {
                 Bound::Rows(distance) => partition
-                    .emitted
+                    .to_emit
                     .end
                     .saturating_add_signed(distance as isize)
                     .max(partition.all.start),
@@ -129,7 +129,7 @@ impl WindowFunction {
         let argument = self.planned.argument.map(|column| &sorted.columns[column]);
         let rank = |index: usize| Arc::new(Int64Array::from_iter_values(ranks.iter().map(|ranks| ranks[index])));
         let shares = |share_of: &dyn Fn(&PartitionRows, Range<usize>) -> f64| {
-            let shares = emitted(partitions).map(|(partition, position)| share_of(partition, sorted.peers(position)));
+            let shares = to_emit(partitions).map(|(partition, position)| share_of(partition, sorted.peers(position)));
             Arc::new(Float64Array::from_iter_values(shares))
         };
         Ok(match self.planned.function {
@@ -137,7 +137,7 @@ impl WindowFunction {
             OverFunction::Rank => rank(1),
             OverFunction::DenseRank => rank(2),
             OverFunction::Tile(tiles) => {
-                let tiles = emitted(partitions).map(|(partition, position)| {
+                let tiles = to_emit(partitions).map(|(partition, position)| {
                     ntile(position - partition.all.start, partition.all.len(), tiles as usize)
                 });
                 Arc::new(Int64Array::from_iter_values(tiles))
@@ -183,7 +183,7 @@ impl WindowFunction {
             Some(other) if argument.is_some() => (0, other),
             _ => (1, if default.is_some() { position } else { 0 }),
         };
-        interleave(&arrays, &emitted(partitions).map(source).collect::<Vec<_>>())
+        interleave(&arrays, &to_emit(partitions).map(source).collect::<Vec<_>>())
     }
 
     /// Aggregates each frame separately.
@@ -199,7 +199,7 @@ impl WindowFunction {
         };
         let (mut results, mut sources) = (Vec::new(), Vec::new());
         let (mut pending, mut rows) = (Vec::new(), 0);
-        for (partition, position) in emitted(partitions) {
+        for (partition, position) in to_emit(partitions) {
             let frame = frames.range(partition, position);
             if pending.last() != Some(&frame) {
                 if rows > 0 && rows + frame.len() > FRAMES_ROWS_MAX {
@@ -224,15 +224,15 @@ pub(super) fn ranks(
 ) -> Vec<Ranks> {
     let rank = |(partition, position): (&PartitionRows, usize)| {
         let state = &mut partition_states[partition.slot as usize];
-        state.number += 1;
-        if state.number == 1 || sorted.order_of(position) != &*state.peer {
-            state.rank = state.number;
+        state.row_number += 1;
+        if state.row_number == 1 || sorted.order_of(position) != &*state.last_sort_key {
+            state.rank = state.row_number;
             state.dense_rank += 1;
-            state.peer = sorted.order_of(position).into();
+            state.last_sort_key = sorted.order_of(position).into();
         }
-        [state.number, state.rank, state.dense_rank]
+        [state.row_number, state.rank, state.dense_rank]
     };
-    emitted(partitions).map(rank).collect()
+    to_emit(partitions).map(rank).collect()
 }
 
 /// NTILE: the 1-based bucket of a row. The first buckets have one row more than the others.
@@ -263,7 +263,7 @@ fn pick_values(
         };
         row.map(|row| *row as u32)
     };
-    take(argument, &emitted(partitions).map(pick).collect::<UInt32Array>(), None)
+    take(argument, &to_emit(partitions).map(pick).collect::<UInt32Array>(), None)
 }
 
 /// Adds row ranges to groups of an accumulator, and returns the result of each group.
@@ -326,13 +326,13 @@ fn aggregate_growing(
 ) -> Result<ArrayRef, ArrowError> {
     let mut rounds = Rounds::default();
     for partition in partitions {
-        let before = (partition.all.start..partition.emitted.start).next_back();
+        let before = (partition.all.start..partition.to_emit.start).next_back();
         let mut read = before.map_or(partition.all.start, |before| frames.range(partition, before).end);
         let step = |position| {
             let end = frames.range(partition, position).end;
             std::mem::replace(&mut read, end)..end
         };
-        rounds.add(partition.slot, partition.emitted.clone().map(step));
+        rounds.add(partition.slot, partition.to_emit.clone().map(step));
     }
     rounds.results(running, argument)
 }
@@ -351,7 +351,7 @@ fn aggregate_shrinking(
             let start = frames.range(partition, position).start;
             start..std::mem::replace(&mut read, start)
         };
-        rounds.add(slot, partition.emitted.clone().rev().map(step));
+        rounds.add(slot, partition.to_emit.clone().rev().map(step));
         rounds.sources[first..].reverse();
     }
     rounds.results(accumulator, argument)

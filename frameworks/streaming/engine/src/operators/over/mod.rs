@@ -154,12 +154,12 @@ impl Over {
         for (position, &slot) in slots.iter().enumerate() {
             let state = &mut pane.partition_states[slot as usize];
             state.sort_due(until, self.due != OverTrigger::Arrival);
-            if state.open > 0 {
+            if state.unemitted_count > 0 {
                 let end = count + state.rows.len();
                 partitions.push(PartitionRows {
                     slot,
                     all: count..end,
-                    emitted: end - state.open..end,
+                    to_emit: end - state.unemitted_count..end,
                 });
                 count = end;
             }
@@ -182,7 +182,7 @@ impl Over {
         SortedRows::new(all, order, partitions, self.due != OverTrigger::Arrival)
     }
 
-    /// Emits the open rows whose frames are complete at `watermark`, or all of them if it is `None`.
+    /// Emits the sorted rows whose frames are complete at `watermark`, or all of them if it is `None`.
     fn emit(
         &self,
         pane: &mut Pane,
@@ -205,19 +205,19 @@ impl Over {
                         .all(|frames| frames.is_complete(partition, *position, watermark))
                 })
             };
-            if let Some(first) = partition.emitted.clone().find(is_open) {
-                partition.emitted.end = first;
+            if let Some(first) = partition.to_emit.clone().find(is_open) {
+                partition.to_emit.end = first;
                 let times = frames.iter().filter_map(|frames| frames.completes_at(first));
-                state.wake_at = times.max().filter(|time| Some(*time) > watermark);
+                state.frames_complete_at = times.max().filter(|time| Some(*time) > watermark);
             }
-            state.open -= partition.emitted.len();
-            state.changed |= !partition.emitted.is_empty();
+            state.unemitted_count -= partition.to_emit.len();
+            state.changed |= !partition.to_emit.is_empty();
         }
-        partitions.retain(|partition| !partition.emitted.is_empty());
+        partitions.retain(|partition| !partition.to_emit.is_empty());
         if partitions.is_empty() {
             return Ok(());
         }
-        let positions = partitions.iter().flat_map(|partition| partition.emitted.clone());
+        let positions = partitions.iter().flat_map(|partition| partition.to_emit.clone());
         let positions = UInt32Array::from_iter_values(positions.map(|position| position as u32));
         let mut columns = take_columns(&sorted.columns, &positions)?;
         let ranks = match self.calls.iter().any(WindowFunction::is_rank) {
@@ -237,7 +237,7 @@ impl Over {
                 .iter()
                 .zip(&frames)
                 .map(|(call, frames)| call.first_needed(frames, partition));
-            let first = needed.fold(partition.emitted.end, usize::min);
+            let first = needed.fold(partition.to_emit.end, usize::min);
             pane.partition_states[partition.slot as usize]
                 .rows
                 .drain(..first - partition.all.start);

@@ -23,20 +23,20 @@ pub(super) struct Pane {
 #[derive(Debug, Default)]
 pub(super) struct Partition {
     /// The rows that are not sorted yet, each with the watermark at which it is due.
-    waiting: Vec<(EventTime, Box<[u8]>)>,
-    /// The sorted rows: first those that were emitted but are still in the frames of later rows, then the `open` rows
-    /// that wait for their frames to be complete.
+    unsorted_rows: Vec<(EventTime, Box<[u8]>)>,
+    /// The sorted rows. The last `unemitted_count` rows wait for their frames to be complete. The earlier rows were
+    /// emitted, but are still in the frames of later rows.
     pub(super) rows: VecDeque<Box<[u8]>>,
-    pub(super) open: usize,
+    pub(super) unemitted_count: usize,
     /// The counters for ROW_NUMBER, RANK and DENSE_RANK.
-    pub(super) number: i64,
+    pub(super) row_number: i64,
     pub(super) rank: i64,
     pub(super) dense_rank: i64,
     /// The sort key of the last emitted row.
-    pub(super) peer: Box<[u8]>,
-    /// The watermark at which the frames of the first open row are complete. `None` if they also need a row that has
-    /// not arrived.
-    pub(super) wake_at: Option<EventTime>,
+    pub(super) last_sort_key: Box<[u8]>,
+    /// The watermark at which the frames of the first unemitted row are complete. `None` if those frames also need a
+    /// row that has not arrived.
+    pub(super) frames_complete_at: Option<EventTime>,
     pub(super) changed: bool,
 }
 
@@ -62,12 +62,12 @@ impl Pane {
     pub(super) fn buffer_row(&mut self, slot: u32, time: EventTime, row: Box<[u8]>) {
         let partition = &mut self.partition_states[slot as usize];
         partition.changed = true;
-        let is_first = partition.waiting.first().is_none_or(|(first, _)| time < *first);
-        partition.waiting.push((time, row));
+        let is_first = partition.unsorted_rows.first().is_none_or(|(first, _)| time < *first);
+        partition.unsorted_rows.push((time, row));
         if is_first {
             // Keep the earliest row first.
-            let last = partition.waiting.len() - 1;
-            partition.waiting.swap(0, last);
+            let last = partition.unsorted_rows.len() - 1;
+            partition.unsorted_rows.swap(0, last);
             self.due_queue.push(Reverse((time, slot)));
         }
     }
@@ -88,11 +88,16 @@ impl Pane {
 
     /// Schedules a partition for its earliest buffered row.
     pub(super) fn schedule(&mut self, slot: u32) {
-        let Partition { waiting, wake_at, .. } = &mut self.partition_states[slot as usize];
-        self.due_queue.extend(wake_at.map(|time| Reverse((time, slot))));
-        if let Some(earliest) = (0..waiting.len()).min_by_key(|index| waiting[*index].0) {
-            waiting.swap(0, earliest);
-            self.due_queue.push(Reverse((waiting[0].0, slot)));
+        let Partition {
+            unsorted_rows,
+            frames_complete_at,
+            ..
+        } = &mut self.partition_states[slot as usize];
+        self.due_queue
+            .extend(frames_complete_at.map(|time| Reverse((time, slot))));
+        if let Some(earliest) = (0..unsorted_rows.len()).min_by_key(|index| unsorted_rows[*index].0) {
+            unsorted_rows.swap(0, earliest);
+            self.due_queue.push(Reverse((unsorted_rows[0].0, slot)));
         }
     }
 
@@ -100,18 +105,18 @@ impl Pane {
         let partition = &self.partition_states[slot];
         self.groups.serialize(slot, bytes);
         for number in [
-            partition.number,
+            partition.row_number,
             partition.rank,
             partition.dense_rank,
-            partition.open as i64,
+            partition.unemitted_count as i64,
         ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        put_bytes(bytes, &partition.peer);
+        put_bytes(bytes, &partition.last_sort_key);
         bytes.extend_from_slice(&(partition.rows.len() as u32).to_le_bytes());
         partition.rows.iter().for_each(|row| put_bytes(bytes, row));
-        bytes.extend_from_slice(&(partition.waiting.len() as u32).to_le_bytes());
-        for (time, row) in &partition.waiting {
+        bytes.extend_from_slice(&(partition.unsorted_rows.len() as u32).to_le_bytes());
+        for (time, row) in &partition.unsorted_rows {
             bytes.extend_from_slice(&time.to_le_bytes());
             put_bytes(bytes, row);
         }
@@ -126,24 +131,24 @@ impl Pane {
         let slot = self.groups.deserialize(reader)? as usize;
         self.grow();
         let mut partition = Partition {
-            number: reader.i64()?,
+            row_number: reader.i64()?,
             rank: reader.i64()?,
             dense_rank: reader.i64()?,
-            open: usize::try_from(reader.i64()?).ok()?,
-            peer: reader.bytes()?.into(),
+            unemitted_count: usize::try_from(reader.i64()?).ok()?,
+            last_sort_key: reader.bytes()?.into(),
             ..Partition::default()
         };
         for _ in 0..reader.u32()? {
             partition.rows.push_back(reader.bytes()?.into());
         }
         for _ in 0..reader.u32()? {
-            partition.waiting.push((reader.i64()?, reader.bytes()?.into()));
+            partition.unsorted_rows.push((reader.i64()?, reader.bytes()?.into()));
         }
         for running in self.running.iter_mut().flatten() {
             running.deserialize(slot, reader)?;
         }
-        // The next watermark recomputes when the open rows are due.
-        partition.wake_at = (partition.open > 0).then_some(BEGINNING);
+        // The next watermark recomputes when the unemitted rows are due.
+        partition.frames_complete_at = (partition.unemitted_count > 0).then_some(BEGINNING);
         self.partition_states[slot] = partition;
         self.schedule(slot as u32);
         Some(())
@@ -154,7 +159,7 @@ impl Pane {
             let rows = partition
                 .rows
                 .iter()
-                .chain(partition.waiting.iter().map(|(_, row)| row));
+                .chain(partition.unsorted_rows.iter().map(|(_, row)| row));
             size_of::<Partition>() + rows.map(|row| 24 + row.len()).sum::<usize>()
         };
         let running = self.running.iter().flatten().map(|running| running.bytes());
@@ -165,14 +170,14 @@ impl Pane {
 impl Partition {
     /// Appends the rows that are due by `until` to the sorted rows.
     pub(super) fn sort_due(&mut self, until: EventTime, sorts: bool) {
-        let waiting = std::mem::take(&mut self.waiting);
-        let (due, rest): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(time, _)| *time <= until);
-        (self.waiting, self.wake_at) = (rest, None);
+        let unsorted_rows = std::mem::take(&mut self.unsorted_rows);
+        let (due, rest): (Vec<_>, Vec<_>) = unsorted_rows.into_iter().partition(|(time, _)| *time <= until);
+        (self.unsorted_rows, self.frames_complete_at) = (rest, None);
         let mut due: Vec<Box<[u8]>> = due.into_iter().map(|(_, row)| row).collect();
         if sorts {
             due.sort_unstable();
         }
-        self.open += due.len();
+        self.unemitted_count += due.len();
         self.changed |= !due.is_empty();
         self.rows.extend(due);
     }

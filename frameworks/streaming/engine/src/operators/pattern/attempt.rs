@@ -38,11 +38,11 @@ pub(super) struct Scratch {
 }
 
 impl Attempt {
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.rows > 0 || !self.threads.is_empty()
     }
 
-    pub(super) fn open(&mut self, automaton: &Automaton) {
+    pub(super) fn start(&mut self, automaton: &Automaton) {
         for target in &automaton.first {
             if let Target::State(state) = *target {
                 self.threads.push(Thread::new(state, NO_RUN));
@@ -50,7 +50,7 @@ impl Attempt {
         }
     }
 
-    pub(super) fn close(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.threads.clear();
         self.runs.clear();
         (self.rows, self.best) = (0, None);

@@ -11,7 +11,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, Int64Array, TimestampMillisecondArray};
 use arrow_buffer::BooleanBuffer;
 
-use super::{Evaluator, Scope, View};
+use super::{ConditionKind, Evaluator, MatchView};
 use crate::batch::{DataType, ROWS_MAX, RecordBatch, Schema, SchemaRef, batch_with_rows, type_name};
 use crate::operators::aggregate::accumulator::{self, AccumulatorInput};
 use crate::operators::groups::{RowFormat, canonical_doubles};
@@ -73,7 +73,7 @@ impl Expressions {
     }
 
     /// Computes a term for each view (a partial or complete match).
-    fn column(&self, term: &Term, views: &[View<'_>]) -> ArrayRef {
+    fn column(&self, term: &Term, views: &[MatchView<'_>]) -> ArrayRef {
         let variables = term.variables;
         let Some(argument) = term.argument else {
             let counts = views.iter().map(|view| view.count(variables) as i64);
@@ -90,7 +90,12 @@ impl Expressions {
     }
 
     /// Reads an argument from one row of each view. It is NULL if there is no such row.
-    fn gather(&self, argument: usize, views: &[View<'_>], position: impl Fn(&View<'_>) -> Option<usize>) -> ArrayRef {
+    fn gather(
+        &self,
+        argument: usize,
+        views: &[MatchView<'_>],
+        position: impl Fn(&MatchView<'_>) -> Option<usize>,
+    ) -> ArrayRef {
         let Argument { format, null, .. } = &self.arguments[argument];
         let values = views.iter().map(|view| match position(view) {
             Some(position) => value(view.record(position), argument),
@@ -99,7 +104,13 @@ impl Expressions {
         format.columns(values).remove(0)
     }
 
-    fn aggregate(&self, aggregate: &Aggregate, argument: usize, variables: Variables, views: &[View<'_>]) -> ArrayRef {
+    fn aggregate(
+        &self,
+        aggregate: &Aggregate,
+        argument: usize,
+        variables: Variables,
+        views: &[MatchView<'_>],
+    ) -> ArrayRef {
         let Argument { format, data_type, .. } = &self.arguments[argument];
         let mut accumulator = accumulator::new(aggregate, Some(data_type));
         accumulator.resize(views.len());
@@ -145,8 +156,13 @@ impl Evaluator for Expressions {
         Reader(one).bytes().cmp(&Reader(other).bytes())
     }
 
-    fn test(&mut self, variable: usize, scope: Scope, views: &[View<'_>]) -> Result<BooleanBuffer, OperatorError> {
-        let Some((condition, schema)) = &self.conditions[variable][usize::from(scope == Scope::Match)] else {
+    fn test(
+        &mut self,
+        variable: usize,
+        kind: ConditionKind,
+        views: &[MatchView<'_>],
+    ) -> Result<BooleanBuffer, OperatorError> {
+        let Some((condition, schema)) = &self.conditions[variable][usize::from(kind == ConditionKind::Match)] else {
             return Ok(BooleanBuffer::new_set(views.len()));
         };
         let columns = condition.terms.iter().map(|term| self.column(term, views)).collect();
@@ -158,7 +174,12 @@ impl Evaluator for Expressions {
             .map_or_else(|| values.clone(), |nulls| values & nulls.inner()))
     }
 
-    fn emit(&mut self, keys: Vec<ArrayRef>, matches: &[View<'_>], output: &mut Output) -> Result<(), OperatorError> {
+    fn emit(
+        &mut self,
+        keys: Vec<ArrayRef>,
+        matches: &[MatchView<'_>],
+        output: &mut Output,
+    ) -> Result<(), OperatorError> {
         let mut columns = keys;
         columns.extend(self.measures.iter().map(|term| self.column(term, matches)));
         let times = matches.iter().map(|view| view.time(view.end() - 1));

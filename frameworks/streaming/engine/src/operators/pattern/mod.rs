@@ -32,8 +32,8 @@ use arrow_buffer::BooleanBuffer;
 
 pub(crate) use self::expressions::Expressions;
 use self::partition::Partition;
+pub(crate) use self::rows::MatchView;
 use self::rows::Records;
-pub(crate) use self::rows::View;
 use self::search::Buffers;
 use crate::batch::{BEGINNING, END, EventTime, RecordBatch, SchemaRef};
 use crate::key;
@@ -54,13 +54,12 @@ const PARTITIONS_PER_SEARCH: usize = 1_024;
 
 /// Selects the row condition or the match condition of a variable: see [`Rules`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub(crate) enum ConditionKind {
     Row,
     Match,
 }
 
-/// The conditions and measures of a pattern, and the encoding of the values that they read. A *record* is the encoded
-/// values of one row, and a [`View`] is a partial or complete match.
+/// The conditions and measures of a pattern. The evaluator encodes the values that it needs from a row as a *record*.
 pub(crate) trait Evaluator: fmt::Debug {
     /// Identifies the layout of records. State with another fingerprint is not restored.
     fn fingerprint(&self) -> u32;
@@ -72,10 +71,20 @@ pub(crate) trait Evaluator: fmt::Debug {
     fn compare_ties(&self, one: &[u8], other: &[u8]) -> Ordering;
 
     /// Evaluates a condition for the candidate row of each view.
-    fn test(&mut self, variable: usize, scope: Scope, views: &[View<'_>]) -> Result<BooleanBuffer, OperatorError>;
+    fn test(
+        &mut self,
+        variable: usize,
+        kind: ConditionKind,
+        views: &[MatchView<'_>],
+    ) -> Result<BooleanBuffer, OperatorError>;
 
     /// Emits the results of matches. `keys` has the partition key of each match.
-    fn emit(&mut self, keys: Vec<ArrayRef>, matches: &[View<'_>], output: &mut Output) -> Result<(), OperatorError>;
+    fn emit(
+        &mut self,
+        keys: Vec<ArrayRef>,
+        matches: &[MatchView<'_>],
+        output: &mut Output,
+    ) -> Result<(), OperatorError>;
 }
 
 /// Emits the matches of a pattern in each partition.
@@ -251,7 +260,7 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (owned, is_base) = (writer.owned(), writer.is_base());
-        writer.for_owners(|bytes| {
+        writer.common_for_owners(|bytes| {
             bytes.push(FORMAT_VERSION);
             bytes.extend_from_slice(&self.evaluator.fingerprint().to_le_bytes());
             self.restored_watermarks.serialize(owned, self.watermark, bytes);

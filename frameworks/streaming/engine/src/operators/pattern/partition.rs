@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::attempt::{Attempt, Scratch};
-use super::rows::{NO_RUN, Path, Records, Row, Run, View};
+use super::rows::{MatchView, NO_RUN, Path, Records, Row, Run};
 use crate::batch::{BEGINNING, END, EventTime};
 use crate::plan::{Rules, Skip, Variables};
 use crate::state::codec::{Reader, put_bytes};
@@ -25,7 +25,7 @@ pub(super) struct Partition {
     released: usize,
     pub(super) attempt: Attempt,
     /// True if the match conditions for the attempt's next row have been evaluated.
-    is_tested: bool,
+    conditions_evaluated: bool,
     /// False if the rows after the released ones may be out of order.
     is_sorted: bool,
     /// The time of the latest timer for the deadline of an attempt.
@@ -36,11 +36,11 @@ pub(super) struct Partition {
 
 /// The reason why [`Partition::search`] paused.
 #[derive(Debug)]
-pub(super) enum Pause {
+pub(super) enum SearchStatus {
     /// It needs more rows, or a later watermark.
-    Waiting,
+    NeedsInput,
     /// It needs the match conditions of these variables for the attempt's next row.
-    Testing(Variables),
+    NeedsConditions(Variables),
     /// The attempt has found its match. [`Partition::take_match`] must follow.
     Matched(Path),
     /// It has abandoned the attempt that started at this time, because of too many threads.
@@ -54,7 +54,7 @@ impl Partition {
             start: 0,
             released: 0,
             attempt: Attempt::default(),
-            is_tested: false,
+            conditions_evaluated: false,
             is_sorted: true,
             timer: BEGINNING,
             changed: false,
@@ -86,10 +86,10 @@ impl Partition {
         first..self.released
     }
 
-    /// The latest time of a row in the open attempt, or [`END`] if there is no such limit.
+    /// The latest time of a row in the active attempt, or [`END`] if there is no such limit.
     pub(super) fn deadline(&self, rules: &Rules) -> EventTime {
         match rules.within_ms {
-            Some(within_ms) if self.attempt.is_open() => self.rows[self.start].time.saturating_add(within_ms),
+            Some(within_ms) if self.attempt.is_active() => self.rows[self.start].time.saturating_add(within_ms),
             _ => END,
         }
     }
@@ -101,14 +101,14 @@ impl Partition {
         first_variables: Variables,
         watermark: EventTime,
         scratch: &mut Scratch,
-    ) -> Pause {
+    ) -> SearchStatus {
         while self.start < self.released {
-            if !self.attempt.is_open() {
+            if !self.attempt.is_active() {
                 if self.rows[self.start].variables & first_variables == 0 {
                     self.restart(self.start + 1);
                     continue;
                 }
-                self.attempt.open(&rules.automaton);
+                self.attempt.start(&rules.automaton);
             }
             let deadline = self.deadline(rules);
             match self.rows[..self.released].get(self.start + self.attempt.rows as usize) {
@@ -117,33 +117,36 @@ impl Partition {
                     Some(pause) => return pause,
                     None => continue,
                 },
-                None if watermark < deadline => return Pause::Waiting,
+                None if watermark < deadline => return SearchStatus::NeedsInput,
                 _ => {}
             }
             match self.attempt.best {
-                Some(path) => return Pause::Matched(path),
+                Some(path) => return SearchStatus::Matched(path),
                 None => self.restart(self.start + 1),
             }
         }
-        Pause::Waiting
+        SearchStatus::NeedsInput
     }
 
-    fn step(&mut self, row: Row, rules: &Rules, scratch: &mut Scratch) -> Option<Pause> {
+    fn step(&mut self, row: Row, rules: &Rules, scratch: &mut Scratch) -> Option<SearchStatus> {
         let untested = row.variables & rules.match_conditions;
-        if untested != 0 && !self.is_tested && self.attempt.waiting_for(untested, &rules.automaton).count() > 0 {
-            self.is_tested = true;
-            return Some(Pause::Testing(untested));
+        if untested != 0
+            && !self.conditions_evaluated
+            && self.attempt.waiting_for(untested, &rules.automaton).count() > 0
+        {
+            self.conditions_evaluated = true;
+            return Some(SearchStatus::NeedsConditions(untested));
         }
-        self.is_tested = false;
+        self.conditions_evaluated = false;
         self.attempt.step(row.variables, rules, scratch);
         (self.attempt.threads.len() > THREADS_MAX).then(|| {
             self.restart(self.start + 1);
-            Pause::Abandoned(self.rows[self.start - 1].time)
+            SearchStatus::Abandoned(self.rows[self.start - 1].time)
         })
     }
 
     fn restart(&mut self, start: usize) {
-        self.attempt.close();
+        self.attempt.reset();
         (self.start, self.changed) = (start, true);
     }
 
@@ -175,9 +178,9 @@ impl Partition {
         (start, Path { last_run, ..path })
     }
 
-    /// A view of a path of the open attempt.
-    pub(super) fn view<'a>(&'a self, records: &'a Records, path: Path, candidate: Variables) -> View<'a> {
-        View {
+    /// A view of a path of the active attempt.
+    pub(super) fn view<'a>(&'a self, records: &'a Records, path: Path, candidate: Variables) -> MatchView<'a> {
+        MatchView {
             records,
             rows: &self.rows,
             start: self.start,

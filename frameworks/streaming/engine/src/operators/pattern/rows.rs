@@ -78,7 +78,7 @@ impl Path {
 
 /// A partial or complete match. Rows are addressed by their position in the partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct MatchView<'a> {
     pub(super) records: &'a Records,
     pub(super) rows: &'a [Row],
     /// The position of the first row of the match.
@@ -90,7 +90,7 @@ pub(crate) struct View<'a> {
     pub(super) candidate: Variables,
 }
 
-impl<'a> View<'a> {
+impl<'a> MatchView<'a> {
     /// The position after the path: the row that is being tested, if there is one.
     pub(crate) fn end(&self) -> usize {
         self.start + self.path.rows as usize
@@ -105,8 +105,8 @@ impl<'a> View<'a> {
     }
 
     /// The same view without the row that is being tested.
-    pub(crate) fn without_candidate(self) -> View<'a> {
-        View { candidate: 0, ..self }
+    pub(crate) fn without_candidate(self) -> MatchView<'a> {
+        MatchView { candidate: 0, ..self }
     }
 
     /// The positions of the rows of `variables`, latest first.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use arrow_array::{RecordBatch, TimestampMillisecondArray};
 
 use super::attempt::Scratch;
-use super::partition::Pause;
-use super::rows::{Path, Row, Run, View};
-use super::{Evaluator, PatternMatcher, Scope};
+use super::partition::SearchStatus;
+use super::rows::{MatchView, Path, Row, Run};
+use super::{ConditionKind, Evaluator, PatternMatcher};
 use crate::batch::{END, ROWS_MAX, row_text};
 use crate::operators::{OperatorError, Output};
 use crate::plan::Variables;
@@ -22,7 +22,7 @@ const START_ROW_SKIPPED: &str =
 pub(super) struct Buffers {
     scratch: Scratch,
     /// For each variable, the threads that wait for its match condition, as slot and index.
-    tests: Vec<Vec<(u32, usize)>>,
+    pending_threads: Vec<Vec<(u32, usize)>>,
     /// The matches that are not yet emitted: slot, start, and path in `runs`.
     matches: Vec<(u32, usize, Path)>,
     runs: Vec<Run>,
@@ -43,7 +43,8 @@ impl<E: Evaluator> PatternMatcher<E> {
                     active.push(slot);
                 }
             }
-            indices_of(self.rules.match_conditions).try_for_each(|variable| self.test_threads(variable))?;
+            indices_of(self.rules.match_conditions)
+                .try_for_each(|variable| self.evaluate_match_conditions(variable))?;
         }
         self.emit(output)?;
         for &slot in slots {
@@ -69,14 +70,14 @@ impl<E: Evaluator> PatternMatcher<E> {
             released.extend(positions.map(|position| (slot as usize, position)));
         }
         for rows in released.chunks(ROWS_MAX) {
-            let view = |&(slot, start): &(usize, usize)| View {
+            let view = |&(slot, start): &(usize, usize)| MatchView {
                 start,
                 ..self.partitions[slot].view(&self.records, Path::EMPTY, Variables::MAX)
             };
-            let views: Vec<View<'_>> = rows.iter().map(view).collect();
+            let views: Vec<MatchView<'_>> = rows.iter().map(view).collect();
             let mut satisfied = vec![!self.rules.row_conditions; rows.len()];
             for variable in indices_of(self.rules.row_conditions) {
-                let results = self.evaluator.test(variable, Scope::Row, &views)?;
+                let results = self.evaluator.test(variable, ConditionKind::Row, &views)?;
                 for (satisfied, result) in satisfied.iter_mut().zip(&results) {
                     *satisfied |= Variables::from(result) << variable;
                 }
@@ -93,22 +94,22 @@ impl<E: Evaluator> PatternMatcher<E> {
         loop {
             let (partition, buffers) = (&mut self.partitions[slot as usize], &mut self.buffers);
             match partition.search(&self.rules, self.first_variables, self.watermark, &mut buffers.scratch) {
-                Pause::Waiting => return Ok(false),
-                Pause::Testing(variables) => {
-                    buffers.tests.resize(Variables::BITS as usize, Vec::new());
+                SearchStatus::NeedsInput => return Ok(false),
+                SearchStatus::NeedsConditions(variables) => {
+                    buffers.pending_threads.resize(Variables::BITS as usize, Vec::new());
                     for (thread, variable) in partition.attempt.waiting_for(variables, &self.rules.automaton) {
-                        buffers.tests[variable].push((slot, thread));
+                        buffers.pending_threads[variable].push((slot, thread));
                     }
                     return Ok(true);
                 }
-                Pause::Matched(path) => {
+                SearchStatus::Matched(path) => {
                     let (start, path) = partition.take_match(path, self.rules.skip, &self.records, &mut buffers.runs);
                     buffers.matches.push((slot, start, path));
                     if buffers.matches.len() == ROWS_MAX {
                         self.emit(output)?;
                     }
                 }
-                Pause::Abandoned(time) => {
+                SearchStatus::Abandoned(time) => {
                     let mut columns = self.groups.columns(&[slot]);
                     columns.push(Arc::new(TimestampMillisecondArray::from(vec![time])));
                     let names = self.keys.iter().chain([&self.time]);
@@ -121,11 +122,11 @@ impl<E: Evaluator> PatternMatcher<E> {
     }
 
     /// Evaluates the match condition of a variable for the threads that wait for it.
-    fn test_threads(&mut self, variable: usize) -> Result<(), OperatorError> {
-        let Some(tests) = self.buffers.tests.get_mut(variable) else {
+    fn evaluate_match_conditions(&mut self, variable: usize) -> Result<(), OperatorError> {
+        let Some(pending_threads) = self.buffers.pending_threads.get_mut(variable) else {
             return Ok(());
         };
-        for tests in tests.chunks(ROWS_MAX) {
+        for pending_threads in pending_threads.chunks(ROWS_MAX) {
             let view = |&(slot, thread): &(u32, usize)| {
                 let partition = &self.partitions[slot as usize];
                 let path = Path {
@@ -134,13 +135,13 @@ impl<E: Evaluator> PatternMatcher<E> {
                 };
                 partition.view(&self.records, path, 1 << variable)
             };
-            let views: Vec<View<'_>> = tests.iter().map(view).collect();
-            let results = self.evaluator.test(variable, Scope::Match, &views)?;
-            for (&(slot, thread), result) in tests.iter().zip(&results) {
+            let views: Vec<MatchView<'_>> = pending_threads.iter().map(view).collect();
+            let results = self.evaluator.test(variable, ConditionKind::Match, &views)?;
+            for (&(slot, thread), result) in pending_threads.iter().zip(&results) {
                 self.partitions[slot as usize].attempt.threads[thread].is_rejected = !result;
             }
         }
-        tests.clear();
+        pending_threads.clear();
         Ok(())
     }
 
@@ -149,12 +150,12 @@ impl<E: Evaluator> PatternMatcher<E> {
         if matches.is_empty() {
             return Ok(());
         }
-        let view = |&(slot, start, path): &(u32, usize, Path)| View {
+        let view = |&(slot, start, path): &(u32, usize, Path)| MatchView {
             start,
             runs,
             ..self.partitions[slot as usize].view(&self.records, path, 0)
         };
-        let views: Vec<View<'_>> = matches.iter().map(view).collect();
+        let views: Vec<MatchView<'_>> = matches.iter().map(view).collect();
         let slots: Vec<u32> = matches.iter().map(|(slot, ..)| *slot).collect();
         self.evaluator.emit(self.groups.columns(&slots), &views, output)?;
         matches.clear();

@@ -94,7 +94,7 @@ impl UpdatingTop {
         with_row_number: bool,
         ttl_ms: Option<i64>,
     ) -> UpdatingTop {
-        let operation = changes::are_in(input).then(|| input.fields().len() - 1);
+        let operation = changes::has_operation_column(input).then(|| input.fields().len() - 1);
         let width = operation.unwrap_or(input.fields().len());
         let (format, columns) = RowFormat::sorted(input, order, width);
         let (limit, upserts) = match selection {
@@ -381,7 +381,7 @@ impl Operator for UpdatingTop {
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
         if self.keeps_all() {
             self.write_all_rows(writer);
             return Ok(());

@@ -36,18 +36,18 @@ struct Entry {
     record: u32,
     is_deleted: bool,
     /// True if the record has not been written to a snapshot.
-    is_unsaved: bool,
+    is_dirty: bool,
 }
 
 impl Entry {
     const NONE: Entry = Entry {
         record: 0,
         is_deleted: true,
-        is_unsaved: false,
+        is_dirty: false,
     };
 
     fn is_evictable(self) -> bool {
-        self.is_deleted && !self.is_unsaved
+        self.is_deleted && !self.is_dirty
     }
 }
 
@@ -126,7 +126,7 @@ impl LastRows {
             let entry = Entry {
                 record,
                 is_deleted: is_deletion(row),
-                is_unsaved: true,
+                is_dirty: true,
             };
             self.set(self.slots[row], entry);
         }
@@ -189,20 +189,20 @@ impl LastRows {
         self.records.columns(&locations)
     }
 
-    /// The last records of `slots`: rows, or unsaved deletions.
+    /// The last records of `slots`: rows, or deletions that no snapshot has yet.
     pub(crate) fn batch(&self, slots: &[u32]) -> Result<RecordBatch, OperatorError> {
         Ok(RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots))?)
     }
 
     /// The keys that a snapshot must write, ordered by key group.
-    pub(crate) fn unsaved(&self, is_base: bool) -> Vec<(KeyGroup, u32)> {
+    pub(crate) fn slots_to_snapshot(&self, is_base: bool) -> Vec<(KeyGroup, u32)> {
         let entries = self.all_slots().zip(&self.entries);
-        let wanted = entries.filter(|(_, entry)| if is_base { !entry.is_deleted } else { entry.is_unsaved });
+        let wanted = entries.filter(|(_, entry)| if is_base { !entry.is_deleted } else { entry.is_dirty });
         self.keys.by_key_group(wanted.map(|(slot, _)| slot))
     }
 
-    pub(crate) fn mark_saved(&mut self) {
-        self.entries.iter_mut().for_each(|entry| entry.is_unsaved = false);
+    pub(crate) fn clear_dirty(&mut self) {
+        self.entries.iter_mut().for_each(|entry| entry.is_dirty = false);
         self.evictable = self.deleted;
     }
 

@@ -73,7 +73,7 @@ impl UpsertMaterializer {
     }
 
     fn retracts(&self) -> bool {
-        changes::are_in(&self.schema)
+        changes::has_operation_column(&self.schema)
     }
 
     /// Marks all restored rows as pending, before anything else changes.
@@ -201,13 +201,13 @@ impl Operator for UpsertMaterializer {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         if std::mem::take(&mut self.is_emitted) {
-            writer.replace();
+            writer.force_base();
         }
-        let slots = self.rows.unsaved(writer.is_base());
+        let slots = self.rows.slots_to_snapshot(writer.is_base());
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
         for slots in slots.chunks(ROWS_MAX) {
             let numbers: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
             let rows = self.format.rows(&self.rows.newest(&numbers));
@@ -225,7 +225,7 @@ impl Operator for UpsertMaterializer {
                 });
             }
         }
-        self.rows.mark_saved();
+        self.rows.clear_dirty();
         Ok(())
     }
 

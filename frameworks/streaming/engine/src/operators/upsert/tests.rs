@@ -10,7 +10,7 @@ use super::*;
 use crate::batch::{DataType, Field, Schema};
 use crate::format::toast_placeholder::PLACEHOLDER;
 use crate::operators::final_rows::FinalRows;
-use crate::operators::testing::{Between, Instances, between};
+use crate::operators::testing::{Instances, TestAction, between};
 use crate::operators::top::TopN;
 use crate::operators::top::updating::{TopSelection, UpdatingTop};
 
@@ -48,7 +48,7 @@ fn instances(retracts: bool) -> Instances<impl FnMut() -> Box<dyn Operator>> {
     Instances::new(make, vec![vec![0]], 2)
 }
 
-fn epochs() -> impl Strategy<Value = Vec<(Vec<Record>, Between)>> {
+fn epochs() -> impl Strategy<Value = Vec<(Vec<Record>, TestAction)>> {
     let text = prop::sample::select(vec![None, Some("a"), Some("b"), Some(PLACEHOLDER)]);
     prop::collection::vec((prop::collection::vec((0_i64..6, text), 1..12), between()), 1..8)
 }
@@ -71,13 +71,13 @@ proptest! {
             records.chunks(5).for_each(|records| instances.batch(0, &batch(records)));
             instances.end_epoch();
             instances.between(&between, 0);
-            prop_assert_eq!(instances.left(), if retracts { rows(&map) } else { Vec::new() });
+            prop_assert_eq!(instances.materialized(), if retracts { rows(&map) } else { Vec::new() });
         }
         for _ in 0..2 {
             instances.watermark(END);
             instances.end_epoch();
-            prop_assert_eq!(instances.left(), rows(&map));
-            instances.between(&Between::Restart(3), 0);
+            prop_assert_eq!(instances.materialized(), rows(&map));
+            instances.between(&TestAction::Restart(3), 0);
         }
     }
 }
@@ -182,7 +182,7 @@ fn final_rows_are_not_repeated_after_a_restart() {
     instances.batch(0, &batch(&[(1, Some("a"))]));
     instances.snapshot(true);
     instances.watermark(END);
-    instances.between(&Between::Restart(2), 0);
+    instances.between(&TestAction::Restart(2), 0);
     instances.watermark(END);
     assert_eq!(instances.rows(0), ["1 a"]);
 }

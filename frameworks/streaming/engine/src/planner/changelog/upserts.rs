@@ -1,7 +1,7 @@
 //! Nodes that turn upserts into changelogs. An upsert replaces the earlier row of its key without retracting it.
 //! Upserts come from tables, and from windows that allow late rows.
 //!
-//! `old` is the index of a node in the plan before changelog planning.
+//! `old_index` is the index of a node in the plan before changelog planning.
 
 use std::sync::Arc;
 
@@ -16,23 +16,23 @@ use crate::planner::error::PlanError;
 impl ChangelogPlanner<'_> {
     /// Returns true if the node's upserts are *normalized*: a [`Kind::Latest`] node reduces them to the latest row of
     /// each key. That node may read them directly, or through filters and projections.
-    pub(super) fn is_normalized(&self, old: usize) -> bool {
+    pub(super) fn is_normalized(&self, old_index: usize) -> bool {
         let reads = |node: &Node| {
-            matches!(node.kind, Kind::Latest { .. }) && base_node(&self.plan.nodes, node.inputs[0]) == old
+            matches!(node.kind, Kind::Latest { .. }) && base_node(&self.plan.nodes, node.inputs[0]) == old_index
         };
         self.plan.nodes.iter().any(reads)
     }
 
     /// Adds a window with allowed lateness, which retracts its old row before it emits a corrected one. Returns a
     /// downstream node that filters out the retractions, for append-only sinks.
-    pub(super) fn retracting_window(&mut self, old: usize, window: Node) -> usize {
+    pub(super) fn add_retracting_window(&mut self, old_index: usize, window: Node) -> usize {
         let (name, row_schema, event_time) = (window.name.clone(), Arc::clone(&window.schema), window.event_time);
         let schema = changes::with(&row_schema);
         let window = self.add(Node {
             schema: Arc::clone(&schema),
             ..window
         });
-        self.changelogs.insert(old, window);
+        self.changelogs.insert(old_index, window);
         let width = row_schema.fields().len();
         let operation = Expr::column(&schema, width).cast_to(&DataType::Int32);
         let is_insert = Expr::compare(Comparison::Greater, operation, Expr::literal(Value::Int(0)));
@@ -54,7 +54,7 @@ impl ChangelogPlanner<'_> {
 
     /// Adds a node that keeps the latest row of each key. It emits a changelog if `emits_updates` is true, and
     /// otherwise emits at the end of the input.
-    pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, emits_updates: bool) -> usize {
+    pub(super) fn add_latest_rows(&mut self, node: Node, keys: Vec<usize>, emits_updates: bool) -> usize {
         let input = self.changelog(node.inputs[0]);
         match self.plan.nodes[base_node(&self.plan.nodes, node.inputs[0])].kind {
             // The input is a window that already retracts its old rows, so the latest rows need not be stored again.
@@ -67,17 +67,17 @@ impl ChangelogPlanner<'_> {
         }
     }
 
-    /// Returns a node of the new plan that emits the rows of node `old`, and also the deletes or retractions of the
-    /// upstream table or window. If that table or window emits neither, returns the index of `old` in the new plan.
-    pub(super) fn changelog(&mut self, old: usize) -> usize {
-        if let Some(cached) = self.changelogs.get(&old) {
+    /// Returns a node of the new plan that emits the rows of node `old_index`, plus any deletes or retractions of the
+    /// upstream table or window. Adds no node if there are none.
+    pub(super) fn changelog(&mut self, old_index: usize) -> usize {
+        if let Some(cached) = self.changelogs.get(&old_index) {
             return *cached;
         }
-        let index = self.new_indices[old];
-        if self.nodes[index].gives_changes() {
+        let index = self.new_indices[old_index];
+        if self.nodes[index].emits_changelog() {
             return index;
         }
-        let mut node = self.plan.nodes[old].clone();
+        let mut node = self.plan.nodes[old_index].clone();
         node.name.push_str(".changes");
         let added = match &node.kind {
             Kind::Source(spec) if spec.may_delete(&node.schema) => {
@@ -85,14 +85,14 @@ impl ChangelogPlanner<'_> {
             }
             Kind::Filter(_) | Kind::Project(_) => {
                 let input = self.changelog(node.inputs[0]);
-                match self.nodes[input].gives_changes() {
+                match self.nodes[input].emits_changelog() {
                     true => self.add_passthrough(node, vec![input]),
                     false => index,
                 }
             }
             _ => index,
         };
-        self.changelogs.insert(old, added);
+        self.changelogs.insert(old_index, added);
         added
     }
 
@@ -112,7 +112,7 @@ impl ChangelogPlanner<'_> {
         };
         let inputs = vec![
             self.new_indices[node.inputs[0]],
-            self.latest(table, right_keys.clone(), true),
+            self.add_latest_rows(table, right_keys.clone(), true),
         ];
         let step = Step::Join {
             left_keys,

@@ -90,7 +90,7 @@ impl ChangelogPlanner<'_> {
     }
 
     fn add_window_assignment(&mut self, aggregate: &Node, window: Window) -> usize {
-        self.add_widening(&Node {
+        self.add_appending_columns(&Node {
             name: format!("{}.windows", aggregate.name),
             inputs: aggregate.inputs.clone(),
             schema: append_fields(&self.plan.nodes[aggregate.inputs[0]].schema, window_fields()),

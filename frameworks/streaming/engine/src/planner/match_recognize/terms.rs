@@ -19,13 +19,13 @@ use crate::planner::parse::find_index;
 use crate::planner::relation::{Column, uses};
 
 /// The first placeholder column for terms. Lower column indexes are references.
-pub(super) const FIRST_TERM: usize = 1 << 32;
+pub(super) const FIRST_TERM_COLUMN: usize = 1 << 32;
 
 /// Limit on the offset of PREV, because that many rows may be stored for each key.
-const PREVIOUS_MAX: usize = 100;
+const PREV_OFFSET_MAX: usize = 100;
 
 /// The set of all pattern variables, which a column name without a qualifier refers to.
-pub(super) const ALL: Variables = Variables::MAX;
+pub(super) const ALL_VARIABLES: Variables = Variables::MAX;
 
 /// A term whose argument is an expression over the input.
 #[derive(Debug, Clone, PartialEq)]
@@ -85,7 +85,7 @@ impl PatternScope {
         let mut binder = Binder::new(references);
         binder.pattern = Some(self);
         Ok(bind(&mut binder)?.transform(&mut |expr| {
-            let reference = expr.as_column().filter(|column| *column < FIRST_TERM)?;
+            let reference = expr.as_column().filter(|column| *column < FIRST_TERM_COLUMN)?;
             let term = BoundTerm {
                 variables: self.variables_of(reference),
                 access: Access::Last(0),
@@ -104,7 +104,7 @@ impl PatternScope {
     fn variables_of(&self, reference: usize) -> Variables {
         (reference / self.inputs.len())
             .checked_sub(1)
-            .map_or(ALL, |variable| 1 << variable)
+            .map_or(ALL_VARIABLES, |variable| 1 << variable)
     }
 
     fn input_of(&self, reference: usize) -> Expr {
@@ -118,13 +118,13 @@ impl PatternScope {
             self.terms.push((term, Field::new(name, data_type.clone(), true)));
             self.terms.len() - 1
         });
-        Expr::column_of(FIRST_TERM + index, name, data_type.clone(), true)
+        Expr::column_of(FIRST_TERM_COLUMN + index, name, data_type.clone(), true)
     }
 
     /// Registers a call whose argument has only references as its columns.
     fn call(&mut self, call: &Call, access: Access, argument: &Expr, data_type: &DataType) -> Result<Expr, PlanError> {
         let (name, span) = (&call.name, call.name.span());
-        if uses(argument, |column| column >= FIRST_TERM) {
+        if uses(argument, |column| column >= FIRST_TERM_COLUMN) {
             return plan_err!(
                 span,
                 "the argument of {name} cannot contain FIRST, LAST, PREV or an aggregate"
@@ -147,7 +147,7 @@ impl PatternScope {
             );
         }
         let term = BoundTerm {
-            variables: variables.pop().unwrap_or(ALL),
+            variables: variables.pop().unwrap_or(ALL_VARIABLES),
             access,
             argument: Some(argument.transform(&mut |expr| Some(self.input_of(expr.as_column()?)))),
         };
@@ -170,7 +170,7 @@ impl Binder<'_> {
             "MATCH_ROWTIME" if arguments(call)?.is_empty() => {
                 let scope = self.pattern_scope();
                 let term = BoundTerm {
-                    variables: ALL,
+                    variables: ALL_VARIABLES,
                     access: Access::Last(0),
                     argument: Some(scope.event_time.clone()),
                 };
@@ -199,8 +199,8 @@ impl Binder<'_> {
             _ => return plan_err!(call.name.span(), "{} expects a value and an optional offset", call.name),
         };
         let access = access(offset);
-        if matches!(access, Access::Previous(offset) if offset > PREVIOUS_MAX) {
-            return plan_err!(call.name.span(), "the offset of PREV must be at most {PREVIOUS_MAX}");
+        if matches!(access, Access::Previous(offset) if offset > PREV_OFFSET_MAX) {
+            return plan_err!(call.name.span(), "the offset of PREV must be at most {PREV_OFFSET_MAX}");
         }
         let value = self.bind(value)?;
         self.pattern_scope().call(call, access, &value, value.data_type())
@@ -215,7 +215,7 @@ impl Binder<'_> {
 
     fn pattern_aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, PlanError> {
         let span = call.name.span();
-        let mut all_rows_of = is_star(call).then_some(ALL);
+        let mut all_rows_of = is_star(call).then_some(ALL_VARIABLES);
         if let FunctionArguments::List(list) = &call.args {
             if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) || call.filter.is_some() {
                 return plan_err!(
@@ -248,7 +248,7 @@ impl Binder<'_> {
             return self.pattern_scope().call(call, access, &argument, &aggregate.data_type);
         }
         let term = BoundTerm {
-            variables: all_rows_of.unwrap_or(ALL),
+            variables: all_rows_of.unwrap_or(ALL_VARIABLES),
             access,
             argument: None,
         };

@@ -16,7 +16,7 @@ use crate::planner::error::PlanError;
 use crate::planner::literal::interval_length;
 
 /// Limit on `n` in `n PRECEDING` and `n FOLLOWING` of a ROWS or GROUPS frame.
-const DISTANCE_MAX: i32 = 100_000;
+const FRAME_OFFSET_MAX: i32 = 100_000;
 
 /// Resolves the window of OVER by merging it with the named windows that it references. A named window may reference an
 /// earlier one.
@@ -203,7 +203,7 @@ impl FrameEdge<'_> {
         };
         if units != WindowFrameUnits::Range {
             return match distance.as_literal() {
-                Some(Value::Int(count @ 0..=DISTANCE_MAX)) => Ok(counted_bound(*count)),
+                Some(Value::Int(count @ 0..=FRAME_OFFSET_MAX)) => Ok(counted_bound(*count)),
                 _ => Err("the offset of ROWS or GROUPS must be a constant between 0 and 100000"),
             };
         }

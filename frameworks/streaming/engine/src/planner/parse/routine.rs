@@ -39,7 +39,7 @@ impl ScriptParser<'_> {
             if let Token::SingleQuotedString(_) | Token::DollarQuotedString(_) = self.parser.peek_token_ref().token {
                 return plan_err!(
                     self.position(),
-                    "the body of a function is an expression without quotes: RETURN expression"
+                    "the body of a function must be an expression without quotes: RETURN expression"
                 );
             }
         } else if !self.skip(&["RETURN"]) {

@@ -47,7 +47,7 @@ pub(super) struct SelectList {
     pub(super) having: Option<Expr>,
     pub(super) aggregates: Vec<AggregateCall>,
     pub(super) ranking: Option<Ranking>,
-    pub(super) overs: Vec<BoundOver>,
+    pub(super) over_calls: Vec<BoundOver>,
 }
 
 impl SelectList {
@@ -59,7 +59,7 @@ impl SelectList {
         queries: Option<&mut Vec<Subquery>>,
     ) -> Result<SelectList, PlanError> {
         let (mut aggregates, mut ranking) = (Vec::new(), None);
-        let mut overs = OverCalls {
+        let mut over_calls = OverCalls {
             named: select.named_window.clone(),
             calls: Vec::new(),
         };
@@ -67,7 +67,7 @@ impl SelectList {
             columns: &relation.columns,
             aggregates: Some(&mut aggregates),
             ranking: Some(&mut ranking),
-            overs: Some(&mut overs),
+            over_calls: Some(&mut over_calls),
             queries,
             pattern: None,
         };
@@ -95,7 +95,7 @@ impl SelectList {
         }
         binder.ranking = None;
         items.extend(bind_sort_keys(select, order, &items, &mut binder)?);
-        binder.overs = None;
+        binder.over_calls = None;
         binder.columns = &columns;
         let having = select.having.as_ref().map(|ast| binder.condition(ast)).transpose()?;
         if let Some(ast) = &select.having
@@ -109,7 +109,7 @@ impl SelectList {
             having,
             aggregates,
             ranking,
-            overs: overs.calls,
+            over_calls: over_calls.calls,
         })
     }
 
@@ -120,7 +120,7 @@ impl SelectList {
         let mut outer = OuterSelect {
             items: std::mem::take(&mut self.items),
             ranking: self.ranking.take(),
-            overs: std::mem::take(&mut self.overs),
+            over_calls: std::mem::take(&mut self.over_calls),
         };
         let mut split = |expr: &mut Expr, name: &str, span: Span| {
             *expr = expr.transform(&mut |subexpr| {
@@ -143,7 +143,7 @@ impl SelectList {
         }
         let span = outer.items.first().map_or(Span::empty(), |item| item.span);
         let ranked = outer.ranking.iter_mut().flat_map(Ranking::exprs);
-        for expr in ranked.chain(outer.overs.iter_mut().flat_map(BoundOver::exprs)) {
+        for expr in ranked.chain(outer.over_calls.iter_mut().flat_map(BoundOver::exprs)) {
             split(expr, "value", span);
         }
         if self.items.is_empty() {
@@ -159,7 +159,7 @@ impl SelectList {
 pub(super) struct OuterSelect {
     items: Vec<Item>,
     ranking: Option<Ranking>,
-    overs: Vec<BoundOver>,
+    over_calls: Vec<BoundOver>,
 }
 
 impl OuterSelect {
@@ -169,10 +169,10 @@ impl OuterSelect {
         let mut input = |expr: &Expr| Some(inputs.get(expr.as_column()?)?.expr.clone());
         union.ranking = self.ranking;
         union.replace(&mut input);
-        for expr in self.overs.iter_mut().flat_map(BoundOver::exprs) {
+        for expr in self.over_calls.iter_mut().flat_map(BoundOver::exprs) {
             *expr = expr.transform(&mut input);
         }
-        (union, self.overs)
+        (union, self.over_calls)
     }
 }
 

@@ -128,6 +128,6 @@ impl Planner {
 fn null_if_unmatched(key: &Expr, column: &Expr) -> Result<Expr, CallError> {
     match column.as_column() {
         Some(_) => Ok(column.clone()),
-        None => Expr::case(vec![(key.clone().is_null().opposite()?, column.clone())], None),
+        None => Expr::case(vec![(key.clone().is_null().logical_not()?, column.clone())], None),
     }
 }

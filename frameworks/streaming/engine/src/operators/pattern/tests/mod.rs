@@ -13,7 +13,7 @@ use super::{Expressions, PatternMatcher};
 use crate::batch::{END, RecordBatch, SchemaRef};
 use crate::key::KEY_GROUPS;
 use crate::operators::aggregate::LATE;
-use crate::operators::testing::{Instances, Written};
+use crate::operators::testing::{Instances, SnapshotPart};
 use crate::operators::{Operator, Output};
 use crate::plan::Pattern;
 use crate::state::{Part, Writer};
@@ -208,7 +208,7 @@ fn state_that_was_recorded_is_read() {
         matchers.instances.snapshot(false);
         fs::write(path, serde_json::to_string(&matchers.instances.written()).unwrap()).unwrap();
     }
-    let written: Vec<Written> = serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap();
+    let written: Vec<SnapshotPart> = serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap();
     // The rows do not depend on the conditions.
     let edited = RECORDED.replace("U AS v > PREV(v)", "U AS v > PREV(v) AND v > 0");
     for (clause, count) in [(RECORDED, 1), (&edited, 3)] {
