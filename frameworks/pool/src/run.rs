@@ -135,13 +135,13 @@ fn classify(error: RunError) -> Error {
 
 /// Forwards requests until the client is gone. Returns only if the pool has still not subscribed some time after that.
 async fn forward(sender: &Sender<Message>, pool: &Mutex<Pool>, output: &Output, interrupt: impl Future<Output = ()>) {
-    // Sending fails only after the driver has returned.
-    let send = |input| drop(sender.send(Message::Input(input)));
     let read = async {
         let mut requests = stdio::read_stdin();
         let mut batch = Vec::new();
         while requests.recv_many(&mut batch, REQUEST_BATCH_MAX).await > 0 {
-            send(Input::Requests(std::mem::take(&mut batch)));
+            let input = Input::Requests(std::mem::take(&mut batch));
+            // Sending fails only after the driver has returned.
+            drop(sender.send_bounded(Message::Input(input)).await);
         }
     };
     tokio::select! {
@@ -149,7 +149,7 @@ async fn forward(sender: &Sender<Message>, pool: &Mutex<Pool>, output: &Output, 
         () = interrupt => {}
         () = output.broken() => {}
     }
-    send(Input::Hangup);
+    drop(sender.send(Message::Input(Input::Hangup)));
     tokio::time::sleep(EXIT_TIMEOUT).await;
     let is_ready = pool.lock().is_ready();
     if is_ready {

@@ -66,7 +66,7 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
                 );
                 continue;
             };
-            if sender.send(message).is_err() {
+            if sender.send_bounded(message).await.is_err() {
                 return;
             }
         };
@@ -108,7 +108,7 @@ pub(super) fn poll_status(
                 status.job.clone_from(&name);
                 is_running |= status.phase != Phase::Starting;
                 let (name, status) = (name.clone(), Box::new(status));
-                if sender.send(Message::StatusReport { name, status }).is_err() {
+                if sender.send_bounded(Message::StatusReport { name, status }).await.is_err() {
                     return;
                 }
             }
@@ -137,7 +137,7 @@ pub(super) fn probe_hosts(name: String, attempt: u64, addresses: Vec<String>, se
                     worker,
                     probe,
                 };
-                if sender.send(probed).is_err() {
+                if sender.send_bounded(probed).await.is_err() {
                     return;
                 }
                 tokio::time::sleep(PROBE_INTERVAL).await;

@@ -167,7 +167,8 @@ impl Remote {
 
     async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> Message) -> Result<T, SchedulerStopped> {
         let (reply, response) = oneshot::channel();
-        self.sender.send(message(reply)).map_err(|_| SchedulerStopped)?;
+        let sent = self.sender.send_bounded(message(reply)).await;
+        sent.map_err(|_| SchedulerStopped)?;
         response.await.map_err(|_| SchedulerStopped)
     }
 }
