@@ -81,8 +81,9 @@ fn offset(name: &str) -> Option<TimeZone> {
         None => (digits, "0"),
     };
     let number = |text: &str| {
-        text.parse::<i32>()
+        text.parse::<u8>()
             .ok()
+            .map(i32::from)
             .filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
     };
     let seconds = sign * (number(hours)? * 3_600 + number(minutes).filter(|minutes| *minutes < 60)? * 60);
@@ -130,7 +131,7 @@ mod tests {
             let zone = Zone::new(name).unwrap();
             assert_eq!(zone.to_local(0), Some((hours * 3_600_000.0) as i64), "{name}");
         }
-        for name in ["", "Vienna", "+99", "+1:70", "+x"] {
+        for name in ["", "Vienna", "+99", "+1:70", "+x", "+999999", "+1193047"] {
             assert!(Zone::new(name).is_err(), "{name}");
         }
     }
