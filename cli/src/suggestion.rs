@@ -23,7 +23,7 @@ struct Flags {
     cluster: String,
     /// The first word of the command, such as `service`.
     top_command: String,
-    /// `--framework` and `--control` of `service` or `stream`.
+    /// `--framework` and `--control` of a command that calls a scheduler.
     scheduler: String,
     /// Builds the tree of all commands, which is needed only if there is a suggestion to rewrite.
     command_tree: fn() -> clap::Command,
@@ -66,7 +66,7 @@ impl Flags {
         Self {
             cluster: flag("master").into_iter().chain(flag("context").or(global)).collect(),
             scheduler: scheduler
-                .filter(|_| matches!(top_command, "service" | "package" | "stream"))
+                .filter(|_| matches!(top_command, "service" | "package" | "stream" | "job"))
                 .collect(),
             top_command: top_command.to_owned(),
             command_tree,
@@ -135,6 +135,14 @@ mod tests {
             &crate::command_line::command().get_matches_from(line.split(' ')),
             crate::command,
         )
+    }
+
+    #[test]
+    fn a_suggestion_names_the_scheduler_of_each_kind_of_workload() {
+        for kind in ["service", "package", "stream", "job"] {
+            let line = format!("proffer {kind} ls --framework blue");
+            assert_eq!(flags(&line).command(&format!("proffer {kind} ls")), line);
+        }
     }
 
     #[test]
