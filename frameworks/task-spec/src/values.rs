@@ -1,5 +1,7 @@
 //! Validators that many fields share.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 
 /// The size limit of a DNS label, which applies to the names of services, jobs and ports.
@@ -91,10 +93,9 @@ fn is_normalized(relative: &str) -> bool {
 }
 
 /// Rejects a value that is in `seen`, and adds it otherwise.
-pub fn check_unique<'a>(seen: &mut Vec<&'a str>, field: &str, value: &'a str, accepted: &str) -> Result<(), Rejection> {
-    if seen.contains(&value) {
+pub fn check_unique<'a>(seen: &mut BTreeSet<&'a str>, field: &str, value: &'a str, accepted: &str) -> Result<(), Rejection> {
+    if !seen.insert(value) {
         return Err(Rejection::new(field, format!("repeats {value:?}"), accepted));
     }
-    seen.push(value);
     Ok(())
 }

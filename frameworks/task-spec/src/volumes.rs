@@ -1,5 +1,7 @@
 //! The `volumes` field: host paths and persistent volumes, and the limits that they share with `files`.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -122,7 +124,7 @@ pub fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> 
         let accepted = format!("up to {MOUNTS_MAX} volumes and files together");
         problems.push(Rejection::new("files", problem, accepted));
     }
-    let mut paths = Vec::new();
+    let mut paths = BTreeSet::new();
     let accepted = "unique paths across `volumes` and `files`";
     problems.push_each("volumes", volumes, |volume| {
         let mut problems = Problems::from(volume.validate());

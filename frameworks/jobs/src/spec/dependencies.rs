@@ -1,5 +1,7 @@
 //! The dependencies among steps, and their topological order.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use proffer_task_spec::fields::FieldReader;
 use proffer_task_spec::problems::Problems;
@@ -88,10 +90,10 @@ fn position(steps: &[StepSpec], name: &str) -> Option<usize> {
 
 fn check_names(steps: &[StepSpec]) -> Problems {
     let mut problems = Problems::default();
-    let mut seen = Vec::new();
+    let mut seen = BTreeSet::new();
     problems.push_each("steps", steps, |step| {
         check_unique(&mut seen, "name", &step.name, "a unique name for each step")?;
-        let mut named = Vec::new();
+        let mut named = BTreeSet::new();
         for (field, _, name) in step.dependencies.iter() {
             if position(steps, name).is_none() {
                 return Err(Rejection::new(

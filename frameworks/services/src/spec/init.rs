@@ -1,5 +1,7 @@
 //! Init steps: commands that run to completion before the main command.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -109,7 +111,7 @@ exec "$@""#;
 impl ServiceSpec {
     pub(super) fn validate_init(&self) -> Problems {
         let mut problems = Problems::from(check_count("init", self.init.len(), INIT_MAX));
-        let mut names = Vec::new();
+        let mut names = BTreeSet::new();
         problems.push_each("init", &self.init, |step| {
             let mut step_problems = Problems::from(check_label("name", &step.name));
             step_problems.push(step.run.validate());

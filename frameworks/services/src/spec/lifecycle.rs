@@ -1,5 +1,7 @@
 //! The `members`, `stop_signal`, `before_stop` and `after_ready` fields.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use proffer_proto::lifecycle::parse_signal;
 use serde::{Deserialize, Serialize};
@@ -131,7 +133,7 @@ impl ServiceSpec {
             problems.push(members.validate().within("members"));
         }
         problems.push(check_count("after_ready", self.after_ready.len(), AFTER_READY_MAX));
-        let mut names = Vec::new();
+        let mut names = BTreeSet::new();
         problems.push_each("after_ready", &self.after_ready, |step| {
             let mut problems = step.validate();
             problems.push(check_unique(&mut names, "name", &step.name, "unique names"));

@@ -1,6 +1,6 @@
 //! Sidecars: further tasks in an instance's task group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::Rejection;
 use proffer_task_spec::resources;
@@ -111,7 +111,7 @@ impl ServiceSpec {
 
     pub(super) fn validate_sidecars(&self) -> Problems {
         let mut problems = Problems::from(check_count("sidecars", self.sidecars.len(), SIDECARS_MAX));
-        let mut names = Vec::new();
+        let mut names = BTreeSet::new();
         problems.push_each("sidecars", &self.sidecars, |sidecar| {
             let mut problems = sidecar.validate(&self.ports);
             problems.push(check_unique(&mut names, "name", &sidecar.name, "unique names"));
