@@ -211,3 +211,20 @@ fn signal_name(signal: i32) -> String {
         _ => signal.to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_descriptions_keep_the_text_that_released_schedulers_parse() {
+        for (code, signal, text) in [
+            (Some(3), None, "exited with code 3"),
+            (None, Some(9), "by signal 9"),
+            (None, None, "its supervisor died"),
+        ] {
+            let description = describe(&Exit { code, signal, ..Exit::default() });
+            assert!(description.contains(text), "{description}");
+        }
+    }
+}

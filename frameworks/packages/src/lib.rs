@@ -10,6 +10,9 @@
 //! | `render` | specifications and connection instructions from templates |
 //! | [`installation`] | the record that an installed package keeps in its services |
 
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 pub mod installation;
 mod options;
 mod package;

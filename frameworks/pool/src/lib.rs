@@ -14,6 +14,9 @@
 mod config;
 mod event;
 mod held_offers;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 mod monitor;
 mod pool;
 mod recovery;

@@ -177,5 +177,9 @@ mod tests {
             name: Some("null".into()),
         }];
         assert_eq!(found(&[], &discovery), ["small=/dev/null", amd]);
+        discovery.cdi_devices.clear();
+        std::fs::remove_file(directory.path().join("a.json")).unwrap();
+        std::fs::remove_file(directory.path().join("b.json")).unwrap();
+        assert_eq!(found(&[], &discovery), ["gpus=/dev/full"]);
     }
 }

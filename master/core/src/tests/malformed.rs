@@ -641,6 +641,20 @@ fn other_calls_that_are_wrong_name_their_field() {
 }
 
 #[test]
+fn an_unknown_call_is_rejected_with_the_text_that_released_clients_match() {
+    let mut world = World::new(Config::default());
+    let operator = Input::Operator {
+        request: world.request(),
+        caller: Caller::default(),
+        call: Box::new(master::Call { r#type: Some(9999), ..Default::default() }),
+    };
+    assert!(matches!(
+        world.step(operator).as_slice(),
+        [Effect::Answer { answer: Answer::Rejected(rejection), .. }] if rejection.to_string().contains("no type of call")
+    ));
+}
+
+#[test]
 fn registrations_that_are_wrong_are_refused() {
     let register = |change: &dyn Fn(&mut proffer_proto::link::Register)| {
         let mut world = world();
