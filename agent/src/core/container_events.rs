@@ -223,7 +223,11 @@ mod tests {
             (None, Some(9), "by signal 9"),
             (None, None, "its supervisor died"),
         ] {
-            let description = describe(&Exit { code, signal, ..Exit::default() });
+            let description = describe(&Exit {
+                code,
+                signal,
+                ..Exit::default()
+            });
             assert!(description.contains(text), "{description}");
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::master::response::{Explain, get_agents};
+use proffer_sdk::Sender;
 use proffer_sdk::operator::OperatorClient;
 
 use crate::pool::{Drain, Input, Pool, millis};
@@ -15,13 +16,13 @@ const AGENTS_PER_INTERVAL: usize = 200;
 const INTERVAL_FACTOR_MAX: usize = 10;
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Polls until `send` returns false. An idle pool makes no calls.
-pub(crate) async fn poll(
+/// Polls until the scheduler stops. An idle pool makes no calls.
+pub(crate) async fn poll<M: From<Input>>(
     mut operator: OperatorClient,
     framework_id: FrameworkId,
     pool: Arc<Mutex<Pool>>,
     describe: fn(&Explain) -> String,
-    send: impl Fn(Input) -> bool,
+    sender: Sender<M>,
 ) {
     let mut interval_factor = 1;
     loop {
@@ -40,7 +41,7 @@ pub(crate) async fn poll(
                 Err(error) => tracing::warn!(%error, "failed to check for draining agents; retrying"),
             }
         }
-        if !send(Input::Drains(drains)) {
+        if sender.send_bounded(Input::Drains(drains).into()).await.is_err() {
             return;
         }
         if has_waiting {
@@ -49,7 +50,8 @@ pub(crate) async fn poll(
                 Err(error) if error.is_rejection() => "resources".to_owned(),
                 Err(_) => "a leading master".to_owned(),
             };
-            send(Input::Explanation(format!("waiting for {reason}")));
+            let explanation = Input::Explanation(format!("waiting for {reason}"));
+            let _ = sender.send_bounded(explanation.into()).await;
         }
     }
 }

@@ -26,6 +26,12 @@ pub(crate) enum Message {
     Tasks(Vec<Task>),
 }
 
+impl From<Input> for Message {
+    fn from(input: Input) -> Self {
+        Self::Input(input)
+    }
+}
+
 pub(crate) struct PoolScheduler {
     /// Shared, so that the pool's state survives when a failing driver drops this scheduler.
     pub(crate) pool: Arc<Mutex<Pool>>,
@@ -93,13 +99,12 @@ impl PoolScheduler {
             context.kill(&task_id);
         }
         let framework_id = context.framework_id().cloned().unwrap_or_default();
-        let sender = context.sender();
         tokio::spawn(monitor::poll(
             self.config.operator(),
             framework_id.clone(),
             self.pool.clone(),
             self.config.describe,
-            move |input| sender.send(Message::Input(input)).is_ok(),
+            context.sender(),
         ));
         let framework_id = framework_id.value;
         self.step(

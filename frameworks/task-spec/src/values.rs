@@ -93,7 +93,12 @@ fn is_normalized(relative: &str) -> bool {
 }
 
 /// Rejects a value that is in `seen`, and adds it otherwise.
-pub fn check_unique<'a>(seen: &mut BTreeSet<&'a str>, field: &str, value: &'a str, accepted: &str) -> Result<(), Rejection> {
+pub fn check_unique<'a>(
+    seen: &mut BTreeSet<&'a str>,
+    field: &str,
+    value: &'a str,
+    accepted: &str,
+) -> Result<(), Rejection> {
     if !seen.insert(value) {
         return Err(Rejection::new(field, format!("repeats {value:?}"), accepted));
     }

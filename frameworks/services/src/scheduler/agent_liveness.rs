@@ -89,16 +89,16 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
                     let list = needs_list.then(|| Arc::new(AgentList::from_response(&agents, agent_list.as_deref())));
                     if list != agent_list {
                         agent_list.clone_from(&list);
-                        let _ = sender.send(Message::AgentList(list));
+                        let _ = sender.send_bounded(Message::AgentList(list)).await;
                     }
                     let used = metadata_of(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
-                    if sender.send(Message::Agents(used)).is_err() {
+                    if sender.send_bounded(Message::Agents(used)).await.is_err() {
                         return;
                     }
                     let drained = drained_tasks(members, &agents);
                     if drained != last_drained {
                         last_drained.clone_from(&drained);
-                        let _ = sender.send(Message::DrainedTasks(drained));
+                        let _ = sender.send_bounded(Message::DrainedTasks(drained)).await;
                     }
                     if !has_deactivated(&agents, &endpoints) {
                         unresponsive.clear();
@@ -107,7 +107,11 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
                     }
                     let liveness = assess_liveness(&agents, &unresponsive, &endpoints, &mut missing_since).await;
                     if last_liveness.as_ref() != Some(&liveness) {
-                        if sender.send(Message::AgentLiveness(liveness.clone())).is_err() {
+                        if sender
+                            .send_bounded(Message::AgentLiveness(liveness.clone()))
+                            .await
+                            .is_err()
+                        {
                             return;
                         }
                         last_liveness = Some(liveness);

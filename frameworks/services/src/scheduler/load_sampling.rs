@@ -67,7 +67,7 @@ pub(crate) async fn sample_load(masters: Masters, catalogue: watch::Receiver<Cat
                 service: service.id,
                 target: service.target,
             };
-            if sender.send(Message::Load(samples)).is_err() {
+            if sender.send_bounded(Message::Load(samples)).await.is_err() {
                 return;
             }
         }

@@ -39,7 +39,7 @@ pub(crate) async fn poll_secrets(masters: Masters, catalogue: watch::Receiver<Ca
         match client.keys("").await {
             Ok(keys) => {
                 let versions = keys.into_iter().map(|key| (key.name, key.version)).collect();
-                if sender.send(Message::SecretVersions(versions)).is_err() {
+                if sender.send_bounded(Message::SecretVersions(versions)).await.is_err() {
                     return;
                 }
             }

@@ -18,7 +18,7 @@ const STALL_MS: Millis = 2_000;
 
 /// Sends heartbeats to the scheduler until it stops.
 pub(crate) async fn heartbeats(sender: Sender<Message>) {
-    while sender.send(Message::Heartbeat).is_ok() {
+    while sender.send_bounded(Message::Heartbeat).await.is_ok() {
         tokio::time::sleep(HEARTBEAT).await;
     }
 }

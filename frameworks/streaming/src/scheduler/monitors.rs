@@ -108,7 +108,11 @@ pub(super) fn poll_status(
                 status.job.clone_from(&name);
                 is_running |= status.phase != Phase::Starting;
                 let (name, status) = (name.clone(), Box::new(status));
-                if sender.send_bounded(Message::StatusReport { name, status }).await.is_err() {
+                if sender
+                    .send_bounded(Message::StatusReport { name, status })
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }

@@ -646,7 +646,10 @@ fn an_unknown_call_is_rejected_with_the_text_that_released_clients_match() {
     let operator = Input::Operator {
         request: world.request(),
         caller: Caller::default(),
-        call: Box::new(master::Call { r#type: Some(9999), ..Default::default() }),
+        call: Box::new(master::Call {
+            r#type: Some(9999),
+            ..Default::default()
+        }),
     };
     assert!(matches!(
         world.step(operator).as_slice(),
