@@ -206,7 +206,8 @@ impl ChaosRun {
         let seen = match &self.database {
             Some(database) => {
                 let status = self.streams.ask("GET", &path, "").await?.to_string();
-                database::check_secrecy(&status, &[self.streams.cluster.local().directory(), &self.disk.0])?;
+                let shown = status + &self.streams.page(&name).await?;
+                database::check_secrecy(&shown, &[self.streams.cluster.local().directory(), &self.disk.0])?;
                 database.finish().await?
             }
             None => seen(&out)?,

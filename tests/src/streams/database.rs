@@ -17,6 +17,8 @@ use crate::Cluster;
 /// The environment variable of the workers that has the password, and its value in a job's specification.
 pub(super) const PASSWORD_VARIABLE: (&str, &str) = ("PGPASSWORD", "{{secret.all/postgres}}");
 const PASSWORD: &str = "it's-a-pa55word";
+/// The part of the password that no escaping changes.
+const PASSWORD_MARKER: &str = "pa55word";
 
 /// A server that requires TLS and a password.
 pub(super) struct Database {
@@ -125,14 +127,14 @@ pub(super) fn write_lots(psql: &Command, lots: u64, interval: Duration) -> anyho
     Ok(())
 }
 
-/// Fails if `status`, or any file below the directories, contains the password. An agent's journal is exempt:
+/// Fails if `shown`, or any file below the directories, contains the password. An agent's journal is exempt:
 /// it stores the secrets of its tasks, and only root can read it.
-pub(super) fn check_secrecy(status: &str, directories: &[&Path]) -> anyhow::Result<()> {
-    ensure!(!status.contains(PASSWORD), "{status}");
+pub(super) fn check_secrecy(shown: &str, directories: &[&Path]) -> anyhow::Result<()> {
+    ensure!(!shown.contains(PASSWORD_MARKER), "{shown}");
     let mut grep = Command::new("grep");
     let found = grep
         .args(["-rlsF", "--devices=skip", "--exclude=proffer*", "--exclude=journal"])
-        .arg(PASSWORD)
+        .arg(PASSWORD_MARKER)
         .args(directories)
         .output()?;
     ensure!(found.stdout.is_empty(), "{}", String::from_utf8_lossy(&found.stdout));

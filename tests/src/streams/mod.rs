@@ -90,6 +90,25 @@ impl Streams {
         Ok(())
     }
 
+    /// Returns a job's web page, as the administrator sees it.
+    async fn page(&mut self, name: &str) -> anyhow::Result<String> {
+        let (administrator, masters) = (self.cluster.administrator()?, self.cluster.addresses());
+        let suffix = format!("/{name}");
+        let began = Instant::now();
+        loop {
+            for master in masters.split(',') {
+                if let Ok((200, list)) = administrator.http("GET", master, "/ui/streaming", "").await
+                    && let Some(link) = list.split('"').find(|text| text.ends_with(&suffix))
+                    && let Ok((200, page)) = administrator.http("GET", master, link, "").await
+                {
+                    return Ok(page);
+                }
+            }
+            ensure!(began.elapsed() < SETTLE_DEADLINE, "job {name} has no page");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     /// Sends a request to the active scheduler, and retries until one responds.
     pub async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
         let (began, masters) = (Instant::now(), self.cluster.addresses());
