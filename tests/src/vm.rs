@@ -35,6 +35,8 @@ pub struct Machine {
     pub files: Vec<(PathBuf, String)>,
     /// Host programs and their destinations. Missing programs are omitted.
     pub programs: Vec<(&'static str, &'static str)>,
+    /// Host directories, which keep their paths.
+    pub directories: Vec<PathBuf>,
     /// Run by `sh` in `/tests`; its exit status is the machine's.
     pub script: String,
 }
@@ -119,7 +121,7 @@ impl Machine {
         if self.directory.exists() {
             std::fs::remove_dir_all(&self.directory)?;
         }
-        for directory in ["bin", "sbin", "usr", "etc", "tests/deps"] {
+        for directory in ["bin", "sbin", "usr/bin", "etc", "tests/deps"] {
             std::fs::create_dir_all(root.join(directory))?;
         }
         let busybox = find("busybox").context("checked before")?;
@@ -144,6 +146,9 @@ impl Machine {
                 std::fs::copy(&source, root.join(place))?;
                 libraries.extend(linked_with(&source)?);
             }
+        }
+        for directory in &self.directories {
+            succeed(Command::new("cp").args(["-a", "--parents"]).arg(directory).arg(root))?;
         }
         for library in libraries {
             let target = root.join(library.strip_prefix("/")?);

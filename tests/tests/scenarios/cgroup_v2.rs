@@ -1,6 +1,7 @@
 //! Reruns the agent's tests in a virtual machine with pure cgroup v2, whose kernel also supports file system quotas.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::SystemTime;
 
 use anyhow::{Context, ensure};
@@ -73,6 +74,7 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
             ("resize2fs", "sbin/resize2fs"),
             ("mkfs.xfs", "sbin/mkfs.xfs"),
         ],
+        directories: Vec::new(),
         script,
     };
     let printed = machine.run(&kernel)?;
@@ -83,6 +85,37 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
     println!("{}", results.join("\n"));
     ensure!(results.len() == TESTS.len(), "some tests did not run:\n{printed}");
     ensure!(!printed.contains("skipped:"), "a test was skipped:\n{printed}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes several minutes"]
+fn delegation_and_the_example_module_work_on_pure_cgroup_v2() -> anyhow::Result<()> {
+    const PYTHON: &str = "/usr/bin/python3";
+    assert_eq!(vm::missing(), None);
+    let this = std::env::current_exe()?;
+    let profile = this.ancestors().nth(2).context("the test binary has no directory")?;
+    let print_stdlib = "import sysconfig; print(sysconfig.get_path('stdlib'))";
+    let stdlib = Command::new(PYTHON).args(["-c", print_stdlib]).output()?.stdout;
+    let program = |name: &str| (profile.join(name), name.to_owned());
+    let machine = Machine {
+        directory: PathBuf::from(format!("/var/tmp/proffer-vm-{}-delegation", std::process::id())),
+        files: vec![
+            program("proffer-agent"),
+            program("proffer-under-test"),
+            (agents(&this, "agent")?, "deps/agent".to_owned()),
+            (this.clone(), "deps/scenarios".to_owned()),
+        ],
+        programs: vec![("bash", "bin/bash"), (PYTHON, "usr/bin/python3")],
+        directories: vec![String::from_utf8(stdlib)?.trim().into()],
+        // With `CI` set, a skipped test fails.
+        script: "export CI=true PROFFER_AGENT=/tests/proffer-agent
+            ./deps/agent modules::the_example_pins
+            ./deps/scenarios rootless::a_delegated_cgroup"
+            .to_owned(),
+    };
+    let printed = machine.run(&vm::kernel(profile.parent().unwrap_or(profile))?)?;
+    ensure!(printed.matches("test result: ok. 1 passed").count() == 2, "{printed}");
     Ok(())
 }
 

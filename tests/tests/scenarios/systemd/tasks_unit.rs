@@ -39,6 +39,7 @@ fn tasks_survive_the_agent_on_pure_cgroup_v2() -> anyhow::Result<()> {
             ("systemctl", "bin/systemctl"),
             ("/lib/systemd/systemd", "bin/systemd"),
         ],
+        directories: Vec::new(),
         script: script + "sh in-vm\n",
     };
     machine.run(&kernel).map(drop)
