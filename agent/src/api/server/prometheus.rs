@@ -67,7 +67,7 @@ impl MetricsSnapshot {
         .by([("version", version)], 1u8);
         page.gauge(
             "proffer_agent_registered",
-            "1 if a master has this agent registered, or else 0",
+            "1 if the agent is registered with a master, otherwise 0",
         )
         .is(u8::from(core.is_registered));
         page.gauge(
@@ -75,7 +75,7 @@ impl MetricsSnapshot {
             "Number of frameworks with tasks on this agent",
         )
         .is(core.frameworks);
-        let mut tasks = page.gauge("proffer_agent_tasks", "Number of tasks that have not ended, by state");
+        let mut tasks = page.gauge("proffer_agent_tasks", "Number of non-terminal tasks, by state");
         for state in [
             TaskState::TaskStaging,
             TaskState::TaskStarting,
@@ -84,7 +84,7 @@ impl MetricsSnapshot {
         ] {
             tasks.by([("state", &label(state))], core.tasks.get(&state).copied().unwrap_or(0));
         }
-        let help = "Number of tasks that have ended since the agent was started, by state";
+        let help = "Number of tasks that terminated since the agent started, by state";
         let mut terminated = page.counter("proffer_agent_tasks_ended_total", help);
         for state in [
             TaskState::TaskFinished,
@@ -100,78 +100,69 @@ impl MetricsSnapshot {
                 core.terminated.get(&state).copied().unwrap_or(0),
             );
         }
-        let help = "Number of status updates that no framework has acknowledged yet";
+        let help = "Number of unacknowledged status updates";
         page.gauge("proffer_agent_status_updates_waiting", help)
             .is(core.unacknowledged_updates);
         page.gauge("proffer_agent_containers", "Number of containers")
             .is(self.containers.0);
         self.write_resources(page);
-        let help = "Time from the order to launch a container until its program runs, with the time to fetch its files";
+        let help = "Container launch latency from request to process start, including artifact fetching";
         page.histogram("proffer_agent_launch_duration_seconds", help, &launches.durations);
         page.counter(
             "proffer_agent_launch_failures_total",
-            "Number of containers that could not be launched",
+            "Number of failed container launches",
         )
         .is(launches.failures());
         page.counter(
             "proffer_agent_fetches_total",
-            "Number of tasks whose files were fetched, by result",
+            "Number of artifact fetches (one per task), by result",
         )
         .by([("result", "succeeded")], self.fetcher.succeeded)
         .by([("result", "failed")], self.fetcher.failed);
-        page.gauge("proffer_agent_images", "Number of images that are kept")
+        page.gauge("proffer_agent_images", "Number of cached images")
             .is(self.images.images);
-        page.counter(
-            "proffer_agent_image_pulls_total",
-            "Number of images that were pulled, by result",
-        )
-        .by([("result", "succeeded")], self.images.pulled)
-        .by([("result", "failed")], self.images.failed);
+        page.counter("proffer_agent_image_pulls_total", "Number of image pulls, by result")
+            .by([("result", "succeeded")], self.images.pulled)
+            .by([("result", "failed")], self.images.failed);
         page.counter(
             "proffer_agent_image_pulled_bytes_total",
-            "Size of all layers that were downloaded",
+            "Total size of downloaded image layers",
         )
         .is(self.images.bytes);
-        page.counter("proffer_agent_fetched_bytes_total", "Size of all downloads")
-            .is(self.fetcher.bytes);
-        page.gauge(
-            "proffer_agent_fetch_cache_bytes",
-            "Size of the downloads that are kept for other tasks",
+        page.counter(
+            "proffer_agent_fetched_bytes_total",
+            "Total size of downloaded artifacts",
         )
-        .is(self.fetcher.cache.bytes);
+        .is(self.fetcher.bytes);
+        page.gauge("proffer_agent_fetch_cache_bytes", "Size of the fetcher cache")
+            .is(self.fetcher.cache.bytes);
     }
 
     fn write_resources(&self, page: &mut Page) {
         const MEBIBYTE: f64 = 1_048_576.0;
         let amount = |name: &str| self.core.resources.get(name).copied().unwrap_or_default();
         let (cpus, memory, disk) = (amount("cpus"), amount("mem"), amount("disk"));
-        page.gauge(
-            "proffer_agent_capacity_cpus",
-            "Number of processors that the agent offers",
-        )
-        .is(cpus.0);
-        page.gauge(
-            "proffer_agent_allocated_cpus",
-            "Number of processors that tasks and executors have been given",
-        )
-        .is(cpus.1);
-        let help = "Processor time that containers have used, ended ones too";
+        page.gauge("proffer_agent_capacity_cpus", "CPU capacity of the agent")
+            .is(cpus.0);
+        page.gauge("proffer_agent_allocated_cpus", "CPUs allocated to tasks and executors")
+            .is(cpus.1);
+        let help = "CPU time used by containers, including terminated ones";
         page.counter("proffer_agent_used_cpu_seconds_total", help)
             .is(self.cpu_seconds);
-        page.gauge("proffer_agent_capacity_memory_bytes", "Memory that the agent offers")
+        page.gauge("proffer_agent_capacity_memory_bytes", "Memory capacity of the agent")
             .is(memory.0 * MEBIBYTE);
         page.gauge(
             "proffer_agent_allocated_memory_bytes",
-            "Memory that tasks and executors have been given",
+            "Memory allocated to tasks and executors",
         )
         .is(memory.1 * MEBIBYTE);
-        page.gauge("proffer_agent_used_memory_bytes", "Memory that containers use")
+        page.gauge("proffer_agent_used_memory_bytes", "Memory used by containers")
             .is(self.containers.1);
-        page.gauge("proffer_agent_capacity_disk_bytes", "Disk that the agent offers")
+        page.gauge("proffer_agent_capacity_disk_bytes", "Disk capacity of the agent")
             .is(disk.0 * MEBIBYTE);
         page.gauge(
             "proffer_agent_allocated_disk_bytes",
-            "Disk that tasks and executors have been given",
+            "Disk space allocated to tasks and executors",
         )
         .is(disk.1 * MEBIBYTE);
         page.gauge(
