@@ -79,7 +79,7 @@ impl LookupConfig {
     /// The number of waiting rows that keeps the backend busy. Beyond it, the join applies backpressure.
     pub(crate) fn pending_rows_max(&self) -> usize {
         let limits = self.backend.limits();
-        (4 * limits.concurrency * limits.request_keys).max(ROWS_MAX / 4)
+        (4 * limits.concurrency * limits.keys_per_request).max(ROWS_MAX / 4)
     }
 
     /// Starts the client. `waker` is called for each response and each failure.
@@ -92,7 +92,7 @@ impl LookupConfig {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     /// The maximum number of keys in a request.
-    pub(super) request_keys: usize,
+    pub(super) keys_per_request: usize,
     /// The maximum number of requests in flight.
     pub(super) concurrency: usize,
 }

@@ -70,7 +70,7 @@ impl<T> OutboxReceiver<T> {
         self.queue.recv().await
     }
 
-    pub(super) fn delivered(&self) {
+    pub(super) fn mark_delivered(&self) {
         self.state.last_error.clear();
         self.state.undelivered.fetch_sub(1, Ordering::SeqCst);
     }

@@ -87,7 +87,7 @@ impl<'a> Cells<'a> {
             DataType::Time64(_) => Values::Times(array.as_primitive::<Time64MicrosecondType>()),
             DataType::Binary => Values::Bytes(array.as_binary()),
             DataType::List(_) | DataType::Struct(_) => Values::Nested(array),
-            other => panic!("cannot encode a column of the unplanned type {other}"),
+            other => panic!("cannot encode a column of the unsupported type {other}"),
         };
         Cells {
             nulls: array.nulls(),

@@ -11,7 +11,7 @@ use arrow_schema::{FieldRef, Fields};
 use super::cells::Cells;
 use super::json_scan::{Items, Malformed, Scanner, Text};
 use super::json_write::put;
-use super::rows::column_of;
+use super::rows::build_column;
 use super::text::Timestamps;
 use crate::batch::{DataType, Field};
 
@@ -40,7 +40,7 @@ pub(crate) enum Kind<'a> {
 }
 
 impl<'a> Node<'a> {
-    pub(crate) fn read(text: &'a str) -> Option<Node<'a>> {
+    pub(crate) fn parse(text: &'a str) -> Option<Node<'a>> {
         let mut scanner = Scanner::new(text.as_bytes());
         let mut unescaped = Vec::new();
         scanner.skip_whitespace();
@@ -130,14 +130,14 @@ fn string<'a>(scanner: &mut Scanner<'a>, unescaped: &mut Vec<u8>) -> Result<Cow<
 }
 
 /// Returns true if `text` is a JSON array for an ARRAY type, or a JSON object for a ROW type.
-pub(crate) fn fits(text: &[u8], data_type: &DataType) -> bool {
-    let node = std::str::from_utf8(text).ok().and_then(Node::read);
+pub(crate) fn matches_type(text: &[u8], data_type: &DataType) -> bool {
+    let node = std::str::from_utf8(text).ok().and_then(Node::parse);
     node.is_some_and(|node| node.has_type(data_type))
 }
 
 /// Parses JSON texts into a column. Values of another type become NULL.
-pub(crate) fn nested_of<'a>(texts: impl Iterator<Item = Option<&'a str>>, data_type: &DataType) -> ArrayRef {
-    let nodes: Vec<Option<Node<'_>>> = texts.map(|text| Node::read(text?)).collect();
+pub(crate) fn nested_from_json<'a>(texts: impl Iterator<Item = Option<&'a str>>, data_type: &DataType) -> ArrayRef {
+    let nodes: Vec<Option<Node<'_>>> = texts.map(|text| Node::parse(text?)).collect();
     let nodes: Vec<Option<&Node<'_>>> = nodes.iter().map(Option::as_ref).collect();
     column(&nodes, data_type)
 }
@@ -146,7 +146,7 @@ fn column(nodes: &[Option<&Node<'_>>], data_type: &DataType) -> ArrayRef {
     match data_type {
         DataType::List(item) => list(nodes, data_type, item),
         DataType::Struct(fields) => structure(nodes, data_type, fields),
-        _ => column_of(&Field::new("", data_type.clone(), true), nodes.len(), |row, column| {
+        _ => build_column(&Field::new("", data_type.clone(), true), nodes.len(), |row, column| {
             let Some(node) = nodes[row] else { return false };
             match &node.kind {
                 Kind::Null => false,
@@ -230,7 +230,7 @@ pub(crate) fn write(array: &dyn Array, row: usize, timestamps: Timestamps, bytes
 }
 
 /// Formats each value of a column as JSON.
-pub(crate) fn nested_texts(array: &dyn Array) -> ArrayRef {
+pub(crate) fn nested_to_json(array: &dyn Array) -> ArrayRef {
     let mut bytes = Vec::new();
     let text = |row: usize| {
         bytes.clear();
@@ -263,8 +263,8 @@ mod tests {
             Some("[1, {\"a\": \"7\"}]"),
             Some("[1,]"),
         ];
-        let array = nested_of(texts.into_iter(), &data_type);
-        let found = nested_texts(array.as_ref());
+        let array = nested_from_json(texts.into_iter(), &data_type);
+        let found = nested_to_json(array.as_ref());
         let found: Vec<_> = found.as_string::<i32>().iter().collect();
         let expected = [
             Some(r#"[{"a":1,"b c":["x","\"y\"",null,"2.50","{\"z\":[]}"],"d":1.10},null]"#),

@@ -164,7 +164,7 @@ impl<'a> Scanner<'a> {
         let remaining = self.bytes.len().saturating_sub(offset);
         match self.bytes.last_chunk() {
             Some(bytes) if remaining > 0 => u64::from_le_bytes(*bytes) >> (64 - 8 * remaining),
-            _ => head(self.bytes.get(offset..).unwrap_or_default()),
+            _ => padded_word(self.bytes.get(offset..).unwrap_or_default()),
         }
     }
 
@@ -417,12 +417,12 @@ impl Items {
     }
 }
 
-/// The first eight bytes of a name, padded with zeros.
-pub(crate) fn head(name: &[u8]) -> u64 {
-    let mut head = [0; 8];
-    let length = name.len().min(8);
-    head[..length].copy_from_slice(&name[..length]);
-    u64::from_le_bytes(head)
+/// The first eight bytes as a word, padded with zeros.
+pub(crate) fn padded_word(bytes: &[u8]) -> u64 {
+    let mut word = [0; 8];
+    let length = bytes.len().min(8);
+    word[..length].copy_from_slice(&bytes[..length]);
+    u64::from_le_bytes(word)
 }
 
 /// A scanned number.
@@ -465,7 +465,7 @@ impl Number<'_> {
             let number = self.mantissa as f64 / EXACT_POWERS_OF_TEN[self.scale];
             return Some(if self.negative { -number } else { number });
         }
-        super::text::double(self.text)
+        super::text::parse_double(self.text)
     }
 }
 

@@ -253,27 +253,27 @@ impl Column {
 
     #[inline]
     fn put_strict(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
-        let int32 = || text::integer(text).and_then(|number| i32::try_from(number).ok());
+        let int32 = || text::parse_integer(text).and_then(|number| i32::try_from(number).ok());
         match &mut self.values {
             Values::Texts(texts) => texts.put(text),
-            Values::Booleans(values) => put(values, text::boolean(text)),
+            Values::Booleans(values) => put(values, text::parse_boolean(text)),
             Values::Ints(values) => put(values, int32()),
-            Values::BigInts(values) => put(values, text::integer(text)),
-            Values::Doubles(values) => put(values, text::double(text)),
+            Values::BigInts(values) => put(values, text::parse_integer(text)),
+            Values::Doubles(values) => put(values, text::parse_double(text)),
             Values::Decimals {
                 values,
                 precision,
                 scale,
-            } => put(values, text::decimal(text, *precision, *scale)),
-            Values::Timestamps(values) => put(values, timestamps.text(text)),
-            Values::Dates(values) => put(values, text::date(text)),
-            Values::Times(values) => put(values, text::time(text)),
-            Values::Bytes(values) => text::base64(text).is_some_and(|bytes| values.put(&bytes)),
+            } => put(values, text::parse_decimal(text, *precision, *scale)),
+            Values::Timestamps(values) => put(values, timestamps.parse_text(text)),
+            Values::Dates(values) => put(values, text::parse_date(text)),
+            Values::Times(values) => put(values, text::parse_time(text)),
+            Values::Bytes(values) => text::parse_base64(text).is_some_and(|bytes| values.put(&bytes)),
             Values::Patterned { values, pattern } => put(
                 values,
                 std::str::from_utf8(text).ok().and_then(|text| pattern.read(text)),
             ),
-            Values::Nested { texts, .. } => json_nested::fits(text, &self.data_type) && texts.put(text),
+            Values::Nested { texts, .. } => json_nested::matches_type(text, &self.data_type) && texts.put(text),
         }
     }
 
@@ -331,7 +331,7 @@ impl Column {
                 Arc::new(TimestampMillisecondArray::new(take_values(values).into(), nulls))
             }
             Values::Texts(texts) => Arc::new(texts.take(nulls)),
-            Values::Nested { texts, .. } => json_nested::nested_of(texts.take(nulls).iter(), &self.data_type),
+            Values::Nested { texts, .. } => json_nested::nested_from_json(texts.take(nulls).iter(), &self.data_type),
         }
     }
 
@@ -363,7 +363,7 @@ pub(crate) fn put<T>(values: &mut Vec<T>, value: Option<T>) -> bool {
 }
 
 /// Builds a column of a non-nested type. Rows for which `put` returns false become NULL.
-pub(crate) fn column_of(field: &Field, rows: usize, put: impl Fn(usize, &mut Column) -> bool) -> ArrayRef {
+pub(crate) fn build_column(field: &Field, rows: usize, put: impl Fn(usize, &mut Column) -> bool) -> ArrayRef {
     let Ok(mut column) = Column::new(field) else {
         return arrow_array::new_null_array(field.data_type(), rows);
     };

@@ -31,22 +31,22 @@ impl Timestamps {
     }
 
     /// Parses a numeric timestamp as milliseconds since the Unix epoch, rounded down.
-    pub(crate) fn number(self, text: &[u8]) -> Option<i64> {
+    pub(crate) fn parse_number(self, text: &[u8]) -> Option<i64> {
         match self {
-            Timestamps::Milliseconds => integer(text),
+            Timestamps::Milliseconds => parse_integer(text),
             Timestamps::Iso => parse_compact_date(text).map(|days| days * DAY),
-            Timestamps::Microseconds => integer(text).map(|number| number.div_euclid(1_000)),
+            Timestamps::Microseconds => parse_integer(text).map(|number| number.div_euclid(1_000)),
             Timestamps::Seconds => {
                 // Parse as microseconds, so that rounding does not affect the milliseconds.
-                let number = decimal(text, 38, 6)?.div_euclid(1_000);
+                let number = parse_decimal(text, 38, 6)?.div_euclid(1_000);
                 i64::try_from(number).ok()
             }
         }
     }
 
     /// Parses a numeric or ISO 8601 timestamp.
-    pub(crate) fn text(self, text: &[u8]) -> Option<i64> {
-        self.number(text).or_else(|| timestamp(text))
+    pub(crate) fn parse_text(self, text: &[u8]) -> Option<i64> {
+        self.parse_number(text).or_else(|| parse_timestamp(text))
     }
 
     pub(crate) fn write(self, millis: i64, bytes: &mut Vec<u8>) {
@@ -64,8 +64,8 @@ pub(crate) fn utf8(record: &[u8]) -> Result<&str, DecodeError> {
 }
 
 /// Parses an integer without whitespace or a plus sign.
-pub(crate) fn integer(text: &[u8]) -> Option<i64> {
-    let (negative, digits) = sign(text);
+pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
+    let (negative, digits) = split_sign(text);
     if digits.is_empty() {
         return None;
     }
@@ -97,13 +97,13 @@ pub(crate) fn strip_decoration(text: &[u8]) -> &[u8] {
         text => text,
     };
     let whole = strip_zero_fraction(text);
-    match (sign(whole).1, text.len() - whole.len()) {
+    match (split_sign(whole).1, text.len() - whole.len()) {
         ([b'1'..=b'9', more @ ..], 4) if more.len() < 3 => text,
         _ => whole,
     }
 }
 
-fn sign(text: &[u8]) -> (bool, &[u8]) {
+fn split_sign(text: &[u8]) -> (bool, &[u8]) {
     match text {
         [b'-', digits @ ..] => (true, digits),
         digits => (false, digits),
@@ -121,7 +121,7 @@ pub(crate) fn signed(magnitude: u64, negative: bool) -> Option<i64> {
 }
 
 /// Parses a floating-point number in Rust's syntax.
-pub(crate) fn double(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     // Accept infinity only if it is spelled out, not as the result of an overflow.
     let word = || text.iter().any(u8::is_ascii_alphabetic) && !text.iter().any(u8::is_ascii_digit);
@@ -129,13 +129,13 @@ pub(crate) fn double(text: &[u8]) -> Option<f64> {
 }
 
 /// Parses a decimal as an unscaled value, rounded half away from zero. Returns `None` if it exceeds `precision` digits.
-pub(crate) fn decimal(text: &[u8], precision: u8, scale: i8) -> Option<i128> {
-    let (negative, text) = sign(text);
+pub(crate) fn parse_decimal(text: &[u8], precision: u8, scale: i8) -> Option<i128> {
+    let (negative, text) = split_sign(text);
     let (mantissa, exponent) = match text.iter().position(|byte| matches!(byte, b'e' | b'E')) {
         None => (text, 0),
         Some(offset) => {
             let exponent = &text[offset + 1..];
-            let exponent = integer(exponent.strip_prefix(b"+").unwrap_or(exponent))?;
+            let exponent = parse_integer(exponent.strip_prefix(b"+").unwrap_or(exponent))?;
             (&text[..offset], exponent.clamp(-100_000_000, 100_000_000))
         }
     };
@@ -166,7 +166,7 @@ pub(crate) fn decimal(text: &[u8], precision: u8, scale: i8) -> Option<i128> {
 }
 
 /// Parses `true`, `t`, `1`, `false`, `f` or `0`, case-insensitively.
-pub(crate) fn boolean(text: &[u8]) -> Option<bool> {
+pub(crate) fn parse_boolean(text: &[u8]) -> Option<bool> {
     let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
     if is("true") || is("t") || is("1") {
         Some(true)
@@ -178,7 +178,7 @@ pub(crate) fn boolean(text: &[u8]) -> Option<bool> {
 }
 
 /// Parses an ISO 8601 date, `2025-03-01` or `20250301`, as days since the Unix epoch.
-pub(crate) fn date(text: &[u8]) -> Option<i32> {
+pub(crate) fn parse_date(text: &[u8]) -> Option<i32> {
     let days = match parse_date_prefix(text) {
         Some((days, [])) => days,
         _ => parse_compact_date(text)?,
@@ -198,7 +198,7 @@ fn parse_compact_date(text: &[u8]) -> Option<i64> {
 
 /// Parses an ISO 8601 timestamp as milliseconds since the Unix epoch. The separator is `T` or a space. The defaults are
 /// UTC and midnight.
-pub(crate) fn timestamp(text: &[u8]) -> Option<i64> {
+pub(crate) fn parse_timestamp(text: &[u8]) -> Option<i64> {
     let (days, rest) = parse_date_prefix(text)?;
     let midnight = days.checked_mul(DAY)?;
     let Some((b'T' | b't' | b' ', rest)) = rest.split_first() else {
@@ -209,10 +209,10 @@ pub(crate) fn timestamp(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses an ISO 8601 time up to 24:00:00 as microseconds since midnight. A time with an offset is converted to UTC.
-pub(crate) fn time(text: &[u8]) -> Option<i64> {
+pub(crate) fn parse_time(text: &[u8]) -> Option<i64> {
     let (micros, rest) = match text {
         [hour, b':', rest @ ..] => {
-            return time(&[&[b'0', *hour, b':'], rest].concat()).filter(|_| hour.is_ascii_digit());
+            return parse_time(&[&[b'0', *hour, b':'], rest].concat()).filter(|_| hour.is_ascii_digit());
         }
         _ => parse_time_prefix(text, 24).filter(|(micros, _)| *micros <= DAY * 1_000)?,
     };
@@ -231,17 +231,17 @@ fn parse_time_prefix(text: &[u8], hour_max: i64) -> Option<(i64, &[u8])> {
         Some(rest) => parse_two_digits(rest, 60)?,
         None => (0, rest),
     };
-    let (micros, rest) = fraction(rest)?;
+    let (micros, rest) = parse_fraction(rest)?;
     Some((((hour * 60 + minute) * 60 + second) * 1_000_000 + micros, rest))
 }
 
 fn parse_two_digits(text: &[u8], max: i64) -> Option<(i64, &[u8])> {
     let (digits, rest) = text.split_first_chunk::<2>()?;
-    let number = integer(digits).filter(|number| (0..=max).contains(number) && digits[0] != b'-')?;
+    let number = parse_integer(digits).filter(|number| (0..=max).contains(number) && digits[0] != b'-')?;
     Some((number, rest))
 }
 
-fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
+fn parse_fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let Some((b'.' | b',', digits)) = text.split_first() else {
         return Some((0, text));
     };
@@ -278,7 +278,7 @@ fn parse_date_prefix(text: &[u8]) -> Option<(i64, &[u8])> {
     if digits != 4 && !(signed && (4..=9).contains(&digits)) {
         return None;
     }
-    let year = integer(&text[start..start + digits])? * if text[0] == b'-' { -1 } else { 1 };
+    let year = parse_integer(&text[start..start + digits])? * if text[0] == b'-' { -1 } else { 1 };
     let (month, rest) = parse_two_digits(text[start + digits..].strip_prefix(b"-")?, 12)?;
     let (day, rest) = parse_two_digits(rest.strip_prefix(b"-")?, 31)?;
     let date = Date { year, month, day };
@@ -413,7 +413,7 @@ pub(crate) fn time_text(micros: i64) -> String {
 }
 
 /// Decodes base64 of the standard or the URL alphabet, with or without padding.
-pub(crate) fn base64(text: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn parse_base64(text: &[u8]) -> Option<Vec<u8>> {
     let unpadded = text
         .strip_suffix(b"==")
         .or_else(|| text.strip_suffix(b"="))
@@ -463,8 +463,8 @@ mod tests {
             ("2024-02-29T23:59:60.123456789", 1_709_251_200_123),
             ("1969-12-31T23:59:59.999Z", -1),
         ] {
-            assert_eq!(Timestamps::Iso.text(text.as_bytes()), Some(millis), "{text}");
-            assert_eq!(timestamp(text.as_bytes()), Some(millis), "{text}");
+            assert_eq!(Timestamps::Iso.parse_text(text.as_bytes()), Some(millis), "{text}");
+            assert_eq!(parse_timestamp(text.as_bytes()), Some(millis), "{text}");
         }
         for text in [
             "",
@@ -480,18 +480,21 @@ mod tests {
             "2025-01-01T10:00+1",
             "2025-01-01T-1:00",
         ] {
-            assert_eq!(timestamp(text.as_bytes()), None, "{text}");
+            assert_eq!(parse_timestamp(text.as_bytes()), None, "{text}");
         }
-        assert_eq!(Timestamps::Seconds.text(b"1740787200.5009"), Some(1_740_787_200_500));
-        assert_eq!(Timestamps::Microseconds.text(b"-1"), Some(-1));
+        assert_eq!(
+            Timestamps::Seconds.parse_text(b"1740787200.5009"),
+            Some(1_740_787_200_500)
+        );
+        assert_eq!(Timestamps::Microseconds.parse_text(b"-1"), Some(-1));
     }
 
     #[test]
     fn where_timestamps_are_of_iso_8601_a_number_is_a_date_or_nothing() {
-        assert_eq!(Timestamps::Iso.text(b"20260301"), timestamp(b"2026-03-01"));
-        assert_eq!(date(b"20260301"), date(b"2026-03-01"));
+        assert_eq!(Timestamps::Iso.parse_text(b"20260301"), parse_timestamp(b"2026-03-01"));
+        assert_eq!(parse_date(b"20260301"), parse_date(b"2026-03-01"));
         for text in ["20261301", "1772323200", "1772323200000", "-2026301", "2026030"] {
-            assert_eq!(Timestamps::Iso.text(text.as_bytes()), None, "{text}");
+            assert_eq!(Timestamps::Iso.parse_text(text.as_bytes()), None, "{text}");
         }
     }
 
@@ -535,7 +538,7 @@ mod tests {
             ("- 1", None),
             ("e5", None),
         ] {
-            assert_eq!(decimal(text.as_bytes(), 5, 2), units, "{text}");
+            assert_eq!(parse_decimal(text.as_bytes(), 5, 2), units, "{text}");
         }
         assert_eq!(written(|bytes| write_decimal(-5, 2, bytes)), "-0.05");
         assert_eq!(written(|bytes| write_decimal(5, -2, bytes)), "500");
@@ -544,27 +547,30 @@ mod tests {
     proptest! {
         #[test]
         fn values_round_trip(number: i64, wide: i128, float: f64, days in -10_000_000_i32..100_000_000, scale in 0_i8..10) {
-            prop_assert_eq!(integer(written(|bytes| write_integer(number, bytes)).as_bytes()), Some(number));
+            prop_assert_eq!(parse_integer(written(|bytes| write_integer(number, bytes)).as_bytes()), Some(number));
             let wide = wide / 100;
-            prop_assert_eq!(decimal(written(|bytes| write_decimal(wide, scale, bytes)).as_bytes(), 38, scale), Some(wide));
-            let read = double(written(|bytes| write_double(float, bytes)).as_bytes()).unwrap();
+            let decimal = written(|bytes| write_decimal(wide, scale, bytes));
+            prop_assert_eq!(parse_decimal(decimal.as_bytes(), 38, scale), Some(wide));
+            let read = parse_double(written(|bytes| write_double(float, bytes)).as_bytes()).unwrap();
             prop_assert!(read == float || read.is_nan() && float.is_nan());
-            prop_assert_eq!(date(written(|bytes| write_date(days.into(), bytes)).as_bytes()), Some(days));
+            prop_assert_eq!(parse_date(written(|bytes| write_date(days.into(), bytes)).as_bytes()), Some(days));
             let millis = i64::from(days) * 86_400_000 + number % 86_400_000;
             let micros = number.rem_euclid(86_400_000_001);
-            prop_assert_eq!(time(time_text(micros).as_bytes()), Some(micros));
+            prop_assert_eq!(parse_time(time_text(micros).as_bytes()), Some(micros));
             let value = &wide.to_le_bytes()[..scale as usize];
-            prop_assert_eq!(base64(written(|bytes| write_base64(value, bytes)).as_bytes()), Some(value.to_vec()));
+            prop_assert_eq!(parse_base64(written(|bytes| write_base64(value, bytes)).as_bytes()), Some(value.to_vec()));
             prop_assert_eq!(from_hex(hex(value).as_bytes()), Some(value.to_vec()));
             for unit in [Timestamps::Iso, Timestamps::Milliseconds, Timestamps::Seconds, Timestamps::Microseconds] {
-                prop_assert_eq!(unit.text(written(|bytes| unit.write(millis, bytes)).as_bytes()), Some(millis));
+                prop_assert_eq!(unit.parse_text(written(|bytes| unit.write(millis, bytes)).as_bytes()), Some(millis));
             }
         }
 
         #[test]
         fn parsing_never_panics(text in "[-+0-9:.,TZe ]{0,24}") {
             let text = text.as_bytes();
-            let _ = (integer(text), double(text), decimal(text, 38, 10), decimal(text, 5, -3), timestamp(text), date(text), time(text), from_hex(text), Timestamps::Seconds.text(text));
+            let _ = (parse_integer(text), parse_double(text), parse_decimal(text, 38, 10), parse_decimal(text, 5, -3));
+            let _ = (parse_timestamp(text), parse_date(text), parse_time(text), from_hex(text));
+            let _ = Timestamps::Seconds.parse_text(text);
         }
     }
 }

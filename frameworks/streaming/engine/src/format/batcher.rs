@@ -23,22 +23,24 @@ pub(crate) fn strip_bom(record: &[u8]) -> &[u8] {
 
 /// The blank lines that a format skips.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BlankLines {
-    /// None: every line is a record.
+pub(super) enum SkipBlankLines {
+    /// Every line is a record.
     Never,
     /// Empty lines.
     Empty,
     /// Empty and whitespace-only lines.
-    Space,
+    Whitespace,
 }
 
-impl BlankLines {
+impl SkipBlankLines {
     #[inline]
     fn skips(self, line: &[u8]) -> bool {
         match self {
-            BlankLines::Never => false,
-            BlankLines::Empty => line.is_empty(),
-            BlankLines::Space => line.first().is_none_or(u8::is_ascii_whitespace) && line.trim_ascii().is_empty(),
+            SkipBlankLines::Never => false,
+            SkipBlankLines::Empty => line.is_empty(),
+            SkipBlankLines::Whitespace => {
+                line.first().is_none_or(u8::is_ascii_whitespace) && line.trim_ascii().is_empty()
+            }
         }
     }
 }
@@ -49,7 +51,7 @@ pub struct Batcher {
     decoder: Box<dyn Decoder>,
     charset: Option<Charset>,
     record_bytes_max: usize,
-    blank: BlankLines,
+    skip_blank_lines: SkipBlankLines,
     is_binary: bool,
     bytes: usize,
 }
@@ -61,7 +63,7 @@ impl Batcher {
             decoder: decoding.decoder(),
             charset: decoding.charset,
             record_bytes_max: decoding.record_bytes_max(),
-            blank: decoding.blank(),
+            skip_blank_lines: decoding.skip_blank_lines(),
             is_binary: decoding.is_binary(),
             bytes: 0,
         }
@@ -117,7 +119,7 @@ impl Batcher {
     #[inline]
     pub fn line(&mut self, piece: Piece<'_>, location: impl FnOnce() -> String, result: &mut ReadResult) {
         match piece {
-            Piece::Line(line) if self.blank.skips(line) => {}
+            Piece::Line(line) if self.skip_blank_lines.skips(line) => {}
             Piece::Line(line) => self.record(line, location, result),
             Piece::TooLong(beginning) => self.too_long(beginning, location, result),
         }

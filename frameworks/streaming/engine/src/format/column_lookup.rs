@@ -18,7 +18,7 @@ struct ColumnName {
     /// The lower-case name, or `None` if another column has the same lower-case name.
     folded: Option<String>,
     /// The column's index among the used columns, or `None` if the job does not use it.
-    wanted: Option<usize>,
+    used_index: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,19 +39,19 @@ impl ColumnLookup {
         let name = |(index, folded_name): (usize, &String)| ColumnName {
             exact: declared[index].name().clone(),
             folded: (folded.iter().filter(|other| *other == folded_name).count() == 1).then(|| folded_name.clone()),
-            wanted: columns.wanted().index_of(declared[index].name()).ok(),
+            used_index: columns.wanted().index_of(declared[index].name()).ok(),
         };
         ColumnLookup(folded.iter().enumerate().map(name).collect())
     }
 
     pub(super) fn find(&self, name: &[u8]) -> NameMatch {
         if let Some(found) = self.0.iter().find(|column| column.exact.as_bytes() == name) {
-            return found.wanted.map_or(NameMatch::Unused, NameMatch::Column);
+            return found.used_index.map_or(NameMatch::Unused, NameMatch::Column);
         }
         let matches_folded =
             |column: &&ColumnName| column.folded.as_ref().is_some_and(|folded| equals_folded(folded, name));
         match self.0.iter().find(matches_folded) {
-            Some(found) => found.wanted.map_or(NameMatch::Unused, NameMatch::CaseInsensitive),
+            Some(found) => found.used_index.map_or(NameMatch::Unused, NameMatch::CaseInsensitive),
             None => NameMatch::Unknown,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::batcher::{BYTE_ORDER_MARK, BlankLines, strip_bom};
+use super::batcher::{BYTE_ORDER_MARK, SkipBlankLines, strip_bom};
 use super::{Columns, DecodeError, Decoder, Encoder, Records};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::calendar::TimePattern;
@@ -64,26 +64,26 @@ impl Dialect {
 
     /// Returns which blank lines a source with several columns skips. If the delimiter is whitespace, a whitespace-only
     /// line is a record, so only empty lines are skipped.
-    pub(super) fn blank(&self) -> BlankLines {
+    pub(super) fn skip_blank_lines(&self) -> SkipBlankLines {
         match self.delimiter.is_ascii_whitespace() {
-            true => BlankLines::Empty,
-            false => BlankLines::Space,
+            true => SkipBlankLines::Empty,
+            false => SkipBlankLines::Whitespace,
         }
     }
 
     /// Returns true if every delimiter in the header is followed by a space.
-    fn is_spaced(&self, header: &[u8]) -> bool {
+    fn has_initial_spaces(&self, header: &[u8]) -> bool {
         let mut names = header.split(|byte| *byte == self.delimiter).skip(1).peekable();
         names.peek().is_some() && names.all(|name| name.starts_with(b" "))
     }
 
     /// Returns true if a quote that follows the unquoted text `before` opens a quoted field.
-    pub(super) fn opens(&self, before: &[u8]) -> bool {
+    pub(super) fn is_field_start(&self, before: &[u8]) -> bool {
         before.last() == Some(&self.delimiter) || before == BYTE_ORDER_MARK
     }
 
     /// Returns true if the quoting of a record is valid.
-    pub(super) fn is_record(&self, record: &[u8]) -> bool {
+    pub(super) fn has_valid_quoting(&self, record: &[u8]) -> bool {
         Fields::default().split(strip_bom(record), self).is_ok()
     }
 }
@@ -252,7 +252,7 @@ impl Decoder for CsvDecoder {
     fn header(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         text::utf8(record).map_err(|_| DecodeError::new("the header is not valid UTF-8: set the option `encoding`"))?;
         if self.header_decides_spaces {
-            self.dialect.skip_initial_space = Some(self.dialect.is_spaced(record));
+            self.dialect.skip_initial_space = Some(self.dialect.has_initial_spaces(record));
         }
         self.fields.split(record, &self.dialect)?;
         let names: Vec<_> = (0..self.fields.ranges.len())

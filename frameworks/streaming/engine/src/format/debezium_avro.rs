@@ -1,8 +1,8 @@
 //! Decoding of Debezium change records whose schemas are in a schema registry. Avro records are converted to Debezium's
 //! JSON form, and passed to [`DebeziumDecoder`].
 
-use super::avro::ConnectRecords;
-use super::binary::{JsonText, SchemaCache, SchemaKind};
+use super::avro::ConnectJsonConverter;
+use super::binary::{JsonWriter, SchemaCache, SchemaKind};
 use super::json::DebeziumDecoder;
 use super::{DecodeError, Decoder, WriterSchema};
 use crate::batch::RecordBatch;
@@ -18,8 +18,8 @@ pub(super) struct DebeziumAvroDecoder {
 #[derive(Debug, Default)]
 struct Converter {
     /// `None` for a JSON Schema, whose records need no conversion.
-    schemas: SchemaCache<Result<Option<ConnectRecords>, DecodeError>>,
-    json: JsonText,
+    schemas: SchemaCache<Result<Option<ConnectJsonConverter>, DecodeError>>,
+    json: JsonWriter,
     converted: Vec<u8>,
 }
 
@@ -28,11 +28,11 @@ impl Converter {
         if WriterSchema::id_of(record).is_none() {
             return Ok(record);
         }
-        let (records, payload) = self.schemas.find(record)?;
-        let Some(records) = records.as_ref().map_err(DecodeError::clone)? else {
+        let (converter, payload) = self.schemas.find(record)?;
+        let Some(converter) = converter.as_ref().map_err(DecodeError::clone)? else {
             return Ok(record);
         };
-        records.convert(payload, &mut self.json, &mut self.converted)?;
+        converter.convert(payload, &mut self.json, &mut self.converted)?;
         Ok(&self.converted)
     }
 }
@@ -66,13 +66,13 @@ impl Decoder for DebeziumAvroDecoder {
     }
 
     fn add_schema(&mut self, id: u32, schema: &WriterSchema) {
-        let records = schema.0.clone().and_then(|kind| match kind {
-            SchemaKind::Avro(schema) => Ok(Some(ConnectRecords::new(&schema))),
+        let converter = schema.0.clone().and_then(|kind| match kind {
+            SchemaKind::Avro(schema) => Ok(Some(ConnectJsonConverter::new(&schema))),
             #[cfg(feature = "protobuf")]
             SchemaKind::Protobuf(_) => Err(DecodeError::new("Debezium's Protobuf form is not supported")),
             SchemaKind::Json => Ok(None),
         });
-        self.converter.schemas.insert(id, records);
+        self.converter.schemas.insert(id, converter);
     }
 
     fn rows(&self) -> usize {

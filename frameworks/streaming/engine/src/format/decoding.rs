@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::batcher::BlankLines;
+use super::batcher::SkipBlankLines;
 use super::binary::BinaryDecoder;
 use super::charset::Charset;
 use super::debezium_avro::DebeziumAvroDecoder;
@@ -147,7 +147,7 @@ impl Decoding {
     }
 
     /// The CSV dialect, if quoted fields can contain newlines.
-    pub(super) fn quotes(&self) -> Option<&csv::Dialect> {
+    pub(super) fn quoting_dialect(&self) -> Option<&csv::Dialect> {
         match &self.format {
             Format::Csv(dialect) => Some(dialect).filter(|dialect| dialect.quote().is_some()),
             Format::Json(..) | Format::Debezium(_) | Format::Raw | Format::Binary(_) => None,
@@ -155,11 +155,11 @@ impl Decoding {
     }
 
     /// The blank lines to skip.
-    pub(super) fn blank(&self) -> BlankLines {
+    pub(super) fn skip_blank_lines(&self) -> SkipBlankLines {
         match &self.format {
-            Format::Json(..) | Format::Debezium(_) => BlankLines::Space,
-            Format::Csv(dialect) if self.columns.declared().fields().len() > 1 => dialect.blank(),
-            Format::Csv(_) | Format::Raw | Format::Binary(_) => BlankLines::Never,
+            Format::Json(..) | Format::Debezium(_) => SkipBlankLines::Whitespace,
+            Format::Csv(dialect) if self.columns.declared().fields().len() > 1 => dialect.skip_blank_lines(),
+            Format::Csv(_) | Format::Raw | Format::Binary(_) => SkipBlankLines::Never,
         }
     }
 

@@ -12,8 +12,7 @@ pub struct LineReader {
     batcher: Batcher,
     /// The number of leading lines to skip (`skip_rows`).
     lines_to_skip: u64,
-    /// True while a header line is still expected.
-    header: bool,
+    expects_header: bool,
 }
 
 impl LineReader {
@@ -23,13 +22,13 @@ impl LineReader {
             lines: Lines::new(decoding),
             batcher: Batcher::new(decoding),
             lines_to_skip: decoding.skipped_lines(),
-            header: decoding.has_header(),
+            expects_header: decoding.has_header(),
         }
     }
 
     /// Returns true if the header has not been read yet.
     pub fn wants_header(&self) -> bool {
-        self.header
+        self.expects_header
     }
 
     /// Decodes up to `lines_max` buffered lines, and returns their number. `location` formats the position of a
@@ -46,12 +45,12 @@ impl LineReader {
     ) -> Result<usize, DecodeError> {
         let mut count = 0;
         while count < lines_max {
-            let start = self.lines.mark();
+            let start = self.lines.position();
             let Some(piece) = self.lines.next() else { break };
             if self.lines_to_skip > 0 && start.newlines.is_some_and(|before| before < self.lines_to_skip) {
                 // Skip a title line.
-            } else if self.header {
-                self.header = !self.batcher.header(piece)?;
+            } else if self.expects_header {
+                self.expects_header = !self.batcher.header(piece)?;
             } else {
                 self.batcher.line(piece, || location(start), result);
             }
@@ -81,15 +80,16 @@ impl LineReader {
     }
 
     /// Returns an error if `skip_rows` exceeded the lines of a stream that has ended.
-    pub(crate) fn skipped_everything(&self) -> Option<DecodeError> {
-        let lines = self.lines.mark().newlines?;
-        let is_short = lines > 0 && lines < self.lines_to_skip + u64::from(self.lines_to_skip > 0 && self.header);
+    pub(crate) fn skip_rows_error(&self) -> Option<DecodeError> {
+        let lines = self.lines.position().newlines?;
+        let is_short =
+            lines > 0 && lines < self.lines_to_skip + u64::from(self.lines_to_skip > 0 && self.expects_header);
         is_short.then(|| DecodeError::new(format!("skip_rows = {} skips all lines", self.lines_to_skip)))
     }
 
     /// Rewinds to the start of the stream.
     pub fn restart(&mut self, decoding: &Decoding) {
         self.lines.seek(LinePosition::BEGINNING);
-        self.header = decoding.has_header();
+        self.expects_header = decoding.has_header();
     }
 }

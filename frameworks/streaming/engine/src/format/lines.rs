@@ -54,7 +54,7 @@ impl fmt::Display for LinePosition {
 #[derive(Debug, Default)]
 pub struct Lines {
     /// The CSV dialect, if fields can be quoted.
-    quotes: Option<csv::Dialect>,
+    dialect: Option<csv::Dialect>,
     /// True if the line ending is detected from the start of the stream. `ends_with_cr` holds the result.
     detects_cr: bool,
     ends_with_cr: bool,
@@ -65,14 +65,14 @@ pub struct Lines {
     start: usize,
     scanned: usize,
     end: usize,
-    quoted: QuoteState,
+    quote_state: QuoteState,
     /// True inside an oversized line that was already reported.
     skipping: bool,
     ended: bool,
     offset: u64,
-    /// The number of newlines consumed. It counts from the start of the stream only if `is_counted`.
+    /// The number of newlines consumed. It counts from the start of the stream only if `is_line_count_known`.
     newlines: u64,
-    is_counted: bool,
+    is_line_count_known: bool,
 }
 
 /// The quoting state of the scanned part of the current line.
@@ -92,10 +92,10 @@ impl Lines {
     /// Creates a splitter at the start of a stream.
     pub fn new(decoding: &Decoding) -> Lines {
         Lines {
-            quotes: decoding.quotes().cloned(),
+            dialect: decoding.quoting_dialect().cloned(),
             line_bytes_max: decoding.record_bytes_max(),
             detects_cr: !matches!(decoding.format, Format::Raw),
-            is_counted: true,
+            is_line_count_known: true,
             ..Lines::default()
         }
     }
@@ -103,25 +103,37 @@ impl Lines {
     /// The position from which reading can resume: the start of the next line or, inside an oversized line, the current
     /// position.
     #[inline]
-    pub fn mark(&self) -> LinePosition {
+    pub fn position(&self) -> LinePosition {
         LinePosition {
             offset: self.offset,
             skipping: self.skipping,
-            newlines: self.is_counted.then_some(self.newlines),
+            newlines: self.is_line_count_known.then_some(self.newlines),
         }
+    }
+
+    /// The former name of [`Self::position`].
+    #[deprecated(note = "renamed to `position`")]
+    pub fn mark(&self) -> LinePosition {
+        self.position()
     }
 
     /// Moves to another position, and discards the buffer.
     pub fn seek(&mut self, to: LinePosition) {
         (self.start, self.scanned, self.end) = (0, 0, 0);
-        (self.quoted, self.ended) = (QuoteState::default(), false);
+        (self.quote_state, self.ended) = (QuoteState::default(), false);
         (self.offset, self.skipping) = (to.offset, to.skipping);
-        (self.newlines, self.is_counted) = (to.newlines.unwrap_or(0), to.newlines.is_some());
+        (self.newlines, self.is_line_count_known) = (to.newlines.unwrap_or(0), to.newlines.is_some());
     }
 
     /// The stream offset of the next byte to read.
-    pub fn read_to(&self) -> u64 {
+    pub fn read_offset(&self) -> u64 {
         self.offset + (self.end - self.start) as u64
+    }
+
+    /// The former name of [`Self::read_offset`].
+    #[deprecated(note = "renamed to `read_offset`")]
+    pub fn read_to(&self) -> u64 {
+        self.read_offset()
     }
 
     /// The buffered part of an unterminated line.
@@ -138,9 +150,9 @@ impl Lines {
         let read = from.read(&mut self.buffer[self.end..])?;
         self.end += read;
         if self.offset == 0 && self.detects_cr {
-            let quote = self.quotes.as_ref().and_then(csv::Dialect::quote);
+            let quote = self.dialect.as_ref().and_then(csv::Dialect::quote);
             if self.ends_with_cr != Lines::ends_with_cr(self.partial(), quote) {
-                (self.ends_with_cr, self.scanned, self.quoted) =
+                (self.ends_with_cr, self.scanned, self.quote_state) =
                     (!self.ends_with_cr, self.start, QuoteState::default());
             }
         }
@@ -189,13 +201,19 @@ impl Lines {
     }
 
     /// Shrinks the buffer while the stream is idle.
-    pub fn rest(&mut self) {
+    pub fn shrink_buffer(&mut self) {
         if self.buffer.len() > self.end - self.start {
             self.buffer = self.partial().to_vec();
             self.scanned -= self.start;
             self.end -= self.start;
             self.start = 0;
         }
+    }
+
+    /// The former name of [`Self::shrink_buffer`].
+    #[deprecated(note = "renamed to `shrink_buffer`")]
+    pub fn rest(&mut self) {
+        self.shrink_buffer();
     }
 
     /// Marks the end of the stream, so that an unterminated last line is returned too.
@@ -215,7 +233,7 @@ impl Lines {
             None if self.ended && self.start < self.end => (self.end, self.end),
             None => return self.check_length(),
         };
-        if self.quoted.newlines > 0 {
+        if self.quote_state.newlines > 0 {
             (end, next) = self.check_quotes(end, next);
         }
         let start = self.start;
@@ -255,7 +273,7 @@ impl Lines {
     #[inline]
     fn find(&mut self) -> Option<usize> {
         let (rest, newline) = (&self.buffer[self.scanned..self.end], self.newline());
-        let Some(dialect) = &self.quotes else {
+        let Some(dialect) = &self.dialect else {
             let found = memchr::memchr(newline, rest);
             self.scanned = found.map_or(self.end, |found| self.scanned + found);
             return found.map(|_| self.scanned);
@@ -265,20 +283,20 @@ impl Lines {
             let index = self.scanned + found;
             let line_offset = index - self.start;
             if rest[found] == quote {
-                if self.quoted.in_quotes {
-                    (self.quoted.in_quotes, self.quoted.last_quote_end) = (false, line_offset + 1);
+                if self.quote_state.in_quotes {
+                    (self.quote_state.in_quotes, self.quote_state.last_quote_end) = (false, line_offset + 1);
                 } else {
-                    self.quoted.in_quotes =
-                        line_offset == self.quoted.last_quote_end || dialect.opens(&self.buffer[self.start..index]);
+                    self.quote_state.in_quotes = line_offset == self.quote_state.last_quote_end
+                        || dialect.is_field_start(&self.buffer[self.start..index]);
                 }
-            } else if !self.quoted.in_quotes {
-                self.quoted.last_quote_end = 0;
+            } else if !self.quote_state.in_quotes {
+                self.quote_state.last_quote_end = 0;
                 return Some(index);
             } else {
-                if self.quoted.newlines == 0 {
-                    self.quoted.first_newline = line_offset;
+                if self.quote_state.newlines == 0 {
+                    self.quote_state.first_newline = line_offset;
                 }
-                self.quoted.newlines += 1;
+                self.quote_state.newlines += 1;
             }
         }
         self.scanned = self.end;
@@ -289,15 +307,20 @@ impl Lines {
     /// after its first line.
     #[cold]
     fn check_quotes(&mut self, end: usize, next: usize) -> (usize, usize) {
-        let quoted = std::mem::take(&mut self.quoted);
+        let quote_state = std::mem::take(&mut self.quote_state);
         let record = &self.buffer[self.start..end];
         let record = record.strip_suffix(b"\r").unwrap_or(record);
         let fits = record.len() <= self.line_bytes_max;
-        if fits && self.quotes.as_ref().is_some_and(|dialect| dialect.is_record(record)) {
-            self.newlines += quoted.newlines;
+        if fits
+            && self
+                .dialect
+                .as_ref()
+                .is_some_and(|dialect| dialect.has_valid_quoting(record))
+        {
+            self.newlines += quote_state.newlines;
             return (end, next);
         }
-        let newline = self.start + quoted.first_newline;
+        let newline = self.start + quote_state.first_newline;
         (newline, newline + 1)
     }
 
@@ -308,10 +331,10 @@ impl Lines {
         if end - start <= self.line_bytes_max + 1 {
             return None;
         }
-        let quoted = std::mem::take(&mut self.quoted);
-        if quoted.newlines > 0 {
+        let quote_state = std::mem::take(&mut self.quote_state);
+        if quote_state.newlines > 0 {
             // This is most likely an unclosed quote.
-            let newline = start + quoted.first_newline;
+            let newline = start + quote_state.first_newline;
             (self.start, self.scanned) = (newline + 1, newline + 1);
             self.offset += (newline + 1 - start) as u64;
             self.newlines += 1;
@@ -334,9 +357,9 @@ mod tests {
     fn lines(quotes: bool) -> Lines {
         let dialect = csv::Dialect::parse(&mut Options::default()).unwrap();
         Lines {
-            quotes: quotes.then_some(dialect),
+            dialect: quotes.then_some(dialect),
             line_bytes_max: 10,
-            is_counted: true,
+            is_line_count_known: true,
             ..Lines::default()
         }
     }
@@ -373,10 +396,10 @@ mod tests {
             let chunks: Vec<_> = cuts.windows(2).map(|cut| &bytes[cut[0]..cut[1]]).collect();
             let mut pieces = lines(quotes);
             let found = all(&mut pieces, &chunks);
-            prop_assert_eq!(pieces.mark().offset, bytes.len() as u64);
+            prop_assert_eq!(pieces.position().offset, bytes.len() as u64);
             let newlines = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
             // An unterminated last line counts too, unless it is too long.
-            prop_assert!(pieces.mark().newlines.is_some_and(|passed| (newlines..=newlines + 1).contains(&passed)));
+            prop_assert!(pieces.position().newlines.is_some_and(|passed| (newlines..=newlines + 1).contains(&passed)));
             prop_assert_eq!(&found, &all(&mut lines(quotes), &[bytes]));
             if !quotes {
                 let expected: Vec<_> = bytes.split_inclusive(|byte| *byte == b'\n').map(|line| {
@@ -399,10 +422,10 @@ mod tests {
                 found.push(text(piece));
             }
             let mut second = lines(false);
-            second.seek(first.mark());
-            found.extend(all(&mut second, &[&stream.as_bytes()[first.mark().offset as usize..]]));
+            second.seek(first.position());
+            found.extend(all(&mut second, &[&stream.as_bytes()[first.position().offset as usize..]]));
             prop_assert_eq!(found, expected);
-            prop_assert_eq!(second.mark(), whole.mark());
+            prop_assert_eq!(second.position(), whole.position());
         }
     }
 
@@ -439,7 +462,7 @@ mod tests {
         found.extend(lines.next().map(text));
         assert_eq!(found, ["<long>", "next"]);
         assert!(lines.buffer.capacity() <= 4 * CHUNK_BYTES);
-        lines.rest();
+        lines.shrink_buffer();
         assert_eq!(lines.buffer.capacity(), 0);
     }
 }

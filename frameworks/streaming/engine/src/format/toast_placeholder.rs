@@ -3,7 +3,7 @@
 //!
 //! The placeholder has a different form for each database type. The decoder recognizes any form ([`is_in_json`]), and
 //! writes the form of the column's declared type ([`write_json`]). Operators later find it in the decoded columns
-//! ([`rows`]), and substitute the previous value.
+//! ([`find_rows`]), and substitute the previous value.
 
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
@@ -70,7 +70,7 @@ fn is_byte_element(element: &DataType) -> bool {
 }
 
 /// The rows of a column that hold the placeholder, or `None` if no row does.
-pub(crate) fn rows(column: &dyn Array) -> Option<BooleanBuffer> {
+pub(crate) fn find_rows(column: &dyn Array) -> Option<BooleanBuffer> {
     match column.data_type() {
         DataType::Utf8 => {
             let texts = column.as_string::<i32>();
@@ -88,13 +88,13 @@ pub(crate) fn rows(column: &dyn Array) -> Option<BooleanBuffer> {
         }
         DataType::List(_) => {
             let lists = column.as_list::<i32>();
-            let elements = rows(lists.values())?;
+            let elements = find_rows(lists.values())?;
             matching(column, |row| {
                 lists.value_length(row) == 1 && elements.value(lists.value_offsets()[row] as usize)
             })
         }
         DataType::Struct(_) => {
-            let fields = column.as_struct().columns().iter().filter_map(|field| rows(field));
+            let fields = column.as_struct().columns().iter().filter_map(|field| find_rows(field));
             let any = fields.reduce(|left, other| &left | &other)?;
             matching(column, |row| any.value(row))
         }

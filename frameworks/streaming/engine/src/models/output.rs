@@ -66,9 +66,11 @@ impl Output {
             returns => {
                 let (found_rows, values) = doubles(value)?;
                 if found_rows != rows {
-                    return Err(
-                        format!("its output `{}` has {found_rows} rows for {rows} input rows", self.name).into(),
-                    );
+                    return Err(format!(
+                        "its output `{}` has {found_rows} rows; expected {rows}, one per input row",
+                        self.name
+                    )
+                    .into());
                 }
                 let width = values.len() / rows;
                 self.check_width(width)?;

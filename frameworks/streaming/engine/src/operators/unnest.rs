@@ -85,7 +85,7 @@ impl Operator for Unnest {
 mod tests {
     use super::*;
     use crate::batch::{DataType, Field, Schema};
-    use crate::encoding::json_nested::nested_of;
+    use crate::encoding::json_nested::nested_from_json;
     use crate::expr::list_of;
     use crate::operators::rows_of;
 
@@ -103,7 +103,7 @@ mod tests {
         );
         fields.push(Field::new("place", DataType::Int64, true));
         let ids = Int64Array::from_iter_values(1..=lists.len() as i64);
-        let columns: Vec<ArrayRef> = vec![Arc::new(ids), nested_of(lists.iter().copied(), &list)];
+        let columns: Vec<ArrayRef> = vec![Arc::new(ids), nested_from_json(lists.iter().copied(), &list)];
         let batch = RecordBatch::try_new(input, columns).unwrap();
         let mut output = Output::default();
         let mut unnest = Unnest::new(1, &[0, 1], outer, true, Arc::new(Schema::new(fields)));

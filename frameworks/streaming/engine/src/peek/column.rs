@@ -47,7 +47,7 @@ const PATTERNS: [(&str, Option<&str>); 22] = [
 ];
 
 /// Timestamps from 1900 to 2100, in milliseconds.
-const PLAUSIBLE: std::ops::Range<i64> = -2_208_988_800_000..4_133_980_800_000;
+const PLAUSIBLE_MS: std::ops::Range<i64> = -2_208_988_800_000..4_133_980_800_000;
 
 /// The notation of a file: its decimal separator and its NULL marker.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -69,7 +69,7 @@ impl Notation {
             comma: commas > points,
             null: None,
         };
-        let missing = |token: &&&'static str| {
+        let typed_column_count = |token: &&&'static str| {
             let candidate = Notation {
                 null: Some(token),
                 ..notation.clone()
@@ -81,8 +81,8 @@ impl Notation {
         };
         let best = NULL_MARKERS
             .iter()
-            .max_by_key(missing)
-            .filter(|token| missing(token) > 0);
+            .max_by_key(typed_column_count)
+            .filter(|token| typed_column_count(token) > 0);
         Notation {
             null: best.copied(),
             ..notation
@@ -90,7 +90,7 @@ impl Notation {
     }
 
     /// The trimmed values that are not missing.
-    fn present<'a>(&self, values: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    fn non_null_values<'a>(&self, values: &[&'a str]) -> impl Iterator<Item = &'a str> {
         let values = values.iter().map(|value| value.trim());
         values.filter(|value| !value.is_empty() && Some(*value) != self.null)
     }
@@ -111,7 +111,7 @@ impl Notation {
         if column.data_type == "VARCHAR" && column.comment.is_none() && column.computed.is_empty() {
             let is_text = |value: &&str| self.infer_column("", &[value]).data_type == "VARCHAR";
             let has_digits = |value: &&str| value.bytes().any(|byte| byte.is_ascii_digit());
-            let present = self.present(values).take(VALUES_MAX);
+            let present = self.non_null_values(values).take(VALUES_MAX);
             let (texts, others): (Vec<_>, Vec<_>) = present.partition(|value| !has_digits(value) || is_text(value));
             let data_type = self.infer_column("", &others).data_type;
             let has_outliers = others.len() >= texts.len() && data_type != "VARCHAR";
@@ -125,7 +125,7 @@ impl Notation {
 
     /// Infers a column from its values.
     pub(super) fn infer_column(&self, name: &str, values: &[&str]) -> InferredColumn {
-        let present: Vec<&str> = self.present(values).collect();
+        let present: Vec<&str> = self.non_null_values(values).collect();
         let all =
             |predicate: &dyn Fn(&str) -> bool| !present.is_empty() && present.iter().all(|value| predicate(value));
         let declared = |data_type: &str| InferredColumn::new(name, data_type);
@@ -137,7 +137,7 @@ impl Notation {
         if all(&|value| ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word))) {
             return declared("BOOLEAN");
         }
-        if all(&|value| is_canonical(value) && text::integer(value.as_bytes()).is_some()) {
+        if all(&|value| is_canonical(value) && text::parse_integer(value.as_bytes()).is_some()) {
             return declared("BIGINT");
         }
         if all(&|value| is_canonical(value) && is_long_integer(value)) {
@@ -148,21 +148,21 @@ impl Notation {
             is_canonical(&number)
                 && number.bytes().any(|byte| byte.is_ascii_digit())
                 && !value.starts_with(['e', 'E'])
-                && text::double(number.as_bytes()).is_some()
+                && text::parse_double(number.as_bytes()).is_some()
         };
         if all(&is_number) {
             return declared("DOUBLE");
         }
-        if all(&|value| value.len() >= 10 && text::date(value.as_bytes()).is_some()) {
+        if all(&|value| value.len() >= 10 && text::parse_date(value.as_bytes()).is_some()) {
             return declared("DATE");
         }
-        if all(&|value| text::timestamp(value.as_bytes()).is_some()) {
+        if all(&|value| text::parse_timestamp(value.as_bytes()).is_some()) {
             return InferredColumn {
-                disorder_ms: Some(0),
+                out_of_orderness_ms: Some(0),
                 ..declared("TIMESTAMP")
             };
         }
-        if all(&|value| value.matches(':').count() == 2 && text::time(value.as_bytes()).is_some()) {
+        if all(&|value| value.matches(':').count() == 2 && text::parse_time(value.as_bytes()).is_some()) {
             return declared("TIME");
         }
         if let Some(found) = infer_by_pattern(&present) {
@@ -217,7 +217,7 @@ fn may_be_thousands(value: &str) -> bool {
 }
 
 fn has_decimal_point(value: &str) -> bool {
-    value.matches('.').count() == 1 && !value.contains(',') && text::double(value.as_bytes()).is_some()
+    value.matches('.').count() == 1 && !value.contains(',') && text::parse_double(value.as_bytes()).is_some()
 }
 
 /// Returns true for amounts such as `$1,234.50` or `1,234.50`.
@@ -225,13 +225,15 @@ fn is_money(value: &str) -> bool {
     let number = value.trim_matches(|character: char| !character.is_ascii_digit() && character != '-');
     let sign = value.chars().filter(|character| !character.is_ascii()).count() + value.matches('$').count();
     let plain = number.replace(',', "");
-    (sign > 0 || number.contains(',')) && value.len() < number.len() + 5 && text::double(plain.as_bytes()).is_some()
+    (sign > 0 || number.contains(','))
+        && value.len() < number.len() + 5
+        && text::parse_double(plain.as_bytes()).is_some()
 }
 
 fn infer_by_pattern(values: &[&str]) -> Option<InferredColumn> {
     let parses_all = |pattern: &str| {
         let fits =
-            |pattern: &TimePattern, value: &str| pattern.read(value).is_some_and(|time| PLAUSIBLE.contains(&time));
+            |pattern: &TimePattern, value: &str| pattern.read(value).is_some_and(|time| PLAUSIBLE_MS.contains(&time));
         !values.is_empty()
             && TimePattern::new(pattern).is_ok_and(|pattern| values.iter().all(|value| fits(&pattern, value)))
     };
@@ -257,7 +259,7 @@ fn infer_by_pattern(values: &[&str]) -> Option<InferredColumn> {
         }
         let has_time = pattern.contains("mm");
         return Some(InferredColumn {
-            disorder_ms: has_time.then_some(0),
+            out_of_orderness_ms: has_time.then_some(0),
             pattern: Some(pattern),
             ..InferredColumn::new("", if has_time { "TIMESTAMP" } else { "DATE" })
         });

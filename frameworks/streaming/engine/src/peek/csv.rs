@@ -81,9 +81,9 @@ fn most_common_width(records: &[Record]) -> (usize, usize) {
     mode.unwrap_or((0, 0))
 }
 
-/// Detects the delimiter. Returns the delimiter, the usual number of fields, and the records. A file with a single
+/// Returns the delimiter, the usual number of fields, and the records. A file with a single
 /// column is accepted only if `is_csv`.
-fn split(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
+fn detect_delimiter(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
     let candidates = DELIMITERS.into_iter().map(|delimiter| {
         let mut records = records(text, delimiter);
         records.retain(|record| record.fields.len() > 1 || record.non_blank_count() > 0);
@@ -102,7 +102,7 @@ fn split(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
 }
 
 pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
-    let (delimiter, count, records) = split(text, is_csv)?;
+    let (delimiter, count, records) = detect_delimiter(text, is_csv)?;
     let is_regular = |record: &&Record| record.fields.len() == count;
     let width = records.iter().filter(is_regular).map(Record::width).max()?;
     // A title line may have as many delimiters as a row, but mostly blank fields.

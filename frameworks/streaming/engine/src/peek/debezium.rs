@@ -36,7 +36,7 @@ fn fields<'a, 'b>(schema: &'b Node<'a>) -> impl Iterator<Item = (&'b str, &'b No
     fields.iter().filter_map(|field| Some((text(field, "field")?, field)))
 }
 
-fn change<'a, 'b>(record: &'b Node<'a>) -> Option<Change<'a, 'b>> {
+fn parse_change<'a, 'b>(record: &'b Node<'a>) -> Option<Change<'a, 'b>> {
     let envelope = member(record, "payload").unwrap_or(record);
     let row = |name| member(envelope, name).filter(|row| matches!(row.kind, Kind::Object(_)));
     let schema = member(record, "schema").and_then(|schema| fields(schema).find(|(name, _)| *name == "after"));
@@ -49,7 +49,7 @@ fn change<'a, 'b>(record: &'b Node<'a>) -> Option<Change<'a, 'b>> {
 
 /// Infers a table if most records are change records.
 pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
-    let changes: Vec<_> = records.iter().filter_map(|record| change(record)).collect();
+    let changes: Vec<_> = records.iter().filter_map(|record| parse_change(record)).collect();
     let is_tombstone = |record: &&&Node<'_>| {
         matches!(record.kind, Kind::Null) || record.text.contains("\"payload\"") && member(record, "payload").is_none()
     };
@@ -57,7 +57,7 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
         return None;
     }
     let rows: Vec<_> = changes.iter().map(|change| change.row).collect();
-    let mut declaration = json::objects(&rows)?;
+    let mut declaration = json::infer_from_objects(&rows)?;
     // Use the newest schema, which includes any columns that were added during the sample.
     match changes.iter().rev().find_map(|change| change.schema) {
         Some(schema) => {
@@ -73,16 +73,16 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
         if column.pattern.is_some() {
             *column = InferredColumn::new(&column.name, "VARCHAR");
         }
-        column.disorder_ms = None;
+        column.out_of_orderness_ms = None;
     }
     declaration.options.insert(0, ("format", "debezium".to_owned()));
-    declaration.key = key(&declaration.columns, &changes);
+    declaration.key = guess_primary_key(&declaration.columns, &changes);
     Some(declaration)
 }
 
 /// Guesses the primary key, which Debezium records do not name. Starts with the column `id` if it exists, and adds
 /// columns in order until the inserted rows are unique.
-fn key(columns: &[InferredColumn], changes: &[Change<'_, '_>]) -> Vec<String> {
+fn guess_primary_key(columns: &[InferredColumn], changes: &[Change<'_, '_>]) -> Vec<String> {
     let names = columns.iter().map(|column| column.name.as_str());
     let is_in_all_rows = |name: &&str| changes.iter().all(|change| member(change.row, name).is_some());
     let mut names: Vec<_> = names.filter(is_in_all_rows).collect();

@@ -37,12 +37,12 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
     let is_title = |line: &&str| !is_blank(line) && line.trim() != "null";
     let title = text.lines().take(first).filter(is_title).count();
     let records = text.lines().skip(first).filter(|line| !is_blank(line));
-    let nodes: Vec<Option<Node<'_>>> = records.take(RECORDS_MAX).map(Node::read).collect();
+    let nodes: Vec<Option<Node<'_>>> = records.take(RECORDS_MAX).map(Node::parse).collect();
     let records: Vec<&Node<'_>> = nodes.iter().flatten().collect();
     if title > TITLE_LINES_MAX || records.len() * 2 < nodes.len() {
         return None;
     }
-    let mut declaration = debezium::infer(&records).or_else(|| objects(&records))?;
+    let mut declaration = debezium::infer(&records).or_else(|| infer_from_objects(&records))?;
     declaration
         .options
         .extend((title > 0).then(|| ("skip_rows", first.to_string())));
@@ -50,7 +50,7 @@ pub(super) fn infer(text: &str) -> Option<Declaration> {
 }
 
 /// Infers columns from the members of objects. Returns `None` if there are no members.
-pub(super) fn objects(nodes: &[&Node<'_>]) -> Option<Declaration> {
+pub(super) fn infer_from_objects(nodes: &[&Node<'_>]) -> Option<Declaration> {
     let (members, mut unit) = (members(nodes), None);
     let columns = members
         .iter()

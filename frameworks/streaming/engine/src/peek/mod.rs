@@ -23,7 +23,7 @@ use flate2::read::MultiGzDecoder;
 use crate::format::Lines;
 
 /// The sample size. The sample grows if the first line is longer.
-const BYTES_MAX: u64 = 1 << 20;
+const SAMPLE_BYTES: u64 = 1 << 20;
 /// The maximum number of columns, including computed ones. The planner's limit is 1,000.
 const COLUMNS_MAX: usize = 990;
 
@@ -53,7 +53,7 @@ struct InferredColumn {
     computed: Vec<String>,
     comment: Option<String>,
     /// For a timestamp column, the largest observed out-of-orderness. It determines the watermark delay.
-    disorder_ms: Option<i64>,
+    out_of_orderness_ms: Option<i64>,
 }
 
 impl InferredColumn {
@@ -93,7 +93,7 @@ struct Declaration {
 impl Declaration {
     /// Declares the fields of a schema.
     #[cfg(any(feature = "avro", feature = "kafka", feature = "parquet"))]
-    fn of_fields<'a>(fields: impl IntoIterator<Item = &'a crate::batch::Field>) -> Declaration {
+    fn from_fields<'a>(fields: impl IntoIterator<Item = &'a crate::batch::Field>) -> Declaration {
         let column =
             |field: &crate::batch::Field| InferredColumn::new(field.name(), column::sql_type(field.data_type(), 0));
         Declaration {
@@ -177,9 +177,9 @@ fn infer_from_sample(path: &Path) -> Result<Declaration, PeekError> {
     let mut text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(bytes);
     let mut sample = Vec::new();
     let is_complete = loop {
-        let read = text.by_ref().take(BYTES_MAX).read_to_end(&mut sample);
+        let read = text.by_ref().take(SAMPLE_BYTES).read_to_end(&mut sample);
         let is_complete =
-            read.map_err(|error| unsupported(format!("failed to read the file: {error}")))? < BYTES_MAX as usize;
+            read.map_err(|error| unsupported(format!("failed to read the file: {error}")))? < SAMPLE_BYTES as usize;
         let has_line = memchr::memchr2(b'\n', b'\r', &sample).is_some() || sample.starts_with(b"[");
         if is_complete || has_line || sample.len() >= crate::format::BATCH_BYTES_MAX {
             break is_complete;
@@ -274,7 +274,7 @@ fn parquet(file: &File) -> Result<Declaration, PeekError> {
     let fields = crate::connect::parquet_fields(file).map_err(|error| unsupported(error.to_string()))?;
     Ok(Declaration {
         options: vec![("format", "parquet".to_owned())],
-        ..Declaration::of_fields(fields.iter().map(|field| -> &crate::batch::Field { field }))
+        ..Declaration::from_fields(fields.iter().map(|field| -> &crate::batch::Field { field }))
     })
 }
 
@@ -288,7 +288,7 @@ fn avro(file: &File) -> Result<Declaration, PeekError> {
     let schema = crate::connect::files::avro_schema(file).map_err(|error| unsupported(error.to_string()))?;
     Ok(Declaration {
         options: vec![("format", "avro".to_owned())],
-        ..Declaration::of_fields(&schema.columns())
+        ..Declaration::from_fields(&schema.columns())
     })
 }
 
@@ -319,9 +319,9 @@ fn statement(input: &Input, declaration: &Declaration, is_bounded: bool) -> Stri
     let time = declaration
         .columns
         .iter()
-        .find(|column| column.data_type == "TIMESTAMP" && column.disorder_ms.is_some());
+        .find(|column| column.data_type == "TIMESTAMP" && column.out_of_orderness_ms.is_some());
     if let Some(column) = time {
-        let (name, ms) = (column::quoted(&column.name), column.disorder_ms.unwrap_or(0));
+        let (name, ms) = (column::quoted(&column.name), column.out_of_orderness_ms.unwrap_or(0));
         // Twice the observed out-of-orderness, plus 5 s.
         let seconds = ms.saturating_mul(2).div_euclid(1_000) + 5;
         let watermark = format!("WATERMARK FOR {name} AS {name} - INTERVAL '{seconds}' SECOND");

@@ -55,7 +55,9 @@ pub(super) fn infer(input: &Input) -> Result<Declaration, PeekError> {
         let columns = Columns::all(&Arc::new(Schema::empty()));
         let decoding =
             Decoding::parse(&columns, &mut Options::new(options)).and_then(|decoding| decoding.load_schema());
-        return Ok(Declaration::of_fields(&decoding.map_err(read_error)?.schema_columns()));
+        return Ok(Declaration::from_fields(
+            &decoding.map_err(read_error)?.schema_columns(),
+        ));
     }
     let registry = Registry::parse(&mut Options::new(options.clone())).map_err(read_error)?;
     let records = sample(options).map_err(read_error)?;
@@ -133,7 +135,7 @@ fn infer_from_records(records: &[Record], schemas: &HashMap<u32, WriterSchema>) 
         None => String::from_utf8(record.to_vec()).ok(),
     };
     let texts: Vec<_> = records.iter().filter_map(|record| to_json(&record.value)).collect();
-    let nodes: Vec<_> = texts.iter().filter_map(|text| Node::read(text)).collect();
+    let nodes: Vec<_> = texts.iter().filter_map(|text| Node::parse(text)).collect();
     let nodes: Vec<_> = nodes.iter().collect();
     let is_json = nodes.len() * 2 >= records.len();
     if let Some(mut declaration) = super::debezium::infer(&nodes).filter(|_| is_json) {
@@ -144,7 +146,7 @@ fn infer_from_records(records: &[Record], schemas: &HashMap<u32, WriterSchema>) 
         }
         return Some(declaration);
     }
-    let declaration = from_schemas(records, schemas).or_else(|| json::objects(&nodes).filter(|_| is_json));
+    let declaration = from_schemas(records, schemas).or_else(|| json::infer_from_objects(&nodes).filter(|_| is_json));
     let with_id = records
         .iter()
         .filter(|record| WriterSchema::id_of(&record.value).is_some());
@@ -153,7 +155,7 @@ fn infer_from_records(records: &[Record], schemas: &HashMap<u32, WriterSchema>) 
 
 /// The member names of a Debezium key.
 fn key_names(key: &str) -> Option<Vec<String>> {
-    let key = Node::read(key)?;
+    let key = Node::parse(key)?;
     let payload = key.member("schema").and(key.member("payload")).unwrap_or(&key);
     let Kind::Object(members) = &payload.kind else {
         return None;
@@ -179,7 +181,7 @@ fn from_schemas(records: &[Record], schemas: &HashMap<u32, WriterSchema>) -> Opt
             fields.extend(columns);
         }
     }
-    let mut declaration = Declaration::of_fields(&fields);
+    let mut declaration = Declaration::from_fields(&fields);
     declaration.options.push(("format", format?.to_owned()));
     (!fields.is_empty()).then_some(declaration)
 }

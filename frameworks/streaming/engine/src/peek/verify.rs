@@ -20,11 +20,11 @@ use crate::sql;
 const BYTES_MAX: u64 = 64 << 20;
 /// The maximum number of trial reads. A rejected record reports only one wrong column, so each correction needs another
 /// read.
-const RUNS_MAX: usize = 12;
+const TRIAL_READS_MAX: usize = 12;
 /// The polling interval for Kafka brokers and schema registries.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a broker or registry may deliver nothing.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The findings of one trial read.
 #[derive(Default)]
@@ -38,8 +38,8 @@ struct TrialRead {
 
 /// Corrects types and options until no record is rejected. Adds comments for the rejections that remain.
 pub(super) fn correct_declaration(input: &Input, declaration: &mut Declaration) -> Result<(), PeekError> {
-    let mut trial = run(input, declaration)?;
-    for _ in 1..RUNS_MAX {
+    let mut trial = trial_read(input, declaration)?;
+    for _ in 1..TRIAL_READS_MAX {
         let reasons = trial.rejected.iter();
         let corrected = reasons
             .filter(|(reason, (_, location))| correct_rejection(declaration, reason, location))
@@ -47,11 +47,13 @@ pub(super) fn correct_declaration(input: &Input, declaration: &mut Declaration) 
         if corrected == 0 {
             break;
         }
-        trial = run(input, declaration)?;
+        trial = trial_read(input, declaration)?;
     }
     for column in &mut declaration.columns {
-        if let (Some(disorder), Some((_, seen))) = (&mut column.disorder_ms, trial.times.get(&column.name)) {
-            *disorder = *seen;
+        if let (Some(out_of_orderness), Some((_, seen))) =
+            (&mut column.out_of_orderness_ms, trial.times.get(&column.name))
+        {
+            *out_of_orderness = *seen;
         }
     }
     for (reason, (count, location)) in trial.rejected {
@@ -96,7 +98,7 @@ fn correct_rejection(declaration: &mut Declaration, reason: &str, location: &str
     is_new
 }
 
-fn run(input: &Input, declaration: &Declaration) -> Result<TrialRead, PeekError> {
+fn trial_read(input: &Input, declaration: &Declaration) -> Result<TrialRead, PeekError> {
     let script = format!("{}SELECT * FROM {};", statement(input, declaration, true), input.name);
     let invalid = |reason: String| PeekError::Unknown(format!("the inferred declaration is invalid: {reason}"));
     let plan = sql::plan_printed(&script).map_err(|error| invalid(error.to_string()))?;
@@ -116,7 +118,7 @@ pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, ConnectError>) -> Res
     let started_at = Instant::now();
     loop {
         match call() {
-            Err(ConnectError::Busy) if started_at.elapsed() < TIMEOUT => std::thread::sleep(POLL_INTERVAL),
+            Err(ConnectError::Busy) if started_at.elapsed() < IDLE_TIMEOUT => std::thread::sleep(POLL_INTERVAL),
             Err(ConnectError::Busy) => return Err(ConnectError::permanent_msg("timed out waiting for records")),
             result => return result,
         }
@@ -176,10 +178,10 @@ impl TrialRead {
     fn observe(&mut self, batch: &RecordBatch) {
         let columns = batch.schema_ref().fields().iter().zip(batch.columns());
         for (field, column) in columns.filter(|(field, _)| *field.data_type() == EVENT_TIME) {
-            let (latest, disorder) = self.times.entry(field.name().clone()).or_insert((i64::MIN, 0));
+            let (latest, out_of_orderness) = self.times.entry(field.name().clone()).or_insert((i64::MIN, 0));
             for time in column.as_primitive::<TimestampMillisecondType>().iter().flatten() {
                 *latest = time.max(*latest);
-                *disorder = latest.saturating_sub(time).max(*disorder);
+                *out_of_orderness = latest.saturating_sub(time).max(*out_of_orderness);
             }
         }
     }

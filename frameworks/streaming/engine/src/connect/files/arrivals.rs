@@ -42,7 +42,7 @@ pub(super) struct ArrivalTracker {
 #[derive(Debug)]
 struct TrackedFile {
     /// The first non-zero size that was observed.
-    size: u64,
+    first_size: u64,
     has_grown: bool,
     growth: Growth,
 }
@@ -64,9 +64,9 @@ impl ArrivalTracker {
         let rotated = rotated(files.iter().map(|(_, path, _)| path.as_path()).collect());
         let mut previous_files = std::mem::take(&mut self.files);
         for (split, path, metadata) in files {
-            let previous = previous_files.remove(split).filter(|previous| previous.size > 0);
-            let size = previous.as_ref().map_or(metadata.len(), |previous| previous.size);
-            let has_grown = size != metadata.len() || previous.is_some_and(|previous| previous.has_grown);
+            let previous = previous_files.remove(split).filter(|previous| previous.first_size > 0);
+            let first_size = previous.as_ref().map_or(metadata.len(), |previous| previous.first_size);
+            let has_grown = first_size != metadata.len() || previous.is_some_and(|previous| previous.has_grown);
             let age = metadata.modified().ok().and_then(|at| at.elapsed().ok());
             let age = age.unwrap_or_default();
             let growth = match rotated.contains(path.as_path()) {
@@ -75,7 +75,7 @@ impl ArrivalTracker {
                 _ => Growth::Possible,
             };
             let tracked = TrackedFile {
-                size,
+                first_size,
                 has_grown,
                 growth,
             };

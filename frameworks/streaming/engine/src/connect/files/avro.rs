@@ -13,7 +13,7 @@ use std::sync::Arc;
 use memchr::memmem;
 
 use super::avro_codec::{BLOCK_BYTES_MAX, Codec};
-use super::framed::{FrameError, Framing, Position, Step, Window};
+use super::framed::{BufferedFile, FrameError, Framing, Position, Step};
 use super::random_access::Cursor;
 use crate::connect::{BoxError, ReadResult, Rejected};
 use crate::encoding::varint;
@@ -35,19 +35,19 @@ type SyncMarker = [u8; SYNC_BYTES];
 
 /// The schema in the header of a container file.
 pub(crate) fn avro_schema(file: &File) -> Result<Schema, BoxError> {
-    let mut window = Window::new(Cursor::new(file.try_clone()?))?;
-    Ok(Header::read(&mut window)?.schema)
+    let mut input = BufferedFile::new(Cursor::new(file.try_clone()?))?;
+    Ok(Header::read(&mut input)?.schema)
 }
 
 /// A parser of consecutive values in a file. It fails with [`FrameError::Truncated`] at the end of the file.
 struct Parser<'a> {
-    window: &'a mut Window,
+    input: &'a mut BufferedFile,
     offset: u64,
 }
 
 impl Parser<'_> {
     fn long(&mut self) -> Result<i64, FrameError> {
-        let bytes = self.window.get(self.offset, varint::BYTES_MAX)?;
+        let bytes = self.input.get(self.offset, varint::BYTES_MAX)?;
         let mut rest = bytes;
         match read_long(&mut rest) {
             Some(value) => {
@@ -66,11 +66,11 @@ impl Parser<'_> {
     }
 
     fn take(&mut self, length: usize) -> Result<&[u8], FrameError> {
-        if self.offset + length as u64 > self.window.size {
+        if self.offset + length as u64 > self.input.size {
             return Err(FrameError::Truncated);
         }
         self.offset += length as u64;
-        Ok(self.window.get(self.offset - length as u64, length)?)
+        Ok(self.input.get(self.offset - length as u64, length)?)
     }
 
     /// Reads a key or value of the header's metadata.
@@ -94,8 +94,8 @@ struct Header {
 }
 
 impl Header {
-    fn read(window: &mut Window) -> Result<Header, FrameError> {
-        let mut parser = Parser { window, offset: 0 };
+    fn read(input: &mut BufferedFile) -> Result<Header, FrameError> {
+        let mut parser = Parser { input, offset: 0 };
         if parser.take(MAGIC.len())? != MAGIC {
             return Err(invalid("not an Avro container file"));
         }
@@ -148,19 +148,19 @@ impl Framing for AvroReader {
     fn step(
         &mut self,
         name: &str,
-        window: &mut Window,
+        input: &mut BufferedFile,
         position: &mut Position,
         rows_max: usize,
         result: &mut ReadResult,
     ) -> Result<Step, FrameError> {
         if let Some(blocks) = &mut self.blocks {
             return match position.skipping {
-                true => blocks.skip_to_marker(window, position),
-                false => blocks.decode(name, window, position, rows_max, result),
+                true => blocks.skip_to_marker(input, position),
+                false => blocks.decode(name, input, position, rows_max, result),
             };
         }
-        let header = match Header::read(window) {
-            Err(FrameError::Truncated) if !window.is_final || window.size == 0 => return Ok(Step::EndOfData),
+        let header = match Header::read(input) {
+            Err(FrameError::Truncated) if !input.is_final || input.size == 0 => return Ok(Step::EndOfData),
             header => header?,
         };
         let schema = Arc::new(header.schema);
@@ -205,15 +205,15 @@ impl BlockReader {
     fn decode(
         &mut self,
         name: &str,
-        window: &mut Window,
+        input: &mut BufferedFile,
         position: &mut Position,
         rows_max: usize,
         result: &mut ReadResult,
     ) -> Result<Step, FrameError> {
         let offset = position.offset;
-        let block = match self.block.take().map_or_else(|| self.load(window, offset), Ok) {
+        let block = match self.block.take().map_or_else(|| self.load(input, offset), Ok) {
             Ok(block) => block,
-            Err(FrameError::Truncated) if offset == window.size || !window.is_final => return Ok(Step::EndOfData),
+            Err(FrameError::Truncated) if offset == input.size || !input.is_final => return Ok(Step::EndOfData),
             Err(FrameError::Io(error)) => return Err(error.into()),
             Err(damage) => {
                 let reason = match damage {
@@ -221,7 +221,7 @@ impl BlockReader {
                     _ => "the file ends inside it".to_owned(),
                 };
                 let error = DecodeError::new(format!("skipped a damaged Avro block: {reason}"));
-                let beginning = window.get(offset, Rejected::RECORD_BYTES_MAX)?;
+                let beginning = input.get(offset, Rejected::RECORD_BYTES_MAX)?;
                 let location = format!("{name}:{offset}");
                 result.reject(&error, location, beginning);
                 position.skipping = true;
@@ -244,8 +244,8 @@ impl BlockReader {
     }
 
     /// Reads and validates the block at `offset`.
-    fn load(&self, window: &mut Window, offset: u64) -> Result<Block, FrameError> {
-        let mut parser = Parser { window, offset };
+    fn load(&self, input: &mut BufferedFile, offset: u64) -> Result<Block, FrameError> {
+        let mut parser = Parser { input, offset };
         let count = parser.length(BLOCK_RECORDS_MAX, "its record count is invalid or above 4194304")?;
         let size = parser.length(BLOCK_BYTES_MAX as u64, "its size is invalid or above 64 MiB")?;
         let data = parser.take(size + SYNC_BYTES)?.strip_suffix(&self.sync);
@@ -264,8 +264,8 @@ impl BlockReader {
         Ok(Block { bytes, bounds, next })
     }
 
-    fn skip_to_marker(&self, window: &mut Window, position: &mut Position) -> Result<Step, FrameError> {
-        let bytes = window.get(position.offset, SEARCH_BYTES)?;
+    fn skip_to_marker(&self, input: &mut BufferedFile, position: &mut Position) -> Result<Step, FrameError> {
+        let bytes = input.get(position.offset, SEARCH_BYTES)?;
         match memmem::find(bytes, &self.sync) {
             Some(index) => *position = Position::frame(position.offset + (index + SYNC_BYTES) as u64),
             None if bytes.len() < SYNC_BYTES => return Ok(Step::EndOfData),

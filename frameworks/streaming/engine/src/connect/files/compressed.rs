@@ -21,8 +21,8 @@ pub(super) struct CompressedLogs {
     /// The signatures of uncompressed files, including deleted ones, by split name. Each file is one split of the
     /// source.
     uncompressed: HashMap<String, LogSignature>,
-    /// For each compressed file, by split name: true if it is a copy.
-    classified: HashMap<String, bool>,
+    /// The classification of each compressed file.
+    is_copy_by_split: HashMap<String, bool>,
 }
 
 pub(super) fn is_gzip(path: &Path) -> bool {
@@ -55,17 +55,17 @@ impl CompressedLogs {
         metadata: &Metadata,
         paths: &BTreeSet<PathBuf>,
     ) -> io::Result<bool> {
-        if !self.classified.contains_key(split) && !paths.contains(&path.with_extension("")) {
+        if !self.is_copy_by_split.contains_key(split) && !paths.contains(&path.with_extension("")) {
             let mut size = [0; 4];
             File::open(path)?.read_exact_at(&mut size, metadata.len().saturating_sub(4))?;
             let signature = log_signature(path, metadata, u32::from_le_bytes(size));
             let is_copy = self.uncompressed.values().any(|original| *original == signature);
-            self.classified.insert(split.to_owned(), is_copy);
+            self.is_copy_by_split.insert(split.to_owned(), is_copy);
         }
-        Ok(self.classified.contains_key(split))
+        Ok(self.is_copy_by_split.contains_key(split))
     }
 
     pub(super) fn is_copy(&self, split: &str) -> bool {
-        self.classified.get(split) == Some(&true)
+        self.is_copy_by_split.get(split) == Some(&true)
     }
 }

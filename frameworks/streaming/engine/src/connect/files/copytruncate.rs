@@ -24,8 +24,7 @@ pub(super) struct CopyTracker {
     /// The last two fingerprints of each log. The older one is needed because a copy may lack the lines that were
     /// appended during copying.
     logs: HashMap<PathBuf, [Option<Fingerprint>; 2]>,
-    /// For each classified file, by split name: true if it is a copy.
-    classified: HashMap<String, bool>,
+    is_copy_by_split: HashMap<String, bool>,
     /// Files that may be copies in progress, each with its length and the time when that length last changed.
     possible_copies: HashMap<String, (u64, Instant)>,
     /// The files in the restored snapshot, each with the fingerprint at its read position.
@@ -41,14 +40,14 @@ impl CopyTracker {
     /// Classifies the files of a directory listing as copies or not. Returns the split names that cannot be classified
     /// yet.
     pub(super) fn classify(&mut self, files: &[(String, PathBuf, Metadata)]) -> HashSet<String> {
-        let is_first_listing = self.classified.is_empty();
+        let is_first_listing = self.is_copy_by_split.is_empty();
         if is_first_listing {
             // A new job has read nothing yet, so it reads all existing files, even copies. A restored job keeps reading
             // the files of its snapshot.
             let originals = files
                 .iter()
                 .filter(|(split, ..)| self.restored.is_empty() || self.restored.contains_key(split));
-            self.classified
+            self.is_copy_by_split
                 .extend(originals.map(|(split, ..)| (split.clone(), false)));
             for (split, path, _) in files {
                 if let Some(fingerprint) = self.restored.get(split).copied().flatten() {
@@ -58,21 +57,21 @@ impl CopyTracker {
         }
         let mut undecided = HashSet::new();
         for (split, path, metadata) in files {
-            if self.classified.contains_key(split) {
+            if self.is_copy_by_split.contains_key(split) {
                 continue;
             }
             match self.is_copy(split, path, metadata.len()) {
                 Ok(None) => drop(undecided.insert(split.clone())),
                 Ok(Some(copy)) => {
                     self.possible_copies.remove(split);
-                    self.classified.insert(split.clone(), copy);
+                    self.is_copy_by_split.insert(split.clone(), copy);
                     if copy {
                         tracing::info!(path = %path.display(), "skipping a copy of a log that was already read");
                     }
                 }
                 // Skip a file that has vanished. Its reader reports any other error.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => drop(undecided.insert(split.clone())),
-                Err(_) => drop(self.classified.insert(split.clone(), false)),
+                Err(_) => drop(self.is_copy_by_split.insert(split.clone(), false)),
             }
         }
         for (_, path, metadata) in files.iter().filter(|(_, path, _)| log_name(path) == *path) {
@@ -82,7 +81,7 @@ impl CopyTracker {
     }
 
     pub(super) fn is_known_copy(&self, split: &str) -> bool {
-        self.classified.get(split) == Some(&true)
+        self.is_copy_by_split.get(split) == Some(&true)
     }
 
     /// Records the current fingerprint of a log.

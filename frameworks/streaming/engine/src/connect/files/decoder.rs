@@ -22,7 +22,7 @@ pub(super) enum FileDecoder {
 impl FileDecoder {
     pub(super) fn parse(columns: &Columns, options: &mut Options) -> Result<FileDecoder, OptionError> {
         Ok(if options.take_if("format", "parquet") {
-            FileDecoder::Parquet(parquet::columns(columns)?)
+            FileDecoder::Parquet(parquet::check_columns(columns)?)
         } else if super::is_binary_format(options) {
             let decoding = Decoding::parse(columns, options)?;
             if decoding.binary_format() == Some(BinaryFormat::Avro) && decoding.has_schema_file() {

@@ -1,6 +1,6 @@
 //! Length-delimited Protobuf files, as Java's `writeDelimitedTo` writes them: a varint length precedes each message.
 
-use super::framed::{FrameError, Framing, Position, Step, Window};
+use super::framed::{BufferedFile, FrameError, Framing, Position, Step};
 use crate::connect::{ReadResult, Rejected};
 use crate::encoding::varint;
 use crate::format::{Batcher, DecodeError, Decoding, Records};
@@ -42,7 +42,7 @@ impl Framing for DelimitedReader {
     fn step(
         &mut self,
         name: &str,
-        window: &mut Window,
+        input: &mut BufferedFile,
         position: &mut Position,
         _: usize,
         result: &mut ReadResult,
@@ -50,31 +50,31 @@ impl Framing for DelimitedReader {
         let offset = position.offset;
         let location = || format!("{name}:{offset}");
         // The format has no marker at which reading could continue after a wrong length.
-        let mut reject_rest = |window: &mut Window, reason: &str| {
+        let mut reject_rest = |input: &mut BufferedFile, reason: &str| {
             let error = DecodeError::new(format!("{reason}; the rest of the file is skipped"));
-            let beginning = window.get(offset, Rejected::RECORD_BYTES_MAX)?;
+            let beginning = input.get(offset, Rejected::RECORD_BYTES_MAX)?;
             result.reject(&error, location(), beginning);
             Ok(Step::EndOfFile)
         };
-        let prefix = window.get(offset, PREFIX_BYTES_MAX)?;
+        let prefix = input.get(offset, PREFIX_BYTES_MAX)?;
         let (start, length) = match read_prefix(prefix) {
             Some((prefix_bytes, length)) if length <= i32::MAX as u64 => (offset + prefix_bytes, length),
             None if prefix.is_empty() => return Ok(Step::EndOfData),
             // The prefix is incomplete, so the message starts after the end of the file.
-            None if prefix.len() < PREFIX_BYTES_MAX => (window.size + 1, 0),
-            _ => return reject_rest(window, "invalid length prefix"),
+            None if prefix.len() < PREFIX_BYTES_MAX => (input.size + 1, 0),
+            _ => return reject_rest(input, "invalid length prefix"),
         };
-        let is_complete = start + length <= window.size;
-        if !is_complete && window.is_final {
-            return reject_rest(window, "the file ends inside a message");
+        let is_complete = start + length <= input.size;
+        if !is_complete && input.is_final {
+            return reject_rest(input, "the file ends inside a message");
         }
         if length > self.record_bytes_max as u64 && !position.skipping {
-            let beginning = window.get(start, Rejected::RECORD_BYTES_MAX.min(length as usize))?;
+            let beginning = input.get(start, Rejected::RECORD_BYTES_MAX.min(length as usize))?;
             self.batcher.too_long(beginning, location, result);
             position.skipping = true;
         } else if is_complete && !position.skipping {
             self.batcher
-                .record(window.get(start, length as usize)?, location, result);
+                .record(input.get(start, length as usize)?, location, result);
         }
         if !is_complete {
             return Ok(Step::EndOfData);

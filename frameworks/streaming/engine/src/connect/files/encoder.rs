@@ -19,7 +19,9 @@ pub(super) enum SinkFormat {
 impl SinkFormat {
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkFormat, OptionError> {
         if options.take_if("format", "parquet") {
-            return Ok(SinkFormat::Parquet(parquet::columns(&schema.into())?.wanted().clone()));
+            return Ok(SinkFormat::Parquet(
+                parquet::check_columns(&schema.into())?.wanted().clone(),
+            ));
         }
         if !super::is_binary_format(options) {
             return Ok(SinkFormat::Appending(
@@ -66,7 +68,7 @@ impl FileEncoder {
     }
 }
 
-/// The arrangement of records in a file.
+/// The framing of records in a file.
 #[derive(Debug, Clone)]
 pub(super) enum Layout {
     Lines,

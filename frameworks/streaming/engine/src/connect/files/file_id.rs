@@ -36,7 +36,7 @@ impl FileId {
 
     /// The name of this file as a split. The inode comes last, because the last number in a split's name selects the
     /// worker that reads the split.
-    pub(super) fn split(&self) -> String {
+    pub(super) fn split_name(&self) -> String {
         format!("{}/:{}.{}", self.directory.display(), self.created_ns, self.inode)
     }
 
@@ -71,7 +71,7 @@ mod tests {
         fs::create_dir(now.parent().unwrap()).unwrap();
         fs::write(&now, "").unwrap();
         let identity = FileId::new(&now, &fs::metadata(&now).unwrap());
-        assert_eq!(FileId::parse(&identity.split()), Some(identity.clone()));
+        assert_eq!(FileId::parse(&identity.split_name()), Some(identity.clone()));
         fs::rename(&now, &before).unwrap();
         fs::write(&now, "").unwrap();
         assert_eq!(identity.find(), Some(before.clone()));

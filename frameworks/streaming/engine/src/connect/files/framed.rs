@@ -54,7 +54,7 @@ impl Position {
 
 /// A file with a read-ahead buffer.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(super) struct BufferedFile {
     file: Cursor,
     pub(super) size: u64,
     /// True if no data after `size` will be read.
@@ -63,9 +63,9 @@ pub(super) struct Window {
     buffer: Vec<u8>,
 }
 
-impl Window {
-    pub(super) fn new(file: Cursor) -> io::Result<Window> {
-        Ok(Window {
+impl BufferedFile {
+    pub(super) fn new(file: Cursor) -> io::Result<BufferedFile> {
+        Ok(BufferedFile {
             size: file.size()?,
             file,
             is_final: true,
@@ -117,7 +117,7 @@ pub(super) trait Framing: fmt::Debug + Send {
     fn step(
         &mut self,
         name: &str,
-        window: &mut Window,
+        input: &mut BufferedFile,
         position: &mut Position,
         rows_max: usize,
         result: &mut ReadResult,
@@ -135,7 +135,7 @@ pub(super) struct FramedRecords {
     /// `None` after the end.
     framing: Option<Box<dyn Framing>>,
     /// `None` after the end, and after an error.
-    window: Option<Window>,
+    input: Option<BufferedFile>,
     position: Position,
     /// The size at which a followed file had no further frame, and since when.
     idle: Option<(u64, Instant)>,
@@ -155,15 +155,15 @@ impl FramedRecords {
             source_file,
             is_draining: false,
             framing: Some(framing),
-            window: None,
+            input: None,
             idle: None,
         })
     }
 
     /// Opens the file. Returns `None` if a followed file no longer exists.
-    fn open_window(&mut self) -> Result<Option<Window>, ConnectError> {
+    fn open_input(&mut self) -> Result<Option<BufferedFile>, ConnectError> {
         let Some(file) = self.source_file.open_cursor()? else {
-            let vanished = self.source_file.vanished(self.position.offset);
+            let vanished = self.source_file.report_vanished(self.position.offset);
             return vanished.map(|()| None);
         };
         let (source_file, path) = (&self.source_file, &self.source_file.path);
@@ -171,31 +171,31 @@ impl FramedRecords {
             let hint = "only line-based formats can be compressed with gzip";
             return Err(source_file.mismatch_error("unsupported compression", hint));
         }
-        let window = Window::new(file);
-        window.map(Some).map_err(|error| source_file.io_error(error))
+        let input = BufferedFile::new(file);
+        input.map(Some).map_err(|error| source_file.io_error(error))
     }
 
     fn read_frames(
         &mut self,
-        window: &mut Window,
+        input: &mut BufferedFile,
         rows_max: usize,
         result: &mut ReadResult,
     ) -> Result<Step, FrameError> {
         let Some(framing) = &mut self.framing else {
             return Ok(Step::EndOfFile);
         };
-        (window.size, window.is_final) = (window.file.size()?, self.source_file.bounded || self.is_draining);
-        if window.size < self.position.offset {
+        (input.size, input.is_final) = (input.file.size()?, self.source_file.bounded || self.is_draining);
+        if input.size < self.position.offset {
             return Err(DecodeError::new("the file is shorter than the part that was already read").into());
         }
-        if !window.is_final && self.idle.is_some_and(|(size, _)| size == window.size) {
+        if !input.is_final && self.idle.is_some_and(|(size, _)| size == input.size) {
             return Ok(Step::EndOfData);
         }
         self.idle = None;
         let name = self.source_file.path.to_string_lossy();
         let (start, mut rows) = (self.position.offset, 0);
         let step = loop {
-            match framing.step(&name, window, &mut self.position, rows_max - rows, result) {
+            match framing.step(&name, input, &mut self.position, rows_max - rows, result) {
                 Ok(Step::Records(count)) => rows += count,
                 other => break other,
             }
@@ -209,25 +209,25 @@ impl FramedRecords {
     }
 
     /// Returns true if more frames may be appended to a file that was read to its end.
-    fn is_followed(&mut self, window: &mut Window) -> bool {
-        window.buffer = Vec::new();
-        let (_, since) = *self.idle.get_or_insert((window.size, Instant::now()));
-        !window.is_final && (since.elapsed() < CLOSE_AFTER_IDLE || self.source_file.is_matched())
+    fn is_followed(&mut self, input: &mut BufferedFile) -> bool {
+        input.buffer = Vec::new();
+        let (_, since) = *self.idle.get_or_insert((input.size, Instant::now()));
+        !input.is_final && (since.elapsed() < CLOSE_AFTER_IDLE || self.source_file.is_matched())
     }
 }
 
 impl Split for FramedRecords {
     fn read(&mut self, rows_max: usize, result: &mut ReadResult) -> Result<Progress, ConnectError> {
-        if self.window.is_none() && self.framing.is_some() {
-            self.window = self.open_window()?;
+        if self.input.is_none() && self.framing.is_some() {
+            self.input = self.open_input()?;
         }
-        let Some(mut window) = self.window.take() else {
+        let Some(mut input) = self.input.take() else {
             self.framing = None;
             return Ok(Progress::End);
         };
-        let progress = match self.read_frames(&mut window, rows_max, result) {
+        let progress = match self.read_frames(&mut input, rows_max, result) {
             Ok(Step::Records(_)) => Progress::More,
-            Ok(Step::EndOfData) if self.is_followed(&mut window) => Progress::Waiting,
+            Ok(Step::EndOfData) if self.is_followed(&mut input) => Progress::Waiting,
             Ok(Step::EndOfData | Step::EndOfFile) => {
                 self.framing = None;
                 return Ok(Progress::End);
@@ -238,7 +238,7 @@ impl Split for FramedRecords {
                 return Err(self.source_file.mismatch_error("unreadable", error));
             }
         };
-        self.window = Some(window);
+        self.input = Some(input);
         Ok(progress)
     }
 

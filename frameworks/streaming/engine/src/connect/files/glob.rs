@@ -63,7 +63,7 @@ impl Pattern {
     }
 
     /// Returns true if the pattern has no wildcards.
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn is_literal(&self) -> bool {
         self.segments
             .iter()
             .all(|segment| matches!(segment, Segment::Literal(_)))
@@ -71,7 +71,7 @@ impl Pattern {
 
     /// Returns true if the pattern could match both a log and its rotated copies, whose names end with a number or a
     /// date.
-    pub(super) fn may_match_copies(&self) -> bool {
+    pub(super) fn may_match_rotated_logs(&self) -> bool {
         let Some(Segment::Wildcard(last)) = self.segments.last() else {
             return false;
         };

@@ -223,7 +223,7 @@ impl FileLines {
 
     /// Opens the file, and seeks to the next line.
     fn reopen(&mut self) -> Result<(), ConnectError> {
-        let mut position = self.reader.lines.mark();
+        let mut position = self.reader.lines.position();
         let Some(mut input) = self.open_input()? else {
             return self.handle_vanished();
         };
@@ -235,7 +235,7 @@ impl FileLines {
             return Ok(());
         }
         if position.offset > 0 {
-            self.read_head(&mut input, position)?;
+            self.read_header(&mut input, position)?;
             match self.open_input()? {
                 Some(reopened) => input = reopened,
                 None => return self.handle_vanished(),
@@ -274,8 +274,8 @@ impl FileLines {
 
     /// Returns true if the file was truncated and rewritten. Checks once, and only if there is new data.
     fn is_rewritten(&mut self) -> bool {
-        let read_to = self.reader.lines.read_to();
-        let has_more = |file: &File| file.metadata().is_ok_and(|metadata| metadata.len() > read_to);
+        let read_offset = self.reader.lines.read_offset();
+        let has_more = |file: &File| file.metadata().is_ok_and(|metadata| metadata.len() > read_offset);
         if !self.needs_truncation_check || !self.plain().is_some_and(has_more) {
             return false;
         }
@@ -295,13 +295,13 @@ impl FileLines {
     }
 
     fn handle_vanished(&mut self) -> Result<(), ConnectError> {
-        self.source_file.vanished(self.reader.lines.mark().offset)?;
+        self.source_file.report_vanished(self.reader.lines.position().offset)?;
         self.ended = true;
         Ok(())
     }
 
     /// Reads the header and detects the line ending, for a file that is resumed at `position`.
-    fn read_head(&mut self, input: &mut Input, position: LinePosition) -> Result<(), ConnectError> {
+    fn read_header(&mut self, input: &mut Input, position: LinePosition) -> Result<(), ConnectError> {
         self.reader.lines.seek(LinePosition::BEGINNING);
         let read = self.read_first_lines(input);
         self.reader.lines.seek(position);
@@ -309,7 +309,7 @@ impl FileLines {
     }
 
     fn read_first_lines(&mut self, input: &mut Input) -> Result<(), ConnectError> {
-        while self.reader.wants_header() || self.reader.lines.mark().offset == 0 {
+        while self.reader.wants_header() || self.reader.lines.position().offset == 0 {
             let read = match self.reader.wants_header() {
                 true => self.reader.read(1, |_| String::new(), &mut ReadResult::default()),
                 false => Ok(self.reader.lines.next().is_some()),
@@ -362,7 +362,7 @@ impl FileLines {
         let read = match &mut self.input {
             Some(Input::Empty(_)) | None => 0,
             // Checking the size is cheaper than allocating a buffer for an empty read.
-            Some(Input::Plain(file)) if file.metadata()?.len() <= self.reader.lines.read_to() => 0,
+            Some(Input::Plain(file)) if file.metadata()?.len() <= self.reader.lines.read_offset() => 0,
             Some(input) => self.reader.lines.fill(input.reader())?,
         };
         if read > 0 {
@@ -377,7 +377,7 @@ impl FileLines {
         };
         let size = file.metadata().map(|metadata| metadata.len());
         let known_size = self.fingerprint.map_or(0, |fingerprint| fingerprint.offset);
-        let known_size = known_size.max(self.reader.lines.read_to());
+        let known_size = known_size.max(self.reader.lines.read_offset());
         if self.is_reading_copy || size.map_err(|error| self.source_file.read_error(error))? < known_size {
             self.restart(result)?;
             return Ok(Progress::More);
@@ -386,7 +386,7 @@ impl FileLines {
             return self.end(result);
         }
         self.needs_truncation_check = true;
-        self.reader.lines.rest();
+        self.reader.lines.shrink_buffer();
         let idle = self.idle_since.get_or_insert_with(Instant::now).elapsed();
         match idle < CLOSE_AFTER_IDLE || self.source_file.is_matched() {
             true => Ok(Progress::Waiting),
@@ -404,10 +404,10 @@ impl FileLines {
         }
         let lines = &self.reader.lines;
         if !self.is_reading_copy {
-            tracing::warn!(path = %self.source_file.path.display(), offset = lines.read_to(), "file was truncated; reading it from the start");
+            tracing::warn!(path = %self.source_file.path.display(), offset = lines.read_offset(), "file was truncated; reading it from the start");
         }
         if !lines.partial().is_empty() {
-            let location = format!("{}:{}", self.source_file.path.display(), lines.mark());
+            let location = format!("{}:{}", self.source_file.path.display(), lines.position());
             let decode_error = DecodeError::new("incomplete line: the file was truncated");
             result.reject(&decode_error, location, lines.partial());
         }
@@ -417,9 +417,9 @@ impl FileLines {
     }
 
     fn switch_to_copy(&mut self, file: File) -> Result<(), ConnectError> {
-        let (mut input, position) = (Input::Plain(file), self.reader.lines.mark());
+        let (mut input, position) = (Input::Plain(file), self.reader.lines.position());
         if position.offset > 0 {
-            self.read_head(&mut input, position)?;
+            self.read_header(&mut input, position)?;
         }
         input
             .skip_to(position.offset)
@@ -441,10 +441,10 @@ impl FileLines {
                 Err(decode_error) => return Err(self.header_error(decode_error)),
             }
         }
-        if let Some(decode_error) = self.reader.skipped_everything() {
+        if let Some(decode_error) = self.reader.skip_rows_error() {
             result.reject(&decode_error, path.display().to_string(), b"");
         }
-        self.reader.lines.rest();
+        self.reader.lines.shrink_buffer();
         self.input = None;
         self.ended = true;
         Ok(Progress::End)
@@ -455,10 +455,10 @@ impl FileLines {
         if let Some(Input::Plain(file)) = &mut self.input
             && (1..RELEASE_BYTES_MAX).contains(&self.reader.lines.partial().len())
         {
-            let position = self.reader.lines.mark();
+            let position = self.reader.lines.position();
             file.seek(SeekFrom::Start(position.offset))?;
             self.reader.lines.seek(position);
-            self.reader.lines.rest();
+            self.reader.lines.shrink_buffer();
         }
         Ok(())
     }
@@ -474,7 +474,7 @@ impl Split for FileLines {
         }
         let progress = self.read_rows(rows_max, result);
         self.reader.finish(result);
-        match self.reader.lines.mark().offset {
+        match self.reader.lines.position().offset {
             0 => {}
             offset => self.update_fingerprint(offset),
         }
@@ -491,6 +491,6 @@ impl Split for FileLines {
     }
 
     fn position(&self) -> Vec<u8> {
-        encode_position(self.reader.lines.mark(), self.fingerprint)
+        encode_position(self.reader.lines.position(), self.fingerprint)
     }
 }

@@ -75,7 +75,7 @@ fn reader(
 }
 
 /// Checks that Parquet supports the type of each column that the job uses, and returns a copy of `columns`.
-pub(super) fn columns(columns: &Columns) -> Result<Columns, OptionError> {
+pub(super) fn check_columns(columns: &Columns) -> Result<Columns, OptionError> {
     check_types(columns.wanted())?;
     Ok(columns.clone())
 }

@@ -10,7 +10,7 @@ use arrow_cast::cast;
 use arrow_schema::{ArrowError, Fields};
 
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, TimeUnit};
-use crate::encoding::json_nested::{nested_of, nested_texts};
+use crate::encoding::json_nested::{nested_from_json, nested_to_json};
 
 /// A Parquet logical type that is decoded as bytes, and converted to text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,23 +61,23 @@ pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
     }
 }
 
-/// Converts a column from its type in the file (`actual`) to the SQL type `target`. Appends the indices of rows whose
-/// value does not fit to `failed`.
+/// Converts a column from its type in the file (`source`) to the SQL type `target`. Appends the indices of rows whose
+/// value does not fit to `failed_rows`.
 ///
 /// # Errors
 /// If the types are incompatible, regardless of the values.
 pub(super) fn convert(
     array: &ArrayRef,
-    actual: &Field,
+    source: &Field,
     target: &DataType,
-    failed: &mut Vec<usize>,
+    failed_rows: &mut Vec<usize>,
 ) -> Result<ArrayRef, ArrowError> {
-    match (actual.data_type(), target) {
+    match (source.data_type(), target) {
         (DataType::Null, _) => Ok(new_null_array(target, array.len())),
         (DataType::List(item), DataType::List(target)) => {
             let list = array.as_list::<i32>();
-            let values = convert_elements(list.offsets(), failed, |failed| {
-                convert(list.values(), item, target.data_type(), failed)
+            let values = convert_elements(list.offsets(), failed_rows, |failed_rows| {
+                convert(list.values(), item, target.data_type(), failed_rows)
             })?;
             let list = ListArray::try_new(
                 Arc::clone(target),
@@ -87,24 +87,24 @@ pub(super) fn convert(
             );
             Ok(Arc::new(list?))
         }
-        (DataType::Struct(actual), DataType::Struct(target)) => row(array.as_struct(), actual, target, failed),
+        (DataType::Struct(source), DataType::Struct(target)) => row(array.as_struct(), source, target, failed_rows),
         (DataType::List(_) | DataType::Struct(_) | DataType::Map(..), DataType::Utf8) => {
-            Ok(Arc::new(json(array, actual, failed)?))
+            Ok(Arc::new(json(array, source, failed_rows)?))
         }
         _ => {
-            let converted = convert_scalar(array, actual, target)?;
+            let converted = convert_scalar(array, source, target)?;
             if converted.null_count() > array.null_count() {
-                failed.extend((0..array.len()).filter(|row| converted.is_null(*row) && array.is_valid(*row)));
+                failed_rows.extend((0..array.len()).filter(|row| converted.is_null(*row) && array.is_valid(*row)));
             }
             Ok(converted)
         }
     }
 }
 
-/// Converts the elements of lists or maps, and appends the rows of those that fail to `failed`.
+/// Converts the elements of lists or maps, and appends the rows of those that fail to `failed_rows`.
 fn convert_elements<T>(
     offsets: &OffsetBuffer<i32>,
-    failed: &mut Vec<usize>,
+    failed_rows: &mut Vec<usize>,
     convert: impl FnOnce(&mut Vec<usize>) -> T,
 ) -> T {
     let mut elements = Vec::new();
@@ -114,27 +114,37 @@ fn convert_elements<T>(
             .partition_point(|offset| *offset as usize <= element)
             .checked_sub(1)
     };
-    failed.extend(elements.into_iter().filter_map(row));
+    failed_rows.extend(elements.into_iter().filter_map(row));
     converted
 }
 
 /// Converts a struct. Fields are matched by name or, if no name matches and their numbers are equal, by position.
-fn row(array: &StructArray, actual: &Fields, target: &Fields, failed: &mut Vec<usize>) -> Result<ArrayRef, ArrowError> {
+fn row(
+    array: &StructArray,
+    source: &Fields,
+    target: &Fields,
+    failed_rows: &mut Vec<usize>,
+) -> Result<ArrayRef, ArrowError> {
     let position = |name: &str| {
-        let exact = actual.iter().position(|field| field.name() == name);
-        exact.or_else(|| actual.iter().position(|field| field.name().eq_ignore_ascii_case(name)))
+        let exact = source.iter().position(|field| field.name() == name);
+        exact.or_else(|| source.iter().position(|field| field.name().eq_ignore_ascii_case(name)))
     };
     let mut positions: Vec<_> = target.iter().map(|field| position(field.name())).collect();
     if positions.iter().all(Option::is_none) {
-        if actual.len() != target.len() {
+        if source.len() != target.len() {
             return Err(ArrowError::CastError(
-                "no field of the Parquet struct has the name of a field of the declared ROW".to_owned(),
+                "the Parquet struct and the declared ROW have no field name in common".to_owned(),
             ));
         }
-        positions = (0..actual.len()).map(Some).collect();
+        positions = (0..source.len()).map(Some).collect();
     }
     let columns = target.iter().zip(positions).map(|(field, position)| match position {
-        Some(position) => convert(array.column(position), &actual[position], field.data_type(), failed),
+        Some(position) => convert(
+            array.column(position),
+            &source[position],
+            field.data_type(),
+            failed_rows,
+        ),
         None => Ok(new_null_array(field.data_type(), array.len())),
     });
     let columns = columns.collect::<Result<_, _>>()?;
@@ -143,7 +153,7 @@ fn row(array: &StructArray, actual: &Fields, target: &Fields, failed: &mut Vec<u
 }
 
 /// Converts scalars. Values that do not fit become NULL.
-fn convert_scalar(array: &ArrayRef, actual: &Field, target: &DataType) -> Result<ArrayRef, ArrowError> {
+fn convert_scalar(array: &ArrayRef, source: &Field, target: &DataType) -> Result<ArrayRef, ArrowError> {
     let texts = |text: fn(&[u8]) -> Option<String>| {
         let values = array.as_fixed_size_binary_opt().into_iter().flatten();
         Arc::new(values.map(|value| text(value?)).collect::<StringArray>()) as ArrayRef
@@ -155,8 +165,8 @@ fn convert_scalar(array: &ArrayRef, actual: &Field, target: &DataType) -> Result
             number.div_euclid(per_ms)
         })))
     };
-    match (array.data_type(), LogicalText::from_field(actual), target) {
-        (actual, _, target) if actual == target => Ok(Arc::clone(array)),
+    match (array.data_type(), LogicalText::from_field(source), target) {
+        (source, _, target) if source == target => Ok(Arc::clone(array)),
         (DataType::FixedSizeBinary(_), Some(LogicalText::Uuid), DataType::Utf8) => Ok(texts(uuid)),
         (DataType::FixedSizeBinary(_), Some(LogicalText::Interval), DataType::Utf8) => Ok(texts(interval)),
         (DataType::FixedSizeBinary(_), _, DataType::Utf8) => cast(&cast(array, &DataType::Binary)?, target),
@@ -166,7 +176,7 @@ fn convert_scalar(array: &ArrayRef, actual: &Field, target: &DataType) -> Result
         // The values are UTC, regardless of the zone annotation.
         (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, target),
         (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => Ok(
-            nested_of(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), target),
+            nested_from_json(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), target),
         ),
         _ => cast(array, target),
     }
@@ -186,7 +196,7 @@ fn interval(bytes: &[u8]) -> Option<String> {
 }
 
 /// Formats values as JSON. A map becomes an object.
-fn json(array: &ArrayRef, actual: &Field, failed: &mut Vec<usize>) -> Result<StringArray, ArrowError> {
+fn json(array: &ArrayRef, source: &Field, failed_rows: &mut Vec<usize>) -> Result<StringArray, ArrowError> {
     let value = |values: &StringArray, index| {
         if values.is_valid(index) {
             values.value(index)
@@ -205,15 +215,17 @@ fn json(array: &ArrayRef, actual: &Field, failed: &mut Vec<usize>) -> Result<Str
         let elements = offsets[row] as usize..offsets[row + 1] as usize;
         elements.map(element).collect::<Vec<_>>().join(",")
     };
-    Ok(match actual.data_type() {
+    Ok(match source.data_type() {
         DataType::List(item) => {
             let list = array.as_list::<i32>();
-            let values = convert_elements(list.offsets(), failed, |failed| json(list.values(), item, failed))?;
+            let values = convert_elements(list.offsets(), failed_rows, |failed_rows| {
+                json(list.values(), item, failed_rows)
+            })?;
             texts(&|row| format!("[{}]", joined(list.offsets(), row, &|index| value(&values, index))))
         }
         DataType::Struct(fields) => {
             let columns = fields.iter().zip(array.as_struct().columns());
-            let columns = columns.map(|(field, column)| Ok((field.name(), json(column, field, failed)?)));
+            let columns = columns.map(|(field, column)| Ok((field.name(), json(column, field, failed_rows)?)));
             let columns = columns.collect::<Result<Vec<_>, ArrowError>>()?;
             texts(&|row| {
                 let members = columns.iter().map(|(name, values)| member(name, value(values, row)));
@@ -226,19 +238,21 @@ fn json(array: &ArrayRef, actual: &Field, failed: &mut Vec<usize>) -> Result<Str
                     "the Parquet map has no key and value fields".to_owned(),
                 ));
             };
-            let keys = convert_elements(map.offsets(), failed, |failed| {
-                convert(map.keys(), &fields[0], &DataType::Utf8, failed)
+            let keys = convert_elements(map.offsets(), failed_rows, |failed_rows| {
+                convert(map.keys(), &fields[0], &DataType::Utf8, failed_rows)
             })?;
-            let values = convert_elements(map.offsets(), failed, |failed| json(map.values(), &fields[1], failed))?;
+            let values = convert_elements(map.offsets(), failed_rows, |failed_rows| {
+                json(map.values(), &fields[1], failed_rows)
+            })?;
             let entry = |index| member(keys.as_string::<i32>().value(index), value(&values, index));
             texts(&|row| format!("{{{}}}", joined(map.offsets(), row, &entry)))
         }
         _ => {
             // Each value is written as the only element of an array.
-            let values = convert(array, actual, &sql_type(actual, &DataType::Binary), failed)?;
+            let values = convert(array, source, &sql_type(source, &DataType::Binary), failed_rows)?;
             let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
             let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
-            let lists = nested_texts(&ListArray::try_new(item, offsets, values, None)?);
+            let lists = nested_to_json(&ListArray::try_new(item, offsets, values, None)?);
             let lists = lists.as_string::<i32>().iter();
             lists.map(|list| list?.strip_prefix('[')?.strip_suffix(']')).collect()
         }

@@ -13,7 +13,7 @@ use crate::connect::{OptionError, Options};
 /// The directory name of a missing value in Hive, Spark and Flink.
 const HIVE_NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 
-/// The spelling of values in directory names.
+/// The escaping of values in directory names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Escaping {
     /// For local directories: names are ASCII, and NULL is `NULL`.

@@ -208,7 +208,7 @@ impl FileSource {
         for path in &paths {
             match fs::metadata(path) {
                 Ok(metadata) if metadata.is_file() => {
-                    let split = FileId::new(path, &metadata).split();
+                    let split = FileId::new(path, &metadata).split_name();
                     if self.config.bounded {
                         paths_by_split.insert(split, path.clone());
                     } else if is_gzip(path) {
@@ -226,7 +226,7 @@ impl FileSource {
         }
         self.arrivals.update(&uncompressed);
         let may_be_copied =
-            matches!(self.config.decoder, FileDecoder::Lines(_)) && self.config.pattern.may_match_copies();
+            matches!(self.config.decoder, FileDecoder::Lines(_)) && self.config.pattern.may_match_rotated_logs();
         let undecided = match may_be_copied {
             true => self.copies.classify(&uncompressed),
             false => HashSet::new(),
@@ -281,7 +281,7 @@ impl FileSource {
     fn describe_no_match(&self, matched_directory: Option<PathBuf>) -> Result<Option<String>, ConnectError> {
         let (path, directory) = (&self.config.path, self.config.pattern.directory());
         let status = match matched_directory {
-            Some(matched_directory) if self.config.pattern.is_plain() => {
+            Some(matched_directory) if self.config.pattern.is_literal() => {
                 let hint = format!("use {path}/* to read the files in it");
                 return Err(ConnectError::fatal(
                     format!("{} is a directory", matched_directory.display()),

@@ -40,9 +40,9 @@ pub(super) enum OpenFile {
 }
 
 impl SourceFile {
-    pub(super) fn new(identity: FileId, listing: SharedListing, bounded: bool) -> SourceFile {
+    pub(super) fn new(file_id: FileId, listing: SharedListing, bounded: bool) -> SourceFile {
         SourceFile {
-            storage: Storage::Local(identity, listing),
+            storage: Storage::Local(file_id, listing),
             path: PathBuf::new(),
             bounded,
         }
@@ -88,8 +88,8 @@ impl SourceFile {
 
     fn decode_failure(&self, message: &str, error: BoxError, timeout: Duration) -> ConnectError {
         let is_permanent = match &self.storage {
-            Storage::Local(identity, listing) => std::fs::metadata(&self.path)
-                .is_ok_and(|metadata| listing.failing_for(identity.split(), &metadata) >= timeout),
+            Storage::Local(file_id, listing) => std::fs::metadata(&self.path)
+                .is_ok_and(|metadata| listing.failing_for(file_id.split_name(), &metadata) >= timeout),
             Storage::Object(_) => true,
         };
         match is_permanent {
@@ -118,17 +118,17 @@ impl SourceFile {
 
     /// Opens the file under its current name. Returns `None` if it no longer exists.
     pub(super) fn open(&mut self) -> Result<Option<OpenFile>, ConnectError> {
-        let (identity, listed_path) = match &self.storage {
-            Storage::Local(identity, listing) => (identity.clone(), listing.get(&identity.split())),
+        let (file_id, listed_path) = match &self.storage {
+            Storage::Local(file_id, listing) => (file_id.clone(), listing.get(&file_id.split_name())),
             Storage::Object(contents) => return Ok(Some(OpenFile::Object(contents.clone()))),
         };
         for path in listed_path
             .into_iter()
-            .chain(std::iter::once_with(|| identity.find()).flatten())
+            .chain(std::iter::once_with(|| file_id.find()).flatten())
         {
             self.path = path;
             match self.open_path() {
-                Ok((id, file)) if id == identity => return Ok(Some(OpenFile::Local(file))),
+                Ok((id, file)) if id == file_id => return Ok(Some(OpenFile::Local(file))),
                 // The path now refers to another file.
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -151,14 +151,14 @@ impl SourceFile {
     /// The error for a file that vanished before it was read to its end. `read` says how much of it was read.
     pub(super) fn vanished_error(&self, read: &str) -> ConnectError {
         let name = match &self.storage {
-            Storage::Local(identity, _) => identity.split(),
+            Storage::Local(file_id, _) => file_id.split_name(),
             Storage::Object(_) => self.path.display().to_string(),
         };
         ConnectError::permanent_msg(format!("file {name} no longer exists; only {read} of it were read"))
     }
 
     /// Handles a file that vanished after `offset` bytes. That is an error only for a `bounded` source.
-    pub(super) fn vanished(&self, offset: u64) -> Result<(), ConnectError> {
+    pub(super) fn report_vanished(&self, offset: u64) -> Result<(), ConnectError> {
         let error = self.vanished_error(&format!("{offset} bytes"));
         if self.bounded {
             return Err(error);
@@ -170,10 +170,13 @@ impl SourceFile {
 
     /// Returns true if the source's pattern still matches a name of this local file.
     pub(super) fn is_matched(&mut self) -> bool {
-        let Storage::Local(identity, listing) = &self.storage else {
+        let Storage::Local(file_id, listing) = &self.storage else {
             return false;
         };
-        listing.get(&identity.split()).map(|path| self.path = path).is_some()
+        listing
+            .get(&file_id.split_name())
+            .map(|path| self.path = path)
+            .is_some()
     }
 
     /// The approximate number of open local files of the source.

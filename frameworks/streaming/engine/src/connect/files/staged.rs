@@ -25,7 +25,7 @@ pub(super) struct StagedFile {
     /// For Parquet, the data that is still in memory.
     pub(super) parquet: Option<ParquetBuffer>,
     /// The encoded Parquet data, kept for a retry if writing it failed.
-    unwritten: Vec<u8>,
+    pending_parquet: Vec<u8>,
 }
 
 impl StagedFile {
@@ -41,7 +41,7 @@ impl StagedFile {
             bytes: 0,
             created_at: Instant::now(),
             parquet: None,
-            unwritten: Vec::new(),
+            pending_parquet: Vec::new(),
         })
     }
 
@@ -85,12 +85,12 @@ impl StagedFile {
     /// Flushes a Parquet file from memory to disk.
     pub(super) fn close(&mut self) -> Result<(), ConnectError> {
         if let Some(parquet) = self.parquet.take() {
-            self.unwritten = parquet.finish()?;
+            self.pending_parquet = parquet.finish()?;
         }
-        let unwritten = std::mem::take(&mut self.unwritten);
-        let written = self.append(&unwritten);
+        let pending_parquet = std::mem::take(&mut self.pending_parquet);
+        let written = self.append(&pending_parquet);
         if written.is_err() {
-            self.unwritten = unwritten;
+            self.pending_parquet = pending_parquet;
         }
         written
     }

@@ -5,7 +5,7 @@ use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Split};
 use crate::format::Columns;
 
-pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
+pub(super) fn check_columns(_: &Columns) -> Result<Columns, OptionError> {
     Err(OptionError::new(
         "format",
         "another format: this program was built without the feature parquet",

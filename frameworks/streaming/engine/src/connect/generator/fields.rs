@@ -39,12 +39,12 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    pub(super) fn parse(schema: &SchemaRef, sequence: bool, options: &mut Options) -> Result<Fields, OptionError> {
+    pub(super) fn parse(schema: &SchemaRef, default_kind: &str, options: &mut Options) -> Result<Fields, OptionError> {
         let mut field_options = FieldOptions(options.prefixed("fields."));
         let columns = schema
             .fields()
             .iter()
-            .map(|field| column(field, sequence, &mut field_options));
+            .map(|field| column(field, default_kind, &mut field_options));
         let columns = columns.collect::<Result<_, _>>()?;
         field_options.finish(schema)?;
         Ok(Fields { columns })
@@ -89,12 +89,11 @@ impl FieldOptions {
     }
 }
 
-fn column(field: &Field, sequence: bool, field_options: &mut FieldOptions) -> Result<Column, OptionError> {
+fn column(field: &Field, default_kind: &str, field_options: &mut FieldOptions) -> Result<Column, OptionError> {
     let key = || format!("fields.{}.kind", field.name());
-    let default = if sequence { "sequence" } else { "random" };
     let kind: Option<String> = field_options.take(field, "kind", "")?;
     let is_explicit = kind.is_some();
-    let kind = match kind.as_deref().unwrap_or(default) {
+    let kind = match kind.as_deref().unwrap_or(default_kind) {
         _ if field.name() == "emitted" && *field.data_type() == DataType::Int64 && !is_explicit => FieldKind::Emitted,
         "sequence" if is_numeric_like(field.data_type()) => FieldKind::Sequence {
             start: field_options.take(field, "start", "an integer")?.unwrap_or(0),
@@ -190,14 +189,14 @@ impl Column {
             FieldKind::Integers { min, span } => self.cast(
                 numbers
                     .all()
-                    .map(|number| min.wrapping_add(rng(number).below(span) as i64)),
+                    .map(|number| min.wrapping_add(rng(number).next_below(span) as i64)),
             ),
             FieldKind::Floats { min, max } => {
-                let floats = numbers.all().map(|number| min + rng(number).unit() * (max - min));
+                let floats = numbers.all().map(|number| min + rng(number).next_f64() * (max - min));
                 self.cast_array(&(Arc::new(Float64Array::from_iter_values(floats)) as ArrayRef))
             }
             FieldKind::Booleans => {
-                let flips = numbers.all().map(|number| Some(rng(number).below(2) == 1));
+                let flips = numbers.all().map(|number| Some(rng(number).next_below(2) == 1));
                 Arc::new(flips.collect::<BooleanArray>())
             }
             FieldKind::Texts { length } => {
@@ -233,5 +232,7 @@ impl Column {
 }
 
 fn text(mut rng: RowRng, length: usize) -> String {
-    (0..length).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
+    (0..length)
+        .map(|_| char::from(b'a' + rng.next_below(26) as u8))
+        .collect()
 }

@@ -48,9 +48,8 @@ impl Config {
         let generator: Arc<dyn RowGenerator> = match options.text("kind").as_deref() {
             Some("bids") => Arc::new(bids::Bids::parse(schema, splits, options)?),
             Some("nexmark") => Arc::new(nexmark::Nexmark::parse(schema, options)?),
-            // The second argument of `Fields::parse` selects sequential values instead of random ones.
-            None | Some("random") => Arc::new(fields::Fields::parse(schema, false, options)?),
-            Some("sequence") => Arc::new(fields::Fields::parse(schema, true, options)?),
+            None | Some("random") => Arc::new(fields::Fields::parse(schema, "random", options)?),
+            Some("sequence") => Arc::new(fields::Fields::parse(schema, "sequence", options)?),
             Some(_) => return Err(OptionError::new("kind", "one of bids, nexmark, random, sequence")),
         };
         Ok(Config {
@@ -124,7 +123,7 @@ impl Split for GeneratorSplit {
         if self.next >= self.end {
             return Ok(Progress::End);
         }
-        let due = self.rate_limiter.as_ref().map_or(u64::MAX, RateLimiter::due);
+        let due = self.rate_limiter.as_ref().map_or(u64::MAX, RateLimiter::rows_due);
         let due = due.min(self.end);
         let count = due.saturating_sub(self.next).min(rows_max as u64);
         if count == 0 {
@@ -152,7 +151,7 @@ impl Split for GeneratorSplit {
 
     /// Ends after the rows that are due by the rate or, without a rate, at once.
     fn drain(&mut self) {
-        let due = self.rate_limiter.as_ref().map_or(self.next, RateLimiter::due);
+        let due = self.rate_limiter.as_ref().map_or(self.next, RateLimiter::rows_due);
         self.end = self.end.min(due.max(self.next));
     }
 

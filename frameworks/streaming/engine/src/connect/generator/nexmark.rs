@@ -91,7 +91,7 @@ impl Nexmark {
         ];
         let table = options.choice("table", &tables)?;
         let table = table.ok_or_else(|| OptionError::new("table", "one of bid, auction, person"))?;
-        let expected = "a positive integer of events per second of event time";
+        let expected = "a positive integer: the number of events per second of event time";
         let event_rate = options
             .parsed("event_rate", expected)?
             .map_or(EVENT_RATE, NonZeroU64::get);
@@ -194,7 +194,7 @@ fn auction_column(name: &str) -> Result<Column, OptionError> {
         "reserve" => Column::Number(|_, event| price(event, 12) + price(event, 13)),
         "expires" => Column::Time(expires),
         "seller" => Column::Number(|_, event| auction_seller(event)),
-        "category" => Column::Number(|_, event| FIRST_CATEGORY + RowRng::new(event, 15).below(CATEGORIES)),
+        "category" => Column::Number(|_, event| FIRST_CATEGORY + RowRng::new(event, 15).next_below(CATEGORIES)),
         _ => {
             let valid_names = "id, item_name, description, initial_bid, reserve, date_time, expires, seller, category, extra, \
                          emitted";
@@ -238,10 +238,10 @@ fn last_auction(event: u64) -> u64 {
 
 fn bid_auction(event: u64) -> u64 {
     let (rng, last) = (&mut RowRng::new(event, 1), last_auction(event));
-    let auction = match rng.below(2) {
+    let auction = match rng.next_below(2) {
         0 => {
             let first = last.saturating_sub(AUCTIONS_OPEN);
-            first + rng.below(last - first + 1 + ID_LOOKAHEAD)
+            first + rng.next_below(last - first + 1 + ID_LOOKAHEAD)
         }
         _ => last / HOT_ID_STRIDE * HOT_ID_STRIDE,
     };
@@ -250,7 +250,7 @@ fn bid_auction(event: u64) -> u64 {
 
 fn bid_bidder(event: u64) -> u64 {
     let rng = &mut RowRng::new(event, 2);
-    let person = match rng.below(4) {
+    let person = match rng.next_below(4) {
         0 => random_person(event, rng),
         _ => last_person(event) / HOT_ID_STRIDE * HOT_ID_STRIDE + 1,
     };
@@ -259,7 +259,7 @@ fn bid_bidder(event: u64) -> u64 {
 
 fn auction_seller(event: u64) -> u64 {
     let rng = &mut RowRng::new(event, 14);
-    let person = match rng.below(4) {
+    let person = match rng.next_below(4) {
         0 => random_person(event, rng),
         _ => last_person(event) / HOT_ID_STRIDE * HOT_ID_STRIDE,
     };
@@ -269,51 +269,51 @@ fn auction_seller(event: u64) -> u64 {
 fn random_person(event: u64, rng: &mut RowRng) -> u64 {
     let persons = last_person(event) + 1;
     let active = persons.min(PERSONS_ACTIVE);
-    persons - active + rng.below(active + ID_LOOKAHEAD)
+    persons - active + rng.next_below(active + ID_LOOKAHEAD)
 }
 
 /// A log-uniform price from 100 to 100 million.
 fn price(event: u64, salt: u64) -> u64 {
-    (10_f64.powf(RowRng::new(event, salt).unit() * 6.0) * 100.0) as u64
+    (10_f64.powf(RowRng::new(event, salt).next_f64() * 6.0) * 100.0) as u64
 }
 
 /// The expiry time, chosen so that about 100 auctions are open at once.
 fn expires(nexmark: &Nexmark, event: u64) -> u64 {
     let opened_at = nexmark.time_ms(event);
     let horizon = nexmark.time_ms(event.saturating_add(AUCTIONS_OPEN * EVENTS / AUCTIONS)) - opened_at;
-    opened_at + 1 + RowRng::new(event, 16).below((horizon * 2).max(1))
+    opened_at + 1 + RowRng::new(event, 16).next_below((horizon * 2).max(1))
 }
 
 fn channel(event: u64, text: &mut String) {
     let rng = &mut RowRng::new(event, 4);
-    match rng.below(2) {
+    match rng.next_below(2) {
         0 => {
             text.push_str("channel-");
-            decimal(rng.below(CHANNELS), text);
+            decimal(rng.next_below(CHANNELS), text);
         }
-        _ => text.push_str(HOT_CHANNELS[rng.below(4) as usize]),
+        _ => text.push_str(HOT_CHANNELS[rng.next_below(4) as usize]),
     }
 }
 
 fn url(event: u64, text: &mut String) {
     let rng = &mut RowRng::new(event, 4);
     text.push_str("https://www.nexmark.com/");
-    if rng.below(2) == 0 {
-        let channel = rng.below(CHANNELS);
+    if rng.next_below(2) == 0 {
+        let channel = rng.next_below(CHANNELS);
         letters(&mut RowRng::new(channel, 5), 5, text);
         text.push_str("/item.htm?query=1&channel_id=");
         decimal(channel, text);
     } else {
-        letters(&mut RowRng::new(rng.below(4), 6), 5, text);
+        letters(&mut RowRng::new(rng.next_below(4), 6), 5, text);
         text.push_str("/item.htm?query=1");
     }
 }
 
 fn person_name(event: u64, text: &mut String) {
     let rng = &mut RowRng::new(event, 20);
-    text.push_str(FIRST_NAMES[rng.below(FIRST_NAMES.len() as u64) as usize]);
+    text.push_str(FIRST_NAMES[rng.next_below(FIRST_NAMES.len() as u64) as usize]);
     text.push(' ');
-    text.push_str(LAST_NAMES[rng.below(LAST_NAMES.len() as u64) as usize]);
+    text.push_str(LAST_NAMES[rng.next_below(LAST_NAMES.len() as u64) as usize]);
 }
 
 fn email(event: u64, text: &mut String) {
@@ -330,12 +330,12 @@ fn credit_card(event: u64, text: &mut String) {
         if group > 0 {
             text.push(' ');
         }
-        decimal(1_000 + rng.below(9_000), text);
+        decimal(1_000 + rng.next_below(9_000), text);
     }
 }
 
 fn city(event: u64) -> (&'static str, &'static str) {
-    CITIES[RowRng::new(event, 23).below(CITIES.len() as u64) as usize]
+    CITIES[RowRng::new(event, 23).next_below(CITIES.len() as u64) as usize]
 }
 
 /// Pads a row to about the size that the benchmark specifies for its table.
@@ -350,9 +350,9 @@ fn extra(table: Table, event: u64, text: &mut String) {
 
 /// From 3/4 to 5/4 of `length` letters.
 fn letters(rng: &mut RowRng, length: u64, text: &mut String) {
-    let mut remaining = length - length / 4 + rng.below(length / 2 + 1);
+    let mut remaining = length - length / 4 + rng.next_below(length / 2 + 1);
     while remaining > 0 {
-        let mut bits = rng.bits();
+        let mut bits = rng.next_u64();
         // 60 bits yield 12 letters of 5 bits each. The first six letters are twice as likely.
         for _ in 0..remaining.min(12) {
             text.push(char::from(b'a' + (bits % 32 % 26) as u8));

@@ -27,8 +27,8 @@ impl RateLimiter {
         }
     }
 
-    /// The number of the first row that is not due yet.
-    pub(super) fn due(&self) -> u64 {
+    /// The total number of rows that the split should have produced by now.
+    pub(super) fn rows_due(&self) -> u64 {
         let due = self.start.elapsed().as_secs_f64() * self.per_second;
         self.first_row.saturating_add(due as u64)
     }

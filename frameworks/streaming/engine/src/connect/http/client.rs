@@ -135,7 +135,7 @@ struct Session {
 
 /// The responses that `HttpClient::send` returns as successes, and their size limit.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Accept {
+pub(super) struct ResponsePolicy {
     /// The statuses, besides 2xx, that are not failures.
     pub(super) statuses: &'static [StatusCode],
     /// Reading stops once the body is longer than this.
@@ -147,17 +147,17 @@ impl HttpClient {
     pub(super) async fn send(
         &self,
         request: Request<Bytes>,
-        accept: Accept,
+        policy: ResponsePolicy,
         describe_failure: impl Fn() -> String,
     ) -> Result<Response<Vec<u8>>, Failure> {
         let session = self
             .session()
             .map_err(|error| ConnectError::permanent(describe_failure(), error))?;
         let timeout = self.config.timeout;
-        let exchange = tokio::time::timeout(timeout, session.exchange(request, accept.body_bytes_max));
+        let exchange = tokio::time::timeout(timeout, session.exchange(request, policy.body_bytes_max));
         let timed_out = |_| RequestError::Transient(format!("the request timed out after {} ms", timeout.as_millis()));
         let failure = match exchange.await.map_err(timed_out).flatten() {
-            Ok(response) if response.status().is_success() || accept.statuses.contains(&response.status()) => {
+            Ok(response) if response.status().is_success() || policy.statuses.contains(&response.status()) => {
                 return Ok(response);
             }
             Ok(response) => status_failure(&response, describe_failure()),

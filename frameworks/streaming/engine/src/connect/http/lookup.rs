@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::client::{Accept, ClientConfig, HttpClient, URL_SYNTAX, origin};
+use super::client::{ClientConfig, HttpClient, ResponsePolicy, URL_SYNTAX, origin};
 use super::url_template::UrlTemplate;
 use crate::batch::{RecordBatch, row_text};
 use crate::connect::lookup::{Backend, BackendConfig, Limits, LookupColumns, LookupResult};
@@ -22,7 +22,7 @@ use crate::read_result::DecodeError;
 const CONCURRENCY_MAX: usize = 1_024;
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The error statuses that concern one key, so that a retry would not help.
-const KEY_STATUSES: &[StatusCode] = &[
+const NON_RETRIABLE_STATUSES: &[StatusCode] = &[
     StatusCode::BAD_REQUEST,
     StatusCode::NOT_FOUND,
     StatusCode::PAYLOAD_TOO_LARGE,
@@ -34,12 +34,12 @@ const KEY_STATUSES: &[StatusCode] = &[
 pub(in crate::connect) struct LookupConfig {
     client: ClientConfig,
     concurrency: usize,
-    messages: Messages,
+    codec: Codec,
 }
 
 /// The encoding of requests and the decoding of responses.
 #[derive(Debug)]
-struct Messages {
+struct Codec {
     url: UrlTemplate,
     timestamps: Timestamps,
     /// The encoding of the key in a POST request. `None` for GET.
@@ -64,7 +64,7 @@ impl LookupConfig {
         Ok(LookupConfig {
             client: ClientConfig::parse(&url.base, options)?,
             concurrency: concurrency.unwrap_or(16),
-            messages: Messages {
+            codec: Codec {
                 url,
                 timestamps: Timestamps::parse(&mut key_options)?,
                 body: is_post.then_some(body),
@@ -77,7 +77,7 @@ impl LookupConfig {
 impl BackendConfig for LookupConfig {
     fn limits(&self) -> Limits {
         Limits {
-            request_keys: 1,
+            keys_per_request: 1,
             concurrency: self.concurrency,
         }
     }
@@ -85,38 +85,38 @@ impl BackendConfig for LookupConfig {
     fn open(self: Box<Self>) -> Result<Arc<dyn Backend>, ConnectError> {
         Ok(Arc::new(HttpBackend {
             client: self.client.open()?,
-            messages: self.messages,
+            codec: self.codec,
         }))
     }
 }
 
 struct HttpBackend {
     client: HttpClient,
-    messages: Messages,
+    codec: Codec,
 }
 
 impl Backend for HttpBackend {
     fn fetch<'a>(&'a self, keys: &'a RecordBatch) -> BoxFuture<'a, Result<LookupResult, Failure>> {
         Box::pin(async move {
-            let request = match self.messages.request(keys) {
+            let request = match self.codec.request(keys) {
                 Ok(request) => request,
                 Err(error) => return Ok(rejected(keys, &error, b"")),
             };
-            let accept = Accept {
-                statuses: KEY_STATUSES,
-                body_bytes_max: self.messages.decoding.record_bytes_max(),
+            let policy = ResponsePolicy {
+                statuses: NON_RETRIABLE_STATUSES,
+                body_bytes_max: self.codec.decoding.record_bytes_max(),
             };
             let describe_failure = || {
                 let key = row_text(keys, 0..keys.num_columns(), 0);
-                format!("failed to look up {key} at {}", origin(&self.messages.url.base))
+                format!("failed to look up {key} at {}", origin(&self.codec.url.base))
             };
-            let response = self.client.send(request, accept, describe_failure).await?;
-            Ok(self.messages.decode(keys, &response))
+            let response = self.client.send(request, policy, describe_failure).await?;
+            Ok(self.codec.decode(keys, &response))
         })
     }
 }
 
-impl Messages {
+impl Codec {
     /// Builds the request for the only row of `key`.
     fn request(&self, key: &RecordBatch) -> Result<Request<Bytes>, DecodeError> {
         let texts: Vec<Vec<u8>> = cells(key).iter().map(|column| self.text(column.at(0))).collect();

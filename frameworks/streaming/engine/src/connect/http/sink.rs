@@ -10,7 +10,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Uri};
 use proffer_errors::with_causes;
 
-use super::client::{Accept, ClientConfig, HttpClient, URL_SYNTAX, origin, parse_url};
+use super::client::{ClientConfig, HttpClient, ResponsePolicy, URL_SYNTAX, origin, parse_url};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
@@ -20,7 +20,7 @@ use crate::format::{Encoder, Encoding, Records};
 use crate::job_id;
 
 /// The body of a response is read only so that its connection can be reused.
-const ACCEPT: Accept = Accept {
+const RESPONSE_POLICY: ResponsePolicy = ResponsePolicy {
     statuses: &[],
     body_bytes_max: 1 << 20,
 };
@@ -142,13 +142,16 @@ impl RequestSender {
     async fn run(self, mut outgoing: OutboxReceiver<QueuedRequest>) {
         let describe_failure = || format!("failed to post to {}", origin(&self.url));
         while let Some(queued) = outgoing.next().await {
-            let post = || self.client.send(self.request(&queued), ACCEPT, describe_failure);
+            let post = || {
+                self.client
+                    .send(self.request(&queued), RESPONSE_POLICY, describe_failure)
+            };
             let on_error = |error: ConnectError| {
                 let cause = error.source().map(with_causes).unwrap_or_default();
                 outgoing.record_error(error.to_string(), &cause);
             };
             retry(post, on_error).await;
-            outgoing.delivered();
+            outgoing.mark_delivered();
         }
     }
 

@@ -10,7 +10,7 @@ use krafka::admin::{DescribeTransactionsOptions, ListTransactionsOptions};
 use krafka::error::ErrorCode;
 use krafka::{Kafka, KrafkaError};
 
-use super::transactions::{self, PreparedTransaction, TransactionalId, Transactions, with_retries};
+use super::transactions::{self, PreparedTransaction, TransactionConfig, TransactionalId, with_retries};
 
 /// Brokers before Kafka 3.0 cannot list transactions, so `probe` tries the transactional ids that earlier attempts
 /// would have used. It tries the ids of this many workers at once.
@@ -24,29 +24,33 @@ const PROBED_ATTEMPTS_MAX: u64 = 16;
 /// Transactions of later attempts are not touched, because the caller may be a zombie worker that has been replaced.
 pub(super) async fn abort_earlier_attempts(
     kafka: &Kafka,
-    transactions: &Transactions,
+    config: &TransactionConfig,
     committed: &[PreparedTransaction],
 ) -> krafka::Result<()> {
-    if transactions.attempt <= 1 {
+    if config.attempt <= 1 {
         return Ok(());
     }
     let list_stale = async || {
-        let mut open = list_open(kafka, transactions).await?;
-        open.retain(|name| name.attempt < transactions.attempt);
+        let mut open = list_open(kafka, config).await?;
+        open.retain(|name| name.attempt < config.attempt);
         Ok(open)
     };
-    match abort_all(kafka, transactions, list_stale).await {
-        Err(error) if !error.is_retriable() => probe(kafka, transactions, committed).await,
+    match abort_all(kafka, config, list_stale).await {
+        Err(error) if !error.is_retriable() => probe(kafka, config, committed).await,
         aborted => aborted,
     }
 }
 
 /// Aborts this worker's share of the transactions that an earlier submission with the same job id left open in `topic`.
 /// Each worker calls this before it writes, so no worker aborts a transaction of the current submission.
-pub(super) async fn abort_earlier_runs(kafka: &Kafka, transactions: &Transactions, topic: &str) -> krafka::Result<()> {
+pub(super) async fn abort_earlier_submissions(
+    kafka: &Kafka,
+    config: &TransactionConfig,
+    topic: &str,
+) -> krafka::Result<()> {
     let list_stale = async || {
-        let mut open = list_open(kafka, transactions).await?;
-        open.retain(|name| name.worker % transactions.workers == transactions.worker);
+        let mut open = list_open(kafka, config).await?;
+        open.retain(|name| name.worker % config.workers == config.worker);
         if open.is_empty() {
             return Ok(open);
         }
@@ -60,14 +64,14 @@ pub(super) async fn abort_earlier_runs(kafka: &Kafka, transactions: &Transaction
         });
         Ok(open)
     };
-    abort_all(kafka, transactions, list_stale).await
+    abort_all(kafka, config, list_stale).await
 }
 
 /// Aborts transactions until `list_stale` finds none. Retries are needed, because Kafka's transaction coordinator
 /// ignores an abort request while the transaction is changing state.
 async fn abort_all(
     kafka: &Kafka,
-    transactions: &Transactions,
+    config: &TransactionConfig,
     list_stale: impl AsyncFn() -> krafka::Result<Vec<TransactionalId>>,
 ) -> krafka::Result<()> {
     let abort_round = async || {
@@ -75,7 +79,7 @@ async fn abort_all(
         if names.is_empty() {
             return Ok(());
         }
-        fence(kafka, transactions, &names).await?;
+        fence(kafka, config, &names).await?;
         Err(KrafkaError::broker(
             ErrorCode::ConcurrentTransactions,
             "transactions of an earlier attempt are still open",
@@ -85,7 +89,7 @@ async fn abort_all(
 }
 
 /// Lists the sink's open transactions. Needs Kafka 3.0.
-async fn list_open(kafka: &Kafka, transactions: &Transactions) -> krafka::Result<Vec<TransactionalId>> {
+async fn list_open(kafka: &Kafka, config: &TransactionConfig) -> krafka::Result<Vec<TransactionalId>> {
     // Every known broker must respond, so first drop those that have left the cluster.
     kafka_metadata(kafka).force_refresh(Some(&[])).await?;
     let admin = kafka.admin().default_api_timeout(super::cluster::REQUEST_TIMEOUT);
@@ -96,23 +100,22 @@ async fn list_open(kafka: &Kafka, transactions: &Transactions) -> krafka::Result
         .into_values()
     {
         let open = listed?.into_iter().filter(|listed| listed.state == "Ongoing");
-        names.extend(open.filter_map(|listed| TransactionalId::parse(&transactions.prefix, &listed.transactional_id)));
+        names.extend(open.filter_map(|listed| TransactionalId::parse(&config.prefix, &listed.transactional_id)));
     }
     Ok(names)
 }
 
 /// Fences the transactional ids that earlier attempts would have used. A worker numbers its producers (slots) from 0,
 /// so probing a worker stops at its first unused slot.
-async fn probe(kafka: &Kafka, transactions: &Transactions, committed: &[PreparedTransaction]) -> krafka::Result<()> {
+async fn probe(kafka: &Kafka, config: &TransactionConfig, committed: &[PreparedTransaction]) -> krafka::Result<()> {
     let committed_ids: HashSet<&TransactionalId> = committed.iter().map(|prepared| &prepared.name).collect();
     let first_attempt = committed.iter().map(|prepared| prepared.name.attempt).min();
-    let first_attempt =
-        first_attempt.unwrap_or_else(|| transactions.attempt.saturating_sub(PROBED_ATTEMPTS_MAX).max(1));
+    let first_attempt = first_attempt.unwrap_or_else(|| config.attempt.saturating_sub(PROBED_ATTEMPTS_MAX).max(1));
     let workers = committed.iter().map(|prepared| prepared.workers).max();
-    let workers = workers.unwrap_or(0).max(transactions.workers);
-    for attempt in first_attempt..transactions.attempt {
+    let workers = workers.unwrap_or(0).max(config.workers);
+    for attempt in first_attempt..config.attempt {
         for first in (0..).step_by(PROBE_BATCH_SIZE) {
-            let name = |worker, slot| transactions.id(attempt, worker, slot);
+            let name = |worker, slot| config.id(attempt, worker, slot);
             let mut pending: Vec<TransactionalId> = (first..first + PROBE_BATCH_SIZE)
                 .map(|worker| name(worker, 0))
                 .collect();
@@ -120,7 +123,7 @@ async fn probe(kafka: &Kafka, transactions: &Transactions, committed: &[Prepared
             while !pending.is_empty() {
                 let (known, unknown): (Vec<_>, Vec<_>) =
                     pending.into_iter().partition(|name| committed_ids.contains(name));
-                let mut used = fence(kafka, transactions, &unknown).await?;
+                let mut used = fence(kafka, config, &unknown).await?;
                 used.extend(known);
                 any_used |= !used.is_empty();
                 pending = used.iter().map(|used| name(used.worker, used.slot + 1)).collect();
@@ -136,10 +139,10 @@ async fn probe(kafka: &Kafka, transactions: &Transactions, committed: &[Prepared
 /// Fences transactional ids, and returns those that had been used.
 async fn fence(
     kafka: &Kafka,
-    transactions: &Transactions,
+    config: &TransactionConfig,
     names: &[TransactionalId],
 ) -> krafka::Result<Vec<TransactionalId>> {
-    let fence = |name| transactions::fence(kafka, name, transactions.timeout);
+    let fence = |name| transactions::fence(kafka, name, config.timeout);
     let were_used = try_join_all(names.iter().map(fence)).await?;
     let used = names.iter().zip(were_used).filter(|(_, was_used)| *was_used);
     Ok(used.map(|(name, _)| name.clone()).collect())

@@ -8,15 +8,15 @@ use tokio::runtime::{Builder, Runtime};
 use crate::connect::ConnectError;
 
 /// The outcome of starting a thread and connecting it to Kafka.
-pub(super) type Started = Result<(), ConnectError>;
+pub(super) type StartResult = Result<(), ConnectError>;
 
 /// Starts a thread that calls `run`, which reports on the returned channel whether it has connected. `role` names the
 /// thread in errors.
 pub(super) fn spawn(
     name: &str,
     role: &'static str,
-    run: impl FnOnce(&Runtime, &mpsc::Sender<Started>) + Send + 'static,
-) -> Result<(JoinHandle<()>, mpsc::Receiver<Started>), ConnectError> {
+    run: impl FnOnce(&Runtime, &mpsc::Sender<StartResult>) + Send + 'static,
+) -> Result<(JoinHandle<()>, mpsc::Receiver<StartResult>), ConnectError> {
     let (sender, started) = mpsc::channel();
     let failed = move |object: &str| format!("failed to start the Kafka {role} {object}");
     let main = move || match Builder::new_current_thread().enable_all().build() {

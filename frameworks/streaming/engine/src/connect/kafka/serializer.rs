@@ -36,7 +36,7 @@ struct Subjects {
     key: String,
     value: String,
     /// True to register new schemas, false to only look up their ids.
-    registers: bool,
+    auto_register: bool,
 }
 
 impl SerializerConfig {
@@ -53,7 +53,7 @@ impl SerializerConfig {
                 value: options
                     .text("registry.subject")
                     .unwrap_or_else(|| format!("{topic}-value")),
-                registers: options.flag("registry.register", true)?,
+                auto_register: options.flag("registry.register", true)?,
             }),
             None => None,
         };
@@ -164,7 +164,7 @@ impl RecordEncoder {
                 &subjects.registry,
                 subject,
                 schema,
-                subjects.registers,
+                subjects.auto_register,
             )?);
         }
         Ok(RecordEncoder {

@@ -8,7 +8,7 @@ use krafka::Compression;
 
 use super::cluster::{Cluster, duration, skip_lost};
 use super::serializer::{Serializer, SerializerConfig};
-use super::transactions::{PreparedTransaction, Transactions};
+use super::transactions::{PreparedTransaction, TransactionConfig};
 use super::writer::{Settings, WriterHandle};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
@@ -64,14 +64,14 @@ impl SinkFactory for SinkConfig {
     /// Opens the sink, and blocks until it is connected.
     fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         let prefix = format!("{}.{}.{}", self.prefix, context.job, context.sink);
-        let transactions = Transactions {
+        let transactions = TransactionConfig {
             prefix,
             attempt: context.attempt,
             worker: context.index,
             workers: context.peers,
             timeout: self.timeout,
             skip_lost: self.skip_lost,
-            reuses_id: context.attempt == 1 && context.restored == 0 && job_id::split(&context.job).1.is_none(),
+            may_reuse_job_id: context.attempt == 1 && context.restored == 0 && job_id::split(&context.job).1.is_none(),
         };
         let settings = Settings {
             cluster: self.cluster,

@@ -27,8 +27,7 @@ pub(in crate::connect) struct SourceConfig {
     settings: Settings,
     layout: ColumnLayout,
     decoding: Decoding,
-    /// The schema registry. The flag is true to reject records with an unknown schema id, and false to wait for the
-    /// schema.
+    /// The schema registry, and `rejects_unknown`: true to reject a record with an unknown schema id, false to wait.
     registry: Option<(Registry, bool)>,
 }
 
@@ -43,7 +42,7 @@ impl SourceConfig {
             topics: topics(options)?,
             start: start(options)?,
             bounded: options.choice("end", &[("latest", true)])?.unwrap_or(false),
-            committed_only: options.choice("isolation", &isolation)?.unwrap_or(true),
+            read_committed: options.choice("isolation", &isolation)?.unwrap_or(true),
             discovery_interval: duration("look_ms", options)?.unwrap_or(DISCOVERY_INTERVAL),
             buffer_bytes: buffer_bytes.unwrap_or(BUFFER_BYTES),
             skip_lost: skip_lost(options)?,
@@ -260,7 +259,7 @@ impl Split for KafkaSplit {
 
     fn has_caught_up(&self) -> bool {
         let next = self.position.map(|position| position.next);
-        next.is_some() && self.queue.first_end().is_some_and(|end| next >= Some(end))
+        next.is_some() && self.queue.initial_end_offset().is_some_and(|end| next >= Some(end))
     }
 
     fn is_at_end(&self) -> bool {

@@ -59,7 +59,7 @@ const END_TXN_WITH_EPOCH: ApiVersions = ApiVersions {
 
 /// A worker's transaction settings: the parts of its transactional ids, and the transaction timeout.
 #[derive(Debug, Clone)]
-pub(super) struct Transactions {
+pub(super) struct TransactionConfig {
     pub(super) prefix: String,
     pub(super) attempt: u64,
     pub(super) worker: usize,
@@ -68,10 +68,10 @@ pub(super) struct Transactions {
     /// The option `lost = 'skip'`: the job continues if Kafka has aborted a transaction that a snapshot lists.
     pub(super) skip_lost: bool,
     /// True if the job starts without state, and an earlier submission may have had the same job id.
-    pub(super) reuses_id: bool,
+    pub(super) may_reuse_job_id: bool,
 }
 
-impl Transactions {
+impl TransactionConfig {
     pub(super) fn id(&self, attempt: u64, worker: usize, slot: usize) -> TransactionalId {
         TransactionalId {
             prefix: self.prefix.clone(),

@@ -36,11 +36,11 @@ use tokio::sync::mpsc::{self as commands, error::TrySendError};
 use super::abort_stale;
 use super::client_thread;
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
-use super::transactions::{self, CommitOutcome, PreparedTransaction, TransactionalId, Transactions};
+use super::transactions::{self, CommitOutcome, PreparedTransaction, TransactionConfig, TransactionalId};
 use crate::connect::ConnectError;
 
 /// The capacity of the command queue.
-const BATCHES_MAX: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 /// How long a record is retried before the worker fails. Commits wait behind writes, so this must stay far below the
 /// transaction timeout. The restarted worker then still has time to commit the prepared transactions.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long the worker blocks for a response before it does other work.
 const POLL_TIMEOUT: Duration = Duration::from_millis(5);
 /// How long the writer may be busy before that is reported as an error.
-const BUSY_MAX: Duration = Duration::from_secs(5);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const THREAD_EXITED: &str = "the Kafka producer thread has exited";
 
 #[derive(Debug, Clone)]
@@ -56,7 +56,7 @@ pub(super) struct Settings {
     pub(super) cluster: Cluster,
     pub(super) topic: String,
     /// `None` for at-least-once delivery.
-    pub(super) transactions: Option<Transactions>,
+    pub(super) transactions: Option<TransactionConfig>,
     pub(super) compression: Compression,
 }
 
@@ -115,7 +115,7 @@ impl WriterHandle {
     /// Starts the thread, connects, and checks that the topic exists and that transactions work.
     pub(super) fn start(settings: Settings) -> Result<WriterHandle, ConnectError> {
         let error_prefix = settings.write_error_prefix();
-        let (commands, receiver) = commands::channel(BATCHES_MAX);
+        let (commands, receiver) = commands::channel(QUEUE_CAPACITY);
 
         let stop = Arc::new(Notify::new());
         let stopped = Arc::clone(&stop);
@@ -217,10 +217,10 @@ impl WriterHandle {
         }
     }
 
-    /// Backpressure, which becomes an error after [`BUSY_MAX`].
+    /// Backpressure, which becomes an error after [`BUSY_TIMEOUT`].
     fn busy_error(&mut self) -> ConnectError {
         let since = *self.busy_since.get_or_insert_with(Instant::now);
-        match since.elapsed() < BUSY_MAX {
+        match since.elapsed() < BUSY_TIMEOUT {
             true => ConnectError::Busy,
             false => self.unresponsive_error(),
         }
@@ -312,9 +312,9 @@ impl Writer {
         };
         writer.check_topic().await?;
         if let Some(transactions) = &writer.settings.transactions {
-            if transactions.reuses_id {
+            if transactions.may_reuse_job_id {
                 let aborted =
-                    abort_stale::abort_earlier_runs(&writer.kafka, transactions, &writer.settings.topic).await;
+                    abort_stale::abort_earlier_submissions(&writer.kafka, transactions, &writer.settings.topic).await;
                 // Do not warn about a server that cannot list transactions.
                 if let Some(error) = aborted.err().filter(KrafkaError::is_retriable) {
                     warn_abort_failed(&error);
@@ -402,7 +402,7 @@ impl Writer {
                 ..
             } => "; allow the user to write with transactional ids that have the prefix transactional_id",
             error if error.is_retriable() => "",
-            _ => "; if it does not support them, set guarantee = 'at-least-once'",
+            _ => "; if the brokers do not support transactions, set guarantee = 'at-least-once'",
         };
         classify_error(
             format!("failed to initialize transactions in Kafka at {brokers}{hint}"),
@@ -509,7 +509,10 @@ impl Writer {
             slot.commit_in_flight |= commit_in_flight;
         }
         let id = prepared.name.id();
-        let skip_lost = matches!(self.settings.transactions, Some(Transactions { skip_lost: true, .. }));
+        let skip_lost = matches!(
+            self.settings.transactions,
+            Some(TransactionConfig { skip_lost: true, .. })
+        );
         match committed.map_err(|error| classify_error(format!("failed to commit Kafka transaction {id}"), error))? {
             CommitOutcome::Committed => {}
             CommitOutcome::Aborted(why) if skip_lost => {

@@ -109,7 +109,7 @@ impl Requester {
         let permits = Arc::new(Semaphore::new(limits.concurrency));
         let mut next = 0;
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
-            && let Some(keys) = queue.take(limits.request_keys).await
+            && let Some(keys) = queue.take(limits.keys_per_request).await
         {
             let (requester, first) = (Arc::clone(&self), next);
             next += keys.num_rows() as u64;

@@ -92,7 +92,7 @@ impl Database {
         let (client, connection) = tokio::time::timeout(CONNECT_TIMEOUT, config.connect_raw(stream, NoTls))
             .await
             .map_err(|_| self.unreachable(io::ErrorKind::TimedOut.into()))?
-            .map_err(|error| classify(self.connect_failure(), error))?;
+            .map_err(|error| classify(self.error_context(), error))?;
         // If the connection fails, so does each request of the client.
         tokio::spawn(connection);
         Ok(client)
@@ -115,7 +115,7 @@ impl Database {
             b'S' => {}
             b'N' => {
                 return Err(ConnectError::permanent(
-                    self.connect_failure(),
+                    self.error_context(),
                     "the server does not accept TLS",
                 ));
             }
@@ -125,7 +125,7 @@ impl Database {
         match connector.connect(name, stream).await {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) => Err(match trust::refusal(&error, &self.host, "tls.ca") {
-                Some(reason) => ConnectError::permanent(self.connect_failure(), reason),
+                Some(reason) => ConnectError::permanent(self.error_context(), reason),
                 None => unreachable(error),
             }),
         }
@@ -141,12 +141,12 @@ impl Database {
         Ok(stream)
     }
 
-    fn connect_failure(&self) -> String {
+    fn error_context(&self) -> String {
         format!("failed to connect to {self}")
     }
 
     fn unreachable(&self, error: io::Error) -> ConnectError {
-        ConnectError::retriable(self.connect_failure(), error)
+        ConnectError::retriable(self.error_context(), error)
     }
 }
 

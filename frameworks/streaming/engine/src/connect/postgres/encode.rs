@@ -84,7 +84,7 @@ fn put_value(cell: Cell<'_>, wire: &Type, output: &mut BytesMut) -> Result<(), U
         Cell::Integer(value) if *wire == Type::INT4 => output.put_i32(value as i32),
         Cell::Integer(value) | Cell::Time(value) => output.put_i64(value),
         Cell::Double(value) => output.put_f64(value),
-        Cell::Decimal(units, scale) => numeric::encode(units, scale, output),
+        Cell::Decimal(unscaled, scale) => numeric::encode(unscaled, scale, output),
         Cell::Text(text) if text.contains('\0') => return Err(NUL),
         Cell::Text(text) => output.put_slice(text.as_bytes()),
         Cell::Bytes(bytes) => output.put_slice(bytes),

@@ -55,14 +55,14 @@ impl LookupConfig {
         })
     }
 
-    fn failure(&self) -> String {
+    fn error_context(&self) -> String {
         format!("failed to look up rows of {} in {}", self.table, self.database)
     }
 
     async fn with_timeout<T>(&self, request: impl Future<Output = T>) -> Result<T, ConnectError> {
         tokio::time::timeout(self.timeout, request).await.map_err(|_| {
             let cause = format!("the request timed out after {} ms", self.timeout.as_millis());
-            ConnectError::retriable(self.failure(), cause)
+            ConnectError::retriable(self.error_context(), cause)
         })
     }
 
@@ -96,7 +96,7 @@ impl LookupConfig {
 impl BackendConfig for LookupConfig {
     fn limits(&self) -> Limits {
         Limits {
-            request_keys: ROWS_MAX,
+            keys_per_request: ROWS_MAX,
             concurrency: 1,
         }
     }
@@ -141,7 +141,7 @@ struct Session {
 
 impl Session {
     async fn open(config: &LookupConfig) -> Result<Session, ConnectError> {
-        let failed = |error| classify(config.failure(), error);
+        let failed = |error| classify(config.error_context(), error);
         let client = config.database.client().await?;
         let timeout_ms = config.timeout.as_millis().to_string();
         client
@@ -157,7 +157,7 @@ impl Session {
         let decoders = columns.map(|(column, field)| ColumnDecoder::new(column.type_(), field));
         let decoders = decoders.collect::<Result<_, _>>();
         Ok(Session {
-            decoders: decoders.map_err(|reason| ConnectError::permanent(config.failure(), reason))?,
+            decoders: decoders.map_err(|reason| ConnectError::permanent(config.error_context(), reason))?,
             builder: BatchBuilder::new(values, &Patterns::default()).expect("the types were validated"),
             client,
             statement,
@@ -186,7 +186,7 @@ impl Session {
                 .as_db_error()
                 .filter(|error| error.code().code().starts_with("22"))
             {
-                None => return Err(classify(config.failure(), error)),
+                None => return Err(classify(config.error_context(), error)),
                 Some(error) if range.len() == 1 => {
                     let reason = DecodeError::new("the database rejected the key");
                     found.reject(keys, range.start, &reason, error.message().as_bytes());
@@ -197,7 +197,7 @@ impl Session {
                 }
             }
         }
-        check_unique(keys, &found).map_err(|reason| ConnectError::permanent(config.failure(), reason))?;
+        check_unique(keys, &found).map_err(|reason| ConnectError::permanent(config.error_context(), reason))?;
         Ok(found)
     }
 

@@ -8,13 +8,13 @@ const NAN: u16 = 0xc000;
 const INFINITY: u16 = 0xd000;
 const NEGATIVE_INFINITY: u16 = 0xf000;
 
-/// Appends the number `units` / 10^`scale`.
-pub(super) fn encode(units: i128, scale: i8, output: &mut BytesMut) {
+/// Appends the number `unscaled` / 10^`scale`.
+pub(super) fn encode(unscaled: i128, scale: i8, output: &mut BytesMut) {
     // The decimal point must fall between two base-10,000 digits, so the fraction is padded to a multiple of 4 places.
     let padding = (-i32::from(scale)).rem_euclid(4) as u32;
     let last_weight = (-i32::from(scale)).div_euclid(4);
     let (mut digits, mut count) = ([0_u16; 11], 0);
-    let mut rest = units.unsigned_abs();
+    let mut rest = unscaled.unsigned_abs();
     while rest > 0 {
         let factor = if count == 0 { 10_u128.pow(padding) } else { 1 };
         digits[count] = (rest % (10_000 / factor) * factor) as u16;
@@ -23,7 +23,7 @@ pub(super) fn encode(units: i128, scale: i8, output: &mut BytesMut) {
     }
     output.put_u16(count as u16);
     output.put_i16((last_weight + count as i32 - 1) as i16);
-    output.put_u16(if units < 0 { NEGATIVE } else { 0 });
+    output.put_u16(if unscaled < 0 { NEGATIVE } else { 0 });
     output.put_u16(scale.max(0) as u16);
     digits[..count].iter().rev().for_each(|digit| output.put_u16(*digit));
 }

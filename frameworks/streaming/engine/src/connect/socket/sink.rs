@@ -73,7 +73,7 @@ impl Sender {
                 outgoing.record_error(format!("failed to send to {}", self.address), &error);
                 tokio::time::sleep(backoff.next_delay()).await;
             }
-            outgoing.delivered();
+            outgoing.mark_delivered();
         }
     }
 

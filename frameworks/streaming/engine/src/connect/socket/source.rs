@@ -249,7 +249,7 @@ impl Split for Connections {
             if let Some(id) = self.buffered_connection.take()
                 && let Some(connection) = self.open.get_mut(&id)
             {
-                connection.reader.lines.rest();
+                connection.reader.lines.shrink_buffer();
             }
             if result.bytes >= BYTES_PER_READ {
                 return Ok(Progress::More);

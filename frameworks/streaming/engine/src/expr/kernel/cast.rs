@@ -6,7 +6,7 @@ use arrow_cast::{CastOptions, cast_with_options};
 
 use super::{time, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
-use crate::encoding::json_nested::{is_nested, nested_of, nested_texts};
+use crate::encoding::json_nested::{is_nested, nested_from_json, nested_to_json};
 
 pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
     let options = CastOptions {
@@ -17,8 +17,8 @@ pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
         cast_with_options(array, data_type, &options).unwrap_or_else(|_| new_null_array(data_type, array.len()))
     };
     match (array.data_type(), data_type) {
-        (from, DataType::Utf8) if is_nested(from) => nested_texts(array),
-        (DataType::Utf8, to) if is_nested(to) => nested_of(array.as_string::<i32>().iter(), to),
+        (from, DataType::Utf8) if is_nested(from) => nested_to_json(array),
+        (DataType::Utf8, to) if is_nested(to) => nested_from_json(array.as_string::<i32>().iter(), to),
         (from, DataType::Utf8) if *from == EVENT_TIME => time::texts(array),
         (from, DataType::Int32) if *from == EVENT_TIME => convert(&convert(array, &DataType::Int64), data_type),
         (DataType::Int32, to) if *to == EVENT_TIME => convert(&convert(array, &DataType::Int64), data_type),

@@ -65,7 +65,7 @@ fn push_key(key: &str, out: &mut String) -> Option<()> {
 pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
     let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
     let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
-    let arrays = json_nested::nested_texts(&ListArray::new(item, offsets, Arc::clone(values), None));
+    let arrays = json_nested::nested_to_json(&ListArray::new(item, offsets, Arc::clone(values), None));
     let arrays = arrays.as_string::<i32>();
     texts(values.len(), |row, out| {
         let element = arrays.value(row).strip_prefix('[')?.strip_suffix(']')?;

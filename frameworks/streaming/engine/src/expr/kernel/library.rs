@@ -17,7 +17,7 @@ use super::text::texts;
 use super::{Operand, json, url};
 use crate::batch::DataType;
 use crate::encoding::json_path;
-use crate::encoding::text::base64;
+use crate::encoding::text::parse_base64;
 use crate::expr::call::library::Library;
 use crate::expr::zone::Zone;
 
@@ -60,7 +60,7 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
             })
         }
         Library::FromBase64 => {
-            let decoded = (0..rows).map(|row| base64(text(0, row)?.as_bytes()));
+            let decoded = (0..rows).map(|row| parse_base64(text(0, row)?.as_bytes()));
             Arc::new(decoded.collect::<BinaryArray>())
         }
         Library::ToLocalTime => convert_time_zone(operands, rows, Zone::to_local),

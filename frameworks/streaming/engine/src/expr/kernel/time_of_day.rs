@@ -41,7 +41,7 @@ pub(super) fn calculate(function: &Function, operands: &[Operand], rows: usize) 
 pub(super) fn parsed(array: &ArrayRef) -> ArrayRef {
     let parse = |value: &str| {
         let value = value.trim().as_bytes();
-        text::time(value).or_else(|| Some(text::timestamp(value)?.rem_euclid(DAY) * 1_000))
+        text::parse_time(value).or_else(|| Some(text::parse_timestamp(value)?.rem_euclid(DAY) * 1_000))
     };
     let times = array.as_string::<i32>().iter().map(|value| parse(value?));
     Arc::new(times.collect::<Time64MicrosecondArray>())

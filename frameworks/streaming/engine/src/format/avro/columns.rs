@@ -50,10 +50,10 @@ impl Schema {
                     false => DataType::Utf8,
                 }
             }
-            Type::Array(item) if budget.take(1, parents.len()) => {
+            Type::Array(item) if budget.try_reserve(1, parents.len()) => {
                 DataType::new_list(self.sql_type(*item, &[parents, &[id]].concat(), budget), true)
             }
-            Type::Record(fields) if budget.take(fields.len(), parents.len()) => {
+            Type::Record(fields) if budget.try_reserve(fields.len(), parents.len()) => {
                 DataType::Struct(self.fields(id, parents, budget).into())
             }
             _ => DataType::Utf8,

@@ -5,23 +5,23 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::datum::{Datum, Logical};
+use super::datum::{DatumReader, LogicalTypes};
 use super::schema::{Schema, Temporal, Type, TypeId};
 use crate::format::DecodeError;
-use crate::format::binary::{JsonText, TypeBudget};
+use crate::format::binary::{JsonWriter, TypeBudget};
 
 /// Converts the records of one writer schema.
 #[derive(Debug)]
-pub(in crate::format) struct ConnectRecords {
+pub(in crate::format) struct ConnectJsonConverter {
     schema: Arc<Schema>,
     /// The text before the payload.
     prefix: String,
 }
 
-impl ConnectRecords {
-    pub(in crate::format) fn new(schema: &Arc<Schema>) -> ConnectRecords {
+impl ConnectJsonConverter {
+    pub(in crate::format) fn new(schema: &Arc<Schema>) -> ConnectJsonConverter {
         let connect_schema = schema.connect_type(schema.root, 0, &mut TypeBudget::default());
-        ConnectRecords {
+        ConnectJsonConverter {
             schema: Arc::clone(schema),
             prefix: format!(r#"{{"schema":{connect_schema},"payload":"#),
         }
@@ -31,13 +31,13 @@ impl ConnectRecords {
     pub(in crate::format) fn convert(
         &self,
         record: &[u8],
-        json: &mut JsonText,
+        json: &mut JsonWriter,
         output: &mut Vec<u8>,
     ) -> Result<(), DecodeError> {
-        let mut datum = Datum::new(&self.schema, record);
+        let mut datum = DatumReader::new(&self.schema, record);
         let root = datum.branch(self.schema.root)?;
         json.begin_record(record.len());
-        let payload = json.build(|json| datum.json(root, Logical::Ignore, json))?;
+        let payload = json.build(|json| datum.json(root, LogicalTypes::Ignore, json))?;
         datum.finish()?;
         output.clear();
         output.extend_from_slice(self.prefix.as_bytes());
@@ -64,10 +64,10 @@ impl Schema {
                 "name": "org.apache.kafka.connect.data.Decimal",
                 "parameters": {"scale": decimal.scale, "connect.decimal.precision": decimal.precision},
             }),
-            Type::Array(item) if budget.take(1, depth) => {
+            Type::Array(item) if budget.try_reserve(1, depth) => {
                 json!({"type": "array", "items": self.connect_type(*item, depth + 1, budget)})
             }
-            Type::Record(fields) if budget.take(fields.len(), depth) => {
+            Type::Record(fields) if budget.try_reserve(fields.len(), depth) => {
                 let fields = fields.iter().map(|field| {
                     let mut field_type = self.connect_type(field.type_id, depth + 1, budget);
                     field_type["field"] = field.name.as_str().into();

@@ -4,7 +4,7 @@
 use super::schema::{Schema, Temporal, Type, TypeId};
 use crate::encoding::cells::Cell;
 use crate::encoding::varint;
-use crate::format::binary::{DEPTH_MAX, Invalid, JsonText, MICROS_PER_DAY, unscaled};
+use crate::format::binary::{DEPTH_MAX, InvalidValue, JsonWriter, MICROS_PER_DAY, unscaled};
 
 /// A record may contain this many nested values, plus [`VALUES_PER_BYTE`] for each of its bytes. Nulls and empty
 /// records take no bytes, so the input's size alone does not bound their number.
@@ -25,14 +25,14 @@ pub(crate) fn write_long(value: i64, output: &mut Vec<u8>) {
 
 /// The treatment of logical types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Logical {
+pub(super) enum LogicalTypes {
     Convert,
     /// Integers and bytes are returned as they are stored.
     Ignore,
 }
 
 /// A cursor in the encoding of one value.
-pub(super) struct Datum<'a> {
+pub(super) struct DatumReader<'a> {
     schema: &'a Schema,
     rest: &'a [u8],
     input_len: usize,
@@ -40,9 +40,9 @@ pub(super) struct Datum<'a> {
     values: usize,
 }
 
-impl<'a> Datum<'a> {
-    pub(super) fn new(schema: &'a Schema, input: &'a [u8]) -> Datum<'a> {
-        Datum {
+impl<'a> DatumReader<'a> {
+    pub(super) fn new(schema: &'a Schema, input: &'a [u8]) -> DatumReader<'a> {
+        DatumReader {
             schema,
             rest: input,
             input_len: input.len(),
@@ -56,56 +56,56 @@ impl<'a> Datum<'a> {
     }
 
     /// Fails if input is left.
-    pub(super) fn finish(&self) -> Result<(), Invalid> {
-        self.rest.is_empty().then_some(()).ok_or(Invalid::NotAvro)
+    pub(super) fn finish(&self) -> Result<(), InvalidValue> {
+        self.rest.is_empty().then_some(()).ok_or(InvalidValue::NotAvro)
     }
 
     #[inline]
-    fn long(&mut self) -> Result<i64, Invalid> {
-        read_long(&mut self.rest).ok_or(Invalid::NotAvro)
+    fn long(&mut self) -> Result<i64, InvalidValue> {
+        read_long(&mut self.rest).ok_or(InvalidValue::NotAvro)
     }
 
     #[inline]
-    fn unsigned(&mut self) -> Result<usize, Invalid> {
-        self.long()?.try_into().map_err(|_| Invalid::NotAvro)
+    fn unsigned(&mut self) -> Result<usize, InvalidValue> {
+        self.long()?.try_into().map_err(|_| InvalidValue::NotAvro)
     }
 
     /// Reads `size` bytes, or else a length and that many bytes.
     #[inline]
-    fn bytes(&mut self, size: Option<usize>) -> Result<&'a [u8], Invalid> {
+    fn bytes(&mut self, size: Option<usize>) -> Result<&'a [u8], InvalidValue> {
         let size = size.map_or_else(|| self.unsigned(), Ok)?;
-        self.rest.split_off(..size).ok_or(Invalid::NotAvro)
+        self.rest.split_off(..size).ok_or(InvalidValue::NotAvro)
     }
 
     #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
-        self.bytes(Some(N))?.try_into().map_err(|_| Invalid::NotAvro)
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], InvalidValue> {
+        self.bytes(Some(N))?.try_into().map_err(|_| InvalidValue::NotAvro)
     }
 
     #[inline]
-    fn string(&mut self) -> Result<&'a str, Invalid> {
-        std::str::from_utf8(self.bytes(None)?).map_err(|_| Invalid::NotUtf8)
+    fn string(&mut self) -> Result<&'a str, InvalidValue> {
+        std::str::from_utf8(self.bytes(None)?).map_err(|_| InvalidValue::NotUtf8)
     }
 
     /// Returns the type of the next value. For a union, reads which branch that is.
     #[inline]
-    pub(super) fn branch(&mut self, id: TypeId) -> Result<TypeId, Invalid> {
+    pub(super) fn branch(&mut self, id: TypeId) -> Result<TypeId, InvalidValue> {
         match &self.schema.types[id] {
-            Type::Union(branches) => branches.get(self.unsigned()?).copied().ok_or(Invalid::NotAvro),
+            Type::Union(branches) => branches.get(self.unsigned()?).copied().ok_or(InvalidValue::NotAvro),
             _ => Ok(id),
         }
     }
 
-    /// Reads a value of a type from [`Datum::branch`]. Returns `None`, and reads nothing, for a nested type.
+    /// Reads a value of a type from [`DatumReader::branch`]. Returns `None`, and reads nothing, for a nested type.
     #[inline(always)]
-    pub(super) fn scalar(&mut self, id: TypeId, logical: Logical) -> Result<Option<Cell<'a>>, Invalid> {
+    pub(super) fn scalar(&mut self, id: TypeId, logical: LogicalTypes) -> Result<Option<Cell<'a>>, InvalidValue> {
         Ok(Some(match &self.schema.types[id] {
             Type::Null => Cell::Null,
             Type::Boolean => match self.array()? {
                 [byte @ (0 | 1)] => Cell::Boolean(byte == 1),
-                _ => return Err(Invalid::NotAvro),
+                _ => return Err(InvalidValue::NotAvro),
             },
-            Type::Int(Some(unit)) | Type::Long(Some(unit)) if logical == Logical::Convert => {
+            Type::Int(Some(unit)) | Type::Long(Some(unit)) if logical == LogicalTypes::Convert => {
                 temporal(self.long()?, *unit)
             }
             Type::Int(_) | Type::Long(_) => Cell::Integer(self.long()?),
@@ -115,33 +115,38 @@ impl<'a> Datum<'a> {
             Type::Bytes {
                 size,
                 decimal: Some(decimal),
-            } if logical == Logical::Convert => Cell::Decimal(unscaled(self.bytes(*size)?)?, decimal.scale),
+            } if logical == LogicalTypes::Convert => Cell::Decimal(unscaled(self.bytes(*size)?)?, decimal.scale),
             Type::Bytes { size, .. } => Cell::Bytes(self.bytes(*size)?),
-            Type::Enum(symbols) => Cell::Text(symbols.get(self.unsigned()?).ok_or(Invalid::NotAvro)?),
+            Type::Enum(symbols) => Cell::Text(symbols.get(self.unsigned()?).ok_or(InvalidValue::NotAvro)?),
             Type::Array(_) | Type::Map(_) | Type::Record(_) | Type::Union(_) => return Ok(None),
         }))
     }
 
     /// Skips a value.
     #[inline]
-    pub(super) fn skip(&mut self, id: TypeId, depth: usize) -> Result<(), Invalid> {
+    pub(super) fn skip(&mut self, id: TypeId, depth: usize) -> Result<(), InvalidValue> {
         let id = self.branch(id)?;
         match &self.schema.types[id] {
             Type::String => self.bytes(None).map(drop),
-            _ if self.scalar(id, Logical::Ignore)?.is_some() => Ok(()),
+            _ if self.scalar(id, LogicalTypes::Ignore)?.is_some() => Ok(()),
             _ => self.skip_nested(id, depth),
         }
     }
 
-    fn skip_nested(&mut self, id: TypeId, depth: usize) -> Result<(), Invalid> {
+    fn skip_nested(&mut self, id: TypeId, depth: usize) -> Result<(), InvalidValue> {
         if depth == DEPTH_MAX {
-            return Err(Invalid::TooDeep);
+            return Err(InvalidValue::TooDeep);
         }
         self.for_each_child(id, |datum, _, child| datum.skip(child, depth + 1))
     }
 
-    /// Converts a value of a type from [`Datum::branch`] to JSON.
-    pub(super) fn json(&mut self, id: TypeId, logical: Logical, json: &mut JsonText) -> Result<(), Invalid> {
+    /// Converts a value of a type from [`DatumReader::branch`] to JSON.
+    pub(super) fn json(
+        &mut self,
+        id: TypeId,
+        logical: LogicalTypes,
+        json: &mut JsonWriter,
+    ) -> Result<(), InvalidValue> {
         let value_type = &self.schema.types[id];
         if let Type::Float = value_type {
             return json.float(f32::from_le_bytes(self.array()?));
@@ -167,13 +172,13 @@ impl<'a> Datum<'a> {
     fn for_each_child(
         &mut self,
         id: TypeId,
-        mut read: impl FnMut(&mut Datum<'a>, Option<&'a str>, TypeId) -> Result<(), Invalid>,
-    ) -> Result<(), Invalid> {
-        let mut read = |datum: &mut Datum<'a>, name, child| {
+        mut read: impl FnMut(&mut DatumReader<'a>, Option<&'a str>, TypeId) -> Result<(), InvalidValue>,
+    ) -> Result<(), InvalidValue> {
+        let mut read = |datum: &mut DatumReader<'a>, name, child| {
             datum.values += 1;
             match datum.values <= VALUES_MAX + VALUES_PER_BYTE * datum.offset() {
                 true => read(datum, name, child),
-                false => Err(Invalid::TooLarge),
+                false => Err(InvalidValue::TooLarge),
             }
         };
         let (child, has_keys) = match &self.schema.types[id] {
@@ -195,7 +200,7 @@ impl<'a> Datum<'a> {
     }
 
     /// Reads the header of a block of an array or map. A negative count is followed by the block's size.
-    fn block_count(&mut self) -> Result<u64, Invalid> {
+    fn block_count(&mut self) -> Result<u64, InvalidValue> {
         let count = self.long()?;
         if count < 0 {
             self.unsigned()?;

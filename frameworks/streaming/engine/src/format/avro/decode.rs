@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::datum::{Datum, Logical};
+use super::datum::{DatumReader, LogicalTypes};
 use super::schema::{Field, Schema, Type, TypeId};
 use crate::batch::DataType;
-use crate::format::binary::Rows;
+use crate::format::binary::RowBuilder;
 use crate::format::column_lookup::{ColumnLookup, NameMatch};
 use crate::format::{Columns, DecodeError};
 
@@ -13,34 +13,34 @@ use crate::format::{Columns, DecodeError};
 #[derive(Debug)]
 pub(in crate::format) struct RecordReader {
     schema: Arc<Schema>,
-    /// The steps for each record type. There are several if the schema is a union.
-    records: Vec<(TypeId, Result<Vec<Step>, DecodeError>)>,
+    /// The field plans of each record type. There are several if the schema is a union.
+    records: Vec<(TypeId, Result<Vec<FieldPlan>, DecodeError>)>,
 }
 
 /// The decoding of one field.
 #[derive(Debug)]
-struct Step {
+struct FieldPlan {
     type_id: TypeId,
     /// The index of the column, or `None` to skip the field.
     column: Option<usize>,
-    logical: Logical,
+    logical: LogicalTypes,
 }
 
 impl RecordReader {
     /// Fails unless some record type of the schema has a field that matches a declared column.
     pub(in crate::format) fn new(schema: &Arc<Schema>, columns: &Columns) -> Result<RecordReader, DecodeError> {
         let record = |id: &TypeId| match &schema.types[*id] {
-            Type::Record(fields) => Some((*id, steps(schema, fields, columns))),
+            Type::Record(fields) => Some((*id, field_plans(schema, fields, columns))),
             _ => None,
         };
         let mut branches = schema.branches(&schema.root).to_vec();
         branches.sort_unstable();
         branches.dedup();
         let mut records: Vec<_> = branches.iter().filter_map(record).collect();
-        if records.iter().all(|(_, steps)| steps.is_err()) {
+        if records.iter().all(|(_, field_plans)| field_plans.is_err()) {
             return Err(records
                 .pop()
-                .and_then(|(_, steps)| steps.err())
+                .and_then(|(_, field_plans)| field_plans.err())
                 .unwrap_or_else(not_a_record));
         }
         Ok(RecordReader {
@@ -51,23 +51,23 @@ impl RecordReader {
 
     /// Writes the fields of a record to the current row.
     #[inline]
-    pub(in crate::format) fn read(&self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
-        let mut datum = Datum::new(&self.schema, record);
+    pub(in crate::format) fn read(&self, record: &[u8], rows: &mut RowBuilder) -> Result<(), DecodeError> {
+        let mut datum = DatumReader::new(&self.schema, record);
         let root = datum.branch(self.schema.root)?;
-        let (_, steps) = self
+        let (_, field_plans) = self
             .records
             .iter()
             .find(|(id, _)| *id == root)
             .ok_or_else(not_a_record)?;
-        for step in steps.as_ref().map_err(DecodeError::clone)? {
-            let Some(column) = step.column else {
-                datum.skip(step.type_id, 0)?;
+        for plan in field_plans.as_ref().map_err(DecodeError::clone)? {
+            let Some(column) = plan.column else {
+                datum.skip(plan.type_id, 0)?;
                 continue;
             };
-            let id = datum.branch(step.type_id)?;
-            match datum.scalar(id, step.logical)? {
+            let id = datum.branch(plan.type_id)?;
+            match datum.scalar(id, plan.logical)? {
                 Some(cell) => rows.put(column, cell)?,
-                None => rows.put_json(column, |json| datum.json(id, Logical::Convert, json))?,
+                None => rows.put_json(column, |json| datum.json(id, LogicalTypes::Convert, json))?,
             }
         }
         Ok(datum.finish()?)
@@ -78,7 +78,7 @@ impl RecordReader {
 impl Schema {
     /// The length of the value at the start of `block`.
     pub(crate) fn datum_len(&self, block: &[u8]) -> Result<usize, DecodeError> {
-        let mut datum = Datum::new(self, block);
+        let mut datum = DatumReader::new(self, block);
         datum.skip(self.root, 0)?;
         Ok(datum.offset())
     }
@@ -89,7 +89,7 @@ fn not_a_record() -> DecodeError {
 }
 
 /// Matches fields to columns by name. A field whose name is not declared also matches by its aliases.
-fn steps(schema: &Schema, fields: &[Field], columns: &Columns) -> Result<Vec<Step>, DecodeError> {
+fn field_plans(schema: &Schema, fields: &[Field], columns: &Columns) -> Result<Vec<FieldPlan>, DecodeError> {
     let lookup = ColumnLookup::new(columns);
     let is_declared = |name: &&String| lookup.find(name.as_bytes()) != NameMatch::Unknown;
     let undeclared = fields
@@ -99,29 +99,29 @@ fn steps(schema: &Schema, fields: &[Field], columns: &Columns) -> Result<Vec<Ste
     let aliases = undeclared.filter_map(|(index, field)| Some((index, field.aliases.iter().find(is_declared)?)));
     let names = fields.iter().map(|field| &field.name).enumerate();
     let names: Vec<_> = names.chain(aliases).collect();
-    let skipped = |field: &Field| Step {
+    let skipped = |field: &Field| FieldPlan {
         type_id: field.type_id,
         column: None,
-        logical: Logical::Convert,
+        logical: LogicalTypes::Convert,
     };
-    let mut steps: Vec<_> = fields.iter().map(skipped).collect();
+    let mut field_plans: Vec<_> = fields.iter().map(skipped).collect();
     let positions = columns.field_indices(names.iter().map(|(_, name)| name.as_str()))?;
     for (column, position) in positions.into_iter().enumerate() {
         let Some(position) = position else { continue };
-        let step = &mut steps[names[position].0];
-        step.column = Some(column);
-        step.logical = logical(schema, step.type_id, columns.wanted().field(column).data_type());
+        let plan = &mut field_plans[names[position].0];
+        plan.column = Some(column);
+        plan.logical = logical(schema, plan.type_id, columns.wanted().field(column).data_type());
     }
-    Ok(steps)
+    Ok(field_plans)
 }
 
 /// Decides whether a field's logical type is converted. An integer column gets the raw number of a date or time, and a
 /// BYTES column gets the raw bytes of a decimal.
-fn logical(schema: &Schema, id: TypeId, target: &DataType) -> Logical {
+fn logical(schema: &Schema, id: TypeId, target: &DataType) -> LogicalTypes {
     match (schema.non_null(id).map(|id| &schema.types[id]), target) {
         (Some(Type::Int(_) | Type::Long(_)), DataType::Int32 | DataType::Int64) | (_, DataType::Binary) => {
-            Logical::Ignore
+            LogicalTypes::Ignore
         }
-        _ => Logical::Convert,
+        _ => LogicalTypes::Convert,
     }
 }

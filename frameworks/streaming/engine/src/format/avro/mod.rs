@@ -11,7 +11,7 @@ mod derive;
 mod encode;
 mod schema;
 
-pub(super) use self::connect_schema::ConnectRecords;
+pub(super) use self::connect_schema::ConnectJsonConverter;
 #[cfg(any(feature = "avro", feature = "protobuf"))]
 pub(crate) use self::datum::read_long;
 #[cfg(any(feature = "avro", all(feature = "protobuf", feature = "kafka")))]

@@ -148,7 +148,7 @@ impl Parser {
             .iter()
             .any(|id| matches!(self.schema.types[*id], Type::Union(_)))
         {
-            return Err("a union contains a union".to_owned());
+            return Err("a union must not directly contain another union".to_owned());
         }
         Ok(self.add(Type::Union(branches)))
     }
@@ -203,7 +203,7 @@ impl Parser {
 fn check_length(name: &str) -> Result<(), String> {
     match name.len() <= NAME_BYTES_MAX {
         true => Ok(()),
-        false => Err(format!("a name is longer than {NAME_BYTES_MAX} bytes")),
+        false => Err(format!("name too long: the limit is {NAME_BYTES_MAX} bytes")),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The decoder of Avro and Protobuf records. Records with different writer schemas (the schemas that they were encoded
 //! with) go into the same batch, so rows keep their order.
 
-use super::{BinaryFormat, BinaryOptions, RecordType, Rows, WriterSchema, split_header};
+use super::{BinaryFormat, BinaryOptions, RecordType, RowBuilder, WriterSchema, split_header};
 use crate::batch::RecordBatch;
 #[cfg(feature = "protobuf")]
 use crate::format::protobuf;
@@ -15,7 +15,7 @@ const CACHED_MAX: usize = 256;
 pub(in crate::format) struct BinaryDecoder {
     format: BinaryFormat,
     columns: Columns,
-    rows: Rows,
+    rows: RowBuilder,
     readers: Readers,
 }
 
@@ -53,7 +53,7 @@ impl Reader {
     }
 
     #[inline]
-    fn read(&self, value: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
+    fn read(&self, value: &[u8], rows: &mut RowBuilder) -> Result<(), DecodeError> {
         rows.append(value.len(), |rows| match self {
             Reader::Avro(reader) => reader.read(value, rows),
             #[cfg(feature = "protobuf")]
@@ -75,7 +75,7 @@ impl BinaryDecoder {
         Ok(BinaryDecoder {
             format: options.format,
             columns: columns.clone(),
-            rows: Rows::new(columns.wanted())?,
+            rows: RowBuilder::new(columns.wanted())?,
             readers: match has_registry {
                 true => Readers::Registry(SchemaCache::default()),
                 false => Readers::Fixed(reader.transpose().map_err(|error| options.invalid(&error))?),

@@ -18,7 +18,7 @@ pub(super) use self::encode::{BinaryEncoder, check_identifier, field_of_each_col
 #[cfg(feature = "protobuf")]
 pub(super) use self::record_type::read_schema_file;
 pub(super) use self::record_type::{RecordType, TypeBudget};
-pub(super) use self::rows::{DEPTH_MAX, Invalid, JsonText, Rows};
+pub(super) use self::rows::{DEPTH_MAX, InvalidValue, JsonWriter, RowBuilder};
 pub(super) use self::values::{MICROS_PER_DAY, exact_double, rescale, twos_complement, unscaled};
 pub(super) use self::writer_schema::SchemaKind;
 pub use self::writer_schema::WriterSchema;

@@ -69,8 +69,8 @@ impl TypeBudget {
     const FIELDS_MAX: usize = 16_384;
     const DEPTH_MAX: usize = 16;
 
-    /// Returns true if a type at this depth may be expanded into this many fields.
-    pub(in crate::format) fn take(&mut self, fields: usize, depth: usize) -> bool {
+    /// Reserves budget to expand a type at `depth` into `fields` fields. Returns false if a limit would be exceeded.
+    pub(in crate::format) fn try_reserve(&mut self, fields: usize, depth: usize) -> bool {
         let fits = depth < TypeBudget::DEPTH_MAX && self.fields + fields <= TypeBudget::FIELDS_MAX;
         self.fields += if fits { fields } else { 0 };
         fits

@@ -20,7 +20,7 @@ const EXPANSION_MAX: usize = 64;
 
 /// The reason why a value is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::format) enum Invalid {
+pub(in crate::format) enum InvalidValue {
     NotAvro,
     NotUtf8,
     TooDeep,
@@ -28,33 +28,33 @@ pub(in crate::format) enum Invalid {
     WideDecimal,
 }
 
-impl From<Invalid> for DecodeError {
+impl From<InvalidValue> for DecodeError {
     #[cold]
-    fn from(invalid: Invalid) -> DecodeError {
+    fn from(invalid: InvalidValue) -> DecodeError {
         DecodeError::new(match invalid {
-            Invalid::NotAvro => "not an Avro record of its schema",
-            Invalid::NotUtf8 => "a string is not UTF-8",
-            Invalid::TooDeep => "the record is nested too deeply",
-            Invalid::TooLarge => "the record expands to too many values",
-            Invalid::WideDecimal => "a decimal has more than 38 digits",
+            InvalidValue::NotAvro => "not an Avro record of its schema",
+            InvalidValue::NotUtf8 => "a string is not UTF-8",
+            InvalidValue::TooDeep => "the record is nested too deeply",
+            InvalidValue::TooLarge => "the record expands to too many values",
+            InvalidValue::WideDecimal => "a decimal has more than 38 digits",
         })
     }
 }
 
 /// A batch that is being built from typed values.
 #[derive(Debug)]
-pub(in crate::format) struct Rows {
+pub(in crate::format) struct RowBuilder {
     builder: BatchBuilder,
-    json: JsonText,
+    json: JsonWriter,
     /// The size of the strings in the finished rows.
     bytes: usize,
 }
 
-impl Rows {
-    pub(super) fn new(schema: &SchemaRef) -> Result<Rows, OptionError> {
-        Ok(Rows {
+impl RowBuilder {
+    pub(super) fn new(schema: &SchemaRef) -> Result<RowBuilder, OptionError> {
+        Ok(RowBuilder {
             builder: BatchBuilder::new(schema, &Patterns::default())?,
-            json: JsonText::default(),
+            json: JsonWriter::default(),
             bytes: 0,
         })
     }
@@ -64,7 +64,7 @@ impl Rows {
     pub(super) fn append(
         &mut self,
         record_len: usize,
-        fill: impl FnOnce(&mut Rows) -> Result<(), DecodeError>,
+        fill: impl FnOnce(&mut RowBuilder) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
         self.json.begin_record(record_len);
         let budget = self.json.budget;
@@ -104,7 +104,7 @@ impl Rows {
     pub(in crate::format) fn put_json(
         &mut self,
         index: usize,
-        write: impl FnOnce(&mut JsonText) -> Result<(), Invalid>,
+        write: impl FnOnce(&mut JsonWriter) -> Result<(), InvalidValue>,
     ) -> Result<(), DecodeError> {
         let text = self.json.build(write)?;
         let fits = match &mut self.builder.column(index).values {
@@ -130,7 +130,7 @@ impl Rows {
 }
 
 /// The slow path. A value of another type is converted through its text. Returns false if it does not fit.
-fn convert(column: &mut Column, cell: Cell<'_>, json: &mut JsonText) -> Result<bool, Invalid> {
+fn convert(column: &mut Column, cell: Cell<'_>, json: &mut JsonWriter) -> Result<bool, InvalidValue> {
     Ok(match (cell, &mut column.values) {
         (
             Cell::Decimal(units, from),
@@ -163,30 +163,30 @@ fn convert(column: &mut Column, cell: Cell<'_>, json: &mut JsonText) -> Result<b
 
 /// A JSON writer with limits on depth and size. Each value is followed by a comma, until its parent is closed.
 #[derive(Debug, Default)]
-pub(in crate::format) struct JsonText {
+pub(in crate::format) struct JsonWriter {
     bytes: Vec<u8>,
     depth: usize,
     /// The number of bytes that the current record may still expand to.
     budget: usize,
 }
 
-impl JsonText {
+impl JsonWriter {
     #[inline]
     pub(in crate::format) fn begin_record(&mut self, record_len: usize) {
         self.budget = (EXPANDED_BYTES_MAX + record_len.saturating_mul(EXPANSION_MAX)).min(2 * BATCH_BYTES_MAX);
     }
 
     #[inline]
-    fn spend(&mut self, bytes: usize) -> Result<(), Invalid> {
-        self.budget = self.budget.checked_sub(bytes).ok_or(Invalid::TooLarge)?;
+    fn spend(&mut self, bytes: usize) -> Result<(), InvalidValue> {
+        self.budget = self.budget.checked_sub(bytes).ok_or(InvalidValue::TooLarge)?;
         Ok(())
     }
 
     /// Returns the text of the value that `write` produces.
     pub(in crate::format) fn build(
         &mut self,
-        write: impl FnOnce(&mut JsonText) -> Result<(), Invalid>,
-    ) -> Result<&[u8], Invalid> {
+        write: impl FnOnce(&mut JsonWriter) -> Result<(), InvalidValue>,
+    ) -> Result<&[u8], InvalidValue> {
         self.bytes.clear();
         self.depth = 0;
         write(self)?;
@@ -199,10 +199,10 @@ impl JsonText {
     pub(in crate::format) fn nested(
         &mut self,
         [open, close]: [u8; 2],
-        write: impl FnOnce(&mut JsonText) -> Result<(), Invalid>,
-    ) -> Result<(), Invalid> {
+        write: impl FnOnce(&mut JsonWriter) -> Result<(), InvalidValue>,
+    ) -> Result<(), InvalidValue> {
         if self.depth == DEPTH_MAX {
-            return Err(Invalid::TooDeep);
+            return Err(InvalidValue::TooDeep);
         }
         self.depth += 1;
         self.bytes.push(open);
@@ -219,13 +219,13 @@ impl JsonText {
         self.bytes.push(b':');
     }
 
-    pub(in crate::format) fn scalar(&mut self, cell: Cell<'_>) -> Result<(), Invalid> {
+    pub(in crate::format) fn scalar(&mut self, cell: Cell<'_>) -> Result<(), InvalidValue> {
         json_write::put(Timestamps::Iso, cell, &mut self.bytes);
         self.end_value()
     }
 
     /// Writes the shortest digits that identify a 32-bit number, as other JSON writers do.
-    pub(in crate::format) fn float(&mut self, number: f32) -> Result<(), Invalid> {
+    pub(in crate::format) fn float(&mut self, number: f32) -> Result<(), InvalidValue> {
         if !number.is_finite() {
             return self.scalar(Cell::Double(number.into()));
         }
@@ -233,8 +233,10 @@ impl JsonText {
         self.end_value()
     }
 
-    fn end_value(&mut self) -> Result<(), Invalid> {
+    fn end_value(&mut self) -> Result<(), InvalidValue> {
         self.bytes.push(b',');
-        (self.bytes.len() <= self.budget).then_some(()).ok_or(Invalid::TooLarge)
+        (self.bytes.len() <= self.budget)
+            .then_some(())
+            .ok_or(InvalidValue::TooLarge)
     }
 }

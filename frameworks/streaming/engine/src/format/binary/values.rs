@@ -1,20 +1,20 @@
 //! Number conversions that Avro and Protobuf share. A decimal is handled as its *unscaled value*: 1.25 at scale 2 is 125.
 
-use super::Invalid;
+use super::InvalidValue;
 use crate::calendar::DAY;
 use crate::encoding::cells::Cell;
 
 pub(in crate::format) const MICROS_PER_DAY: i64 = DAY * 1_000;
 
 /// Decodes the unscaled value of a decimal: a big-endian two's complement integer.
-pub(in crate::format) fn unscaled(bytes: &[u8]) -> Result<i128, Invalid> {
+pub(in crate::format) fn unscaled(bytes: &[u8]) -> Result<i128, InvalidValue> {
     let sign = if bytes.first().is_some_and(|first| *first >= 0x80) {
         -1
     } else {
         0
     };
     let append = |number: i128, byte: &u8| Some(number.checked_mul(256)? | i128::from(*byte));
-    bytes.iter().try_fold(sign, append).ok_or(Invalid::WideDecimal)
+    bytes.iter().try_fold(sign, append).ok_or(InvalidValue::WideDecimal)
 }
 
 /// Encodes the unscaled value of a decimal. Also returns the number of leading bytes that the shortest encoding omits.

@@ -99,9 +99,9 @@ impl WriterSchema {
         let Ok(SchemaKind::Avro(schema)) = &self.0 else {
             return None;
         };
-        let records = avro::ConnectRecords::new(schema);
+        let records = avro::ConnectJsonConverter::new(schema);
         Some(move |record: &[u8]| {
-            let (mut json, mut output) = (super::JsonText::default(), Vec::new());
+            let (mut json, mut output) = (super::JsonWriter::default(), Vec::new());
             records.convert(split_header(record)?.1, &mut json, &mut output).ok()?;
             String::from_utf8(output).ok()
         })

@@ -245,12 +245,12 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
     let int64 = || {
         number
             .integer()
-            .or_else(|| text::integer(text::strip_zero_fraction(number.text)))
+            .or_else(|| text::parse_integer(text::strip_zero_fraction(number.text)))
     };
     let int32 = || int64().and_then(|number| i32::try_from(number).ok());
     match &mut column.values {
         Values::Booleans(_) | Values::Times(_) | Values::Bytes(_) => false,
-        Values::Dates(values) if timestamps == Timestamps::Iso => put(values, text::date(number.text)),
+        Values::Dates(values) if timestamps == Timestamps::Iso => put(values, text::parse_date(number.text)),
         Values::Ints(values) | Values::Dates(values) => put(values, int32()),
         Values::BigInts(values) => put(values, int64()),
         Values::Doubles(values) => put(values, number.double()),
@@ -258,13 +258,13 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
             values,
             precision,
             scale,
-        } => put(values, text::decimal(number.text, *precision, *scale)),
+        } => put(values, text::parse_decimal(number.text, *precision, *scale)),
         Values::Texts(texts) => texts.put(number.text),
         Values::Patterned { .. } => column.put_text(number.text, timestamps),
         Values::Nested { .. } => false,
         Values::Timestamps(values) => match timestamps {
             Timestamps::Milliseconds => put(values, int64()),
-            _ => put(values, timestamps.number(text::strip_zero_fraction(number.text))),
+            _ => put(values, timestamps.parse_number(text::strip_zero_fraction(number.text))),
         },
     }
 }

@@ -13,7 +13,7 @@ use crate::options::OptionError;
 #[derive(Debug)]
 pub(in crate::format) struct JsonEncoder {
     /// The bytes that precede each value: `{"name":` or `,"name":`.
-    names: Vec<Vec<u8>>,
+    prefixes: Vec<Vec<u8>>,
     timestamps: Timestamps,
     /// The date or time pattern of each column that has one.
     patterns: Vec<Option<TimePattern>>,
@@ -35,7 +35,7 @@ impl JsonEncoder {
         };
         let names = schema.fields().iter().map(|field| field.name().as_str());
         Ok(JsonEncoder {
-            names: names.enumerate().map(name).collect(),
+            prefixes: names.enumerate().map(name).collect(),
             timestamps,
             patterns: patterns.by_column(schema),
         })
@@ -49,7 +49,7 @@ impl Encoder for JsonEncoder {
             if cells.is_empty() {
                 records.bytes.push(b'{');
             }
-            for ((cells, name), pattern) in cells.iter().zip(&self.names).zip(&self.patterns) {
+            for ((cells, name), pattern) in cells.iter().zip(&self.prefixes).zip(&self.patterns) {
                 records.bytes.extend_from_slice(name);
                 match pattern.as_ref().and_then(|pattern| cells.at(row).format_with(pattern)) {
                     Some(text) => put_text(&text, &mut records.bytes),

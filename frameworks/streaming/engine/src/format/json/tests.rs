@@ -54,7 +54,7 @@ fn expected(json: Option<&Json>, data_type: &DataType) -> Result<Value, ()> {
         (Some(Json::String(text)), DataType::Float64) => Value::Double(bare(text).parse().map_err(drop)?),
         (Some(Json::String(text)), DataType::Utf8) => Value::Text(text.clone()),
         (Some(Json::String(text)), DataType::Boolean) => {
-            Value::Boolean(text::boolean(bare(text).as_bytes()).ok_or(())?)
+            Value::Boolean(text::parse_boolean(bare(text).as_bytes()).ok_or(())?)
         }
         (Some(Json::Bool(value)), DataType::Boolean) => Value::Boolean(*value),
         // The raw text, which serde_json does not preserve.

@@ -6,7 +6,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescri
 
 use super::well_known::WellKnown;
 use crate::encoding::cells::Cell;
-use crate::format::binary::{Invalid, JsonText, Rows};
+use crate::format::binary::{InvalidValue, JsonWriter, RowBuilder};
 use crate::format::{Columns, DecodeError};
 
 /// The mapping of one message type to the columns.
@@ -30,11 +30,11 @@ impl MessageReader {
     }
 
     /// Writes the fields of a message to the current row.
-    pub(in crate::format) fn read(&self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
+    pub(in crate::format) fn read(&self, record: &[u8], rows: &mut RowBuilder) -> Result<(), DecodeError> {
         let message = DynamicMessage::decode(self.message.clone(), record);
         let message = message.map_err(|_| DecodeError::new("not a Protobuf message of its schema"))?;
         for (field, column) in &self.fields {
-            let Some(value) = present(&message, field) else {
+            let Some(value) = value_or_default(&message, field) else {
                 continue;
             };
             let kind = field.kind();
@@ -49,7 +49,7 @@ impl MessageReader {
 
 /// The value of a field. An absent field has its default value if it lacks presence tracking or declares a default.
 /// Otherwise it is NULL.
-fn present<'a>(message: &'a DynamicMessage, field: &FieldDescriptor) -> Option<Cow<'a, Value>> {
+fn value_or_default<'a>(message: &'a DynamicMessage, field: &FieldDescriptor) -> Option<Cow<'a, Value>> {
     let has_default = || !field.supports_presence() || field.field_descriptor_proto().default_value.is_some();
     (message.has_field(field) || has_default()).then(|| message.get_field(field))
 }
@@ -79,7 +79,7 @@ fn with_scalar<T>(value: &Value, kind: &Kind, accept: &mut impl FnMut(Cell<'_>) 
     Some(accept(cell))
 }
 
-fn write_json(value: &Value, kind: &Kind, json: &mut JsonText) -> Result<(), Invalid> {
+fn write_json(value: &Value, kind: &Kind, json: &mut JsonWriter) -> Result<(), InvalidValue> {
     match value {
         Value::F32(number) => json.float(*number),
         Value::List(elements) => json.nested(*b"[]", |json| {
@@ -106,11 +106,11 @@ fn write_json(value: &Value, kind: &Kind, json: &mut JsonText) -> Result<(), Inv
     }
 }
 
-fn write_message(message: &DynamicMessage, json: &mut JsonText) -> Result<(), Invalid> {
+fn write_message(message: &DynamicMessage, json: &mut JsonWriter) -> Result<(), InvalidValue> {
     json.nested(*b"{}", |json| {
         message.descriptor().fields().try_for_each(|field| {
             json.name(field.name());
-            match present(message, &field) {
+            match value_or_default(message, &field) {
                 Some(value) => write_json(&value, &field.kind(), json),
                 None => json.scalar(Cell::Null),
             }

@@ -101,7 +101,7 @@ fn invalid(reason: String) -> Error {
 
 /// Parses the text of a schema, or a descriptor in base64, which some clients register instead.
 fn parse(name: &str, source: &str) -> Result<File, Error> {
-    if let Some(bytes) = text::base64(source.as_bytes()) {
+    if let Some(bytes) = text::parse_base64(source.as_bytes()) {
         let file = File::decode_file_descriptor_proto(bytes.as_slice()).map_err(Error::new)?;
         let mut descriptor = file.file_descriptor_proto().clone();
         descriptor.name = Some(name.to_owned());

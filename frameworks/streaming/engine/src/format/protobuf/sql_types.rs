@@ -85,7 +85,8 @@ fn sql_type(kind: &Kind, parents: &[&str], budget: &mut TypeBudget) -> DataType 
             (Some(WellKnown::TimeOfDay), _) => TIME,
             (Some(WellKnown::Wrapper), Some(field)) => sql_type(&field.kind(), parents, budget),
             (None, _)
-                if !parents.contains(&message.full_name()) && budget.take(message.fields().len(), parents.len()) =>
+                if !parents.contains(&message.full_name())
+                    && budget.try_reserve(message.fields().len(), parents.len()) =>
             {
                 DataType::Struct(fields(message, parents, budget).into())
             }

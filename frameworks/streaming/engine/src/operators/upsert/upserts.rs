@@ -64,7 +64,8 @@ impl Upserts {
             return Ok(());
         }
         let values = (0..self.rows.num_columns()).filter(|column| !keys.contains(column));
-        let marked = values.filter_map(|column| Some((column, toast_placeholder::rows(self.rows.column(column))?)));
+        let marked =
+            values.filter_map(|column| Some((column, toast_placeholder::find_rows(self.rows.column(column))?)));
         let marked: Vec<_> = marked.collect();
         if marked.is_empty() {
             return Ok(());

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::super::glob::Pattern;
 use super::object::ObjectId;
-use super::task::Retries;
+use super::task::Retrier;
 use crate::connect::OptionError;
 
 /// The maximum number of objects that a source may match. Each takes memory and state.
@@ -70,7 +70,7 @@ pub(super) struct Lister {
     pub(super) client: AmazonS3,
     pub(super) bucket: String,
     pub(super) filter: KeyFilter,
-    pub(super) retries: Retries,
+    pub(super) retrier: Retrier,
     pub(super) latest: Mutex<Option<Arc<Listing>>>,
     /// Ends the pause after a listing.
     pub(super) refresh: Notify,
@@ -110,7 +110,7 @@ impl Lister {
                 let page = self.client.list_paginated(Some(&self.filter.prefix), options.clone());
                 Ok((page.await?, sent_at.elapsed()))
             };
-            let (page, elapsed) = self.retries.run(&action, request).await;
+            let (page, elapsed) = self.retrier.run(&action, request).await;
             duration += elapsed;
             // Empty objects have no rows, and include the markers of directories.
             let objects = page.result.objects.into_iter();
@@ -121,7 +121,7 @@ impl Lister {
                     size: object.size,
                     e_tag: object.e_tag.unwrap_or_default(),
                 };
-                splits.insert(id.split());
+                splits.insert(id.split_name());
             }
             options.page_token = page.page_token.filter(|token| !token.is_empty());
             if options.page_token.is_none() || splits.len() > OBJECTS_MAX {

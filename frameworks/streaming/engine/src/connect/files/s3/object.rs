@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::super::random_access::RandomAccess;
-use super::task::Retries;
+use super::task::Retrier;
 use crate::connect::network::Background;
 
 /// The bounds on the size of a range request. The size doubles while reads are sequential.
@@ -38,7 +38,7 @@ impl ObjectId {
     }
 
     /// The name of the split, which snapshots store: `s3://BUCKET/KEY//v1 SIZE ETAG`. No key contains `//`.
-    pub(super) fn split(&self) -> String {
+    pub(super) fn split_name(&self) -> String {
         format!("{}//v1 {} {}", self.url(), self.size, self.e_tag)
     }
 
@@ -60,7 +60,7 @@ pub(super) struct ObjectReader {
     pub(super) id: ObjectId,
     pub(super) client: AmazonS3,
     pub(super) background: Arc<Background>,
-    pub(super) retries: Retries,
+    pub(super) retrier: Retrier,
     pub(super) cancelled: Arc<Notify>,
     /// The fetched ranges with their offsets, least recently used first. Each Parquet column reads a range of its own.
     pub(super) cache: Mutex<VecDeque<(u64, Bytes)>>,
@@ -91,7 +91,7 @@ impl ObjectReader {
         let action = format!("read {}", self.id.url());
         self.background.handle().block_on(async {
             tokio::select! {
-                bytes = self.retries.run(&action, get) => Ok(bytes),
+                bytes = self.retrier.run(&action, get) => Ok(bytes),
                 () = self.cancelled.notified() => Err(io::Error::other("the read was cancelled")),
             }
         })

@@ -37,7 +37,7 @@ const OVERHEAD_BYTES: u64 = 16 << 10;
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 /// The maximum time that the first `commit` or `sweep` after a restart waits for its requests. It waits because the
 /// cleanup of a cancelled job makes only that one call.
-const RECOVERY_WAIT: Duration = Duration::from_secs(5);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
@@ -178,9 +178,9 @@ impl S3Sink {
         };
         let memory_bytes = OVERHEAD_BYTES + bytes.len() as u64;
         let (stager, permits) = (self.stager.clone(), Arc::clone(&self.permits));
-        let task = Task::spawn(&self.background, |retries| async move {
+        let task = Task::spawn(&self.background, |retrier| async move {
             let _permit = permits.acquire().await;
-            stager.stage(&object.staging_key, bytes.into(), &retries).await;
+            stager.stage(&object.staging_key, bytes.into(), &retrier).await;
             object
         });
         self.uploading.push_back((memory_bytes, task));
@@ -220,8 +220,8 @@ impl S3Sink {
             true => self.stager.clone(),
             false => self.config.stager(&handle.bucket)?,
         };
-        Ok(Task::spawn(&self.background, |retries| async move {
-            let publish = |object| stager.publish(object, &retries);
+        Ok(Task::spawn(&self.background, |retrier| async move {
+            let publish = |object| stager.publish(object, &retrier);
             let objects = stream::iter(handle.objects);
             objects.for_each_concurrent(CONCURRENT_REQUESTS_MAX, publish).await;
         }))
@@ -235,8 +235,8 @@ impl S3Sink {
             let attempt = started.and_then(|started| started.split_once('-')?.1.parse::<u64>().ok());
             attempt.is_some_and(|attempt| attempt < current)
         };
-        Task::spawn(&self.background, |retries| async move {
-            stager.sweep(&directory, is_stale, &retries).await;
+        Task::spawn(&self.background, |retrier| async move {
+            stager.sweep(&directory, is_stale, &retrier).await;
         })
     }
 }
@@ -278,11 +278,11 @@ impl Sink for S3Sink {
             _ => {
                 let handle = CommitHandle::decode(bytes).ok_or_else(|| {
                     ConnectError::permanent_msg(
-                        "failed to publish objects: the commit handle is not that of an S3 sink",
+                        "failed to publish objects: the commit handle was not written by an S3 sink",
                     )
                 })?;
                 if handle.attempt != self.attempt {
-                    timeout = RECOVERY_WAIT;
+                    timeout = RECOVERY_TIMEOUT;
                 }
                 let task = self.start_commit(handle)?;
                 self.committing.insert((bytes.to_vec(), task))
@@ -298,7 +298,7 @@ impl Sink for S3Sink {
             Some(task) => task.poll(Duration::ZERO)?,
             None => {
                 let task = self.start_sweep();
-                self.sweeping.insert(task).poll(RECOVERY_WAIT)?;
+                self.sweeping.insert(task).poll(RECOVERY_TIMEOUT)?;
             }
         }
         self.sweeping = None;

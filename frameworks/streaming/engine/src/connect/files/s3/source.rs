@@ -10,7 +10,7 @@ use super::super::decoder::FileDecoder;
 use super::client::{ClientConfig, parse_path};
 use super::listing::{KeyFilter, Lister, Listing, OBJECTS_MAX};
 use super::object::ObjectId;
-use super::split::{ObjectSplit, SharedReaders};
+use super::split::{ObjectSplit, ReaderContext};
 use super::task::background;
 use crate::connect::{ConnectError, Discovered, OptionError, Options, Source, SourceContext, SourceFactory, Split};
 
@@ -58,7 +58,7 @@ impl SourceFactory for SourceConfig {
             client: self.client.client(&self.bucket)?,
             bucket: self.bucket,
             filter: self.filter,
-            retries: Default::default(),
+            retrier: Default::default(),
             latest: Default::default(),
             refresh: Default::default(),
         });
@@ -68,7 +68,7 @@ impl SourceFactory for SourceConfig {
         Ok(Box::new(S3Source {
             path: self.path,
             client: self.client,
-            shared: Arc::new(SharedReaders {
+            shared: Arc::new(ReaderContext {
                 decoder: self.decoder,
                 bounded: self.bounded,
                 lister,
@@ -89,7 +89,7 @@ impl SourceFactory for SourceConfig {
 struct S3Source {
     path: String,
     client: ClientConfig,
-    shared: Arc<SharedReaders>,
+    shared: Arc<ReaderContext>,
     /// The splits that were unfinished in the restored snapshot. They are read even if they no longer match.
     restored_splits: Vec<String>,
     /// True if the job had found objects before it was restarted.
@@ -119,7 +119,7 @@ impl Source for S3Source {
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
         let lister = &self.shared.lister;
-        let listing = match (lister.retries.failure(), self.current_listing()) {
+        let listing = match (lister.retrier.failure(), self.current_listing()) {
             (Some(failure), _) => return Err(failure.to_error()),
             (None, listing) => listing.ok_or(ConnectError::Busy)?,
         };
@@ -148,7 +148,7 @@ impl Source for S3Source {
             lister.refresh.notify_one();
         }
         // `discover` reports a failure.
-        self.current_listing().is_some() || lister.retries.failure().is_some()
+        self.current_listing().is_some() || lister.retrier.failure().is_some()
     }
 
     fn missing(&self) -> Option<String> {

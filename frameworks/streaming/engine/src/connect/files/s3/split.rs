@@ -15,7 +15,7 @@ use super::super::random_access::Cursor;
 use super::super::source_file::SourceFile;
 use super::listing::Lister;
 use super::object::{ObjectId, ObjectReader};
-use super::task::{Failure, FailureKind, Retries};
+use super::task::{Failure, FailureKind, Retrier};
 use crate::batch::{ROWS_MAX, RecordBatch};
 use crate::connect::network::Background;
 use crate::connect::{ConnectError, Progress, ReadResult, Split, Waker};
@@ -26,7 +26,7 @@ const QUEUE_CAPACITY: usize = 4;
 
 /// The state that all splits of one worker's source share.
 #[derive(Debug)]
-pub(super) struct SharedReaders {
+pub(super) struct ReaderContext {
     pub(super) decoder: FileDecoder,
     pub(super) bounded: bool,
     pub(super) lister: Arc<Lister>,
@@ -44,11 +44,11 @@ struct Chunk {
     progress: Result<Progress, ConnectError>,
 }
 
-/// A reader thread, which ends when this is dropped.
+/// The handle of a reader thread. Dropping it stops the thread.
 #[derive(Debug)]
 struct Reader {
     chunks: mpsc::Receiver<Chunk>,
-    retries: Retries,
+    retrier: Retrier,
     cancelled: Arc<Notify>,
     _permit: OwnedSemaphorePermit,
 }
@@ -60,7 +60,7 @@ impl Drop for Reader {
 }
 
 /// Reads an object until it ends or fails, or until the receiver is dropped.
-fn read_object(object: ObjectReader, position: Vec<u8>, shared: &SharedReaders, chunks: &mpsc::SyncSender<Chunk>) {
+fn read_object(object: ObjectReader, position: Vec<u8>, shared: &ReaderContext, chunks: &mpsc::SyncSender<Chunk>) {
     let send = |result, position, progress| {
         let sent = chunks.send(Chunk {
             result,
@@ -100,7 +100,7 @@ enum Problem {
 pub(super) struct ObjectSplit {
     id: ObjectId,
     client: AmazonS3,
-    shared: Arc<SharedReaders>,
+    shared: Arc<ReaderContext>,
     /// Empty before the first read.
     position: Vec<u8>,
     reader: Option<Reader>,
@@ -110,7 +110,7 @@ pub(super) struct ObjectSplit {
 }
 
 impl ObjectSplit {
-    pub(super) fn new(id: ObjectId, client: AmazonS3, shared: &Arc<SharedReaders>, position: Option<&[u8]>) -> Self {
+    pub(super) fn new(id: ObjectId, client: AmazonS3, shared: &Arc<ReaderContext>, position: Option<&[u8]>) -> Self {
         ObjectSplit {
             id,
             client,
@@ -130,7 +130,7 @@ impl ObjectSplit {
         let (sender, chunks) = mpsc::sync_channel(QUEUE_CAPACITY);
         let reader = Reader {
             chunks,
-            retries: Retries::default(),
+            retrier: Retrier::default(),
             cancelled: Arc::default(),
             _permit: permit,
         };
@@ -138,7 +138,7 @@ impl ObjectSplit {
             id: self.id.clone(),
             client: self.client.clone(),
             background: Arc::clone(&self.shared.background),
-            retries: reader.retries.clone(),
+            retrier: reader.retrier.clone(),
             cancelled: Arc::clone(&reader.cancelled),
             cache: Default::default(),
         };
@@ -161,7 +161,7 @@ impl ObjectSplit {
                     return;
                 }
                 Err(TryRecvError::Empty) => {
-                    let Some(failure) = reader.retries.failure() else { break };
+                    let Some(failure) = reader.retrier.failure() else { break };
                     // A failure that concerns only this object must not keep the permit from the others.
                     self.reader = (failure.kind == FailureKind::Other).then_some(reader);
                     self.problem = Some(Problem::Request(failure));
@@ -195,7 +195,7 @@ impl ObjectSplit {
         let latest = || self.shared.lister.latest();
         is_unavailable
             && !self.shared.bounded
-            && latest().is_some_and(|listing| !listing.splits.contains(&self.id.split()))
+            && latest().is_some_and(|listing| !listing.splits.contains(&self.id.split_name()))
     }
 }
 

@@ -11,7 +11,7 @@ use object_store::list::PaginatedListStore as _;
 use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
-use super::task::Retries;
+use super::task::Retrier;
 use crate::state::codec::{Reader, put_bytes};
 
 const HANDLE_VERSION: u8 = 1;
@@ -73,18 +73,18 @@ impl Stager {
         format!("s3://{}/{key}", self.bucket)
     }
 
-    pub(super) async fn stage(&self, key: &Path, bytes: Bytes, retries: &Retries) {
+    pub(super) async fn stage(&self, key: &Path, bytes: Bytes, retrier: &Retrier) {
         let action = format!("upload {}", self.url(key));
-        retries
+        retrier
             .run(&action, || self.client.put(key, bytes.clone().into()))
             .await;
     }
 
     /// Publishes an object. Idempotent: it may be published already, and even removed by a consumer.
-    pub(super) async fn publish(&self, object: StagedObject, retries: &Retries) {
+    pub(super) async fn publish(&self, object: StagedObject, retrier: &Retrier) {
         let action = format!("publish {}", self.url(&object.final_key));
-        if retries.run(&action, || self.copy(&object)).await {
-            self.delete(&object.staging_key, retries).await;
+        if retrier.run(&action, || self.copy(&object)).await {
+            self.delete(&object.staging_key, retrier).await;
         }
     }
 
@@ -112,23 +112,23 @@ impl Stager {
     }
 
     /// Deletes the objects in `directory` whose names `is_stale` selects.
-    pub(super) async fn sweep(&self, directory: &Path, is_stale: impl Fn(&str) -> bool, retries: &Retries) {
+    pub(super) async fn sweep(&self, directory: &Path, is_stale: impl Fn(&str) -> bool, retrier: &Retrier) {
         let action = format!("list {}", self.url(directory));
-        let listing = retries.run(&action, || self.client.list_with_delimiter(Some(directory)));
+        let listing = retrier.run(&action, || self.client.list_with_delimiter(Some(directory)));
         for object in listing.await.objects {
             if object.location.filename().is_some_and(&is_stale) {
-                self.delete(&object.location, retries).await;
+                self.delete(&object.location, retrier).await;
             }
         }
     }
 
-    async fn delete(&self, key: &Path, retries: &Retries) {
+    async fn delete(&self, key: &Path, retrier: &Retrier) {
         let delete = || async {
             match self.client.delete(key).await {
                 Err(NotFound { .. }) => Ok(()),
                 deleted => deleted,
             }
         };
-        retries.run(&format!("delete {}", self.url(key)), delete).await;
+        retrier.run(&format!("delete {}", self.url(key)), delete).await;
     }
 }

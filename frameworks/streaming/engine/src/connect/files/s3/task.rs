@@ -14,7 +14,7 @@ use crate::connect::network::Background;
 use crate::connect::retry::retry;
 
 /// The interval at which a blocking wait checks for a failure.
-const WAIT_STEP: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A failed request.
 #[derive(Debug, Clone)]
@@ -74,9 +74,9 @@ fn describe(error: &object_store::Error) -> String {
 
 /// Retries requests, and keeps the latest failure until a retry succeeds. Clones share that failure.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Retries(Arc<Mutex<Option<Failure>>>);
+pub(super) struct Retrier(Arc<Mutex<Option<Failure>>>);
 
-impl Retries {
+impl Retrier {
     /// Repeats a request, with exponential backoff, until it succeeds. `action` completes "failed to ...".
     pub(super) async fn run<T, F>(&self, action: &str, request: impl Fn() -> F) -> T
     where
@@ -108,23 +108,23 @@ pub(super) fn background() -> Result<Background, ConnectError> {
 #[derive(Debug)]
 pub(super) struct Task<T> {
     result: mpsc::Receiver<T>,
-    retries: Retries,
+    retrier: Retrier,
     handle: AbortHandle,
 }
 
 impl<T: Send + 'static> Task<T> {
-    pub(super) fn spawn<F>(background: &Background, operation: impl FnOnce(Retries) -> F) -> Task<T>
+    pub(super) fn spawn<F>(background: &Background, operation: impl FnOnce(Retrier) -> F) -> Task<T>
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let ((sender, result), retries) = (mpsc::channel(), Retries::default());
-        let operation = operation(retries.clone());
+        let ((sender, result), retrier) = (mpsc::channel(), Retrier::default());
+        let operation = operation(retrier.clone());
         let handle = background.handle().spawn(async move {
             let _ = sender.send(operation.await);
         });
         Task {
             result,
-            retries,
+            retrier,
             handle: handle.abort_handle(),
         }
     }
@@ -134,7 +134,10 @@ impl<T: Send + 'static> Task<T> {
     pub(super) fn poll(&self, timeout: Duration) -> Result<T, ConnectError> {
         let started_at = Instant::now();
         loop {
-            match (self.result.recv_timeout(timeout.min(WAIT_STEP)), self.retries.failure()) {
+            match (
+                self.result.recv_timeout(timeout.min(POLL_INTERVAL)),
+                self.retrier.failure(),
+            ) {
                 (Ok(value), _) => return Ok(value),
                 (Err(RecvTimeoutError::Disconnected), _) => {
                     return Err(ConnectError::permanent_msg("internal error: an S3 request panicked"));

@@ -24,7 +24,7 @@ const RESET_AFTER: Duration = Duration::from_secs(600);
 impl Reader {
     /// Requests the end offsets of silent partitions, and refreshes the metadata where that fails.
     pub(super) async fn probe(&mut self) {
-        if Instant::now() < self.probe_at {
+        if Instant::now() < self.next_probe_at {
             return;
         }
         let silent: Vec<String> = {
@@ -43,7 +43,7 @@ impl Reader {
                 continue;
             };
             match (end, queue.position) {
-                (Ok(end), Some(position)) if end <= position.next => queue.record_end(position.next, 0),
+                (Ok(end), Some(position)) if end <= position.next => queue.record_lag(position.next, 0),
                 (Ok(_), _) => queue.probe_error = None,
                 (Err(error), _) => {
                     queue.probe_error = Some(error.to_string());
@@ -54,7 +54,7 @@ impl Reader {
         if !failed_topics.is_empty() {
             self.refresh_metadata(&failed_topics).await;
         }
-        self.probe_at = Instant::now() + PROBE_INTERVAL / 2;
+        self.next_probe_at = Instant::now() + PROBE_INTERVAL / 2;
     }
 
     pub(super) async fn refresh_metadata(&self, topics: &BTreeSet<String>) {

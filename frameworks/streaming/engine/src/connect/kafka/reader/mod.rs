@@ -39,7 +39,7 @@ const FETCH_WAIT: Duration = Duration::from_millis(50);
 /// Replaces [`FETCH_WAIT`] while a queue is full, so that its partition resumes soon after the worker has made space.
 const FETCH_WAIT_WHEN_FULL: Duration = Duration::from_millis(5);
 const BACKOFF: Duration = Duration::from_millis(100);
-const GROUP_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+const OFFSET_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for starting a source.
 const START_TIMEOUT: Duration = Duration::from_secs(45);
 /// The maximum size of a fetch response, in total and for one partition.
@@ -78,7 +78,7 @@ pub(super) struct Settings {
     pub(super) start: Start,
     /// True for a bounded source: each partition is read up to the end offset that it had when it was opened.
     pub(super) bounded: bool,
-    pub(super) committed_only: bool,
+    pub(super) read_committed: bool,
     pub(super) discovery_interval: Duration,
     pub(super) buffer_bytes: usize,
     /// The option `lost = 'skip'`: continue instead of failing if Kafka has deleted records that the job has not read
@@ -184,7 +184,7 @@ fn split_by_partition(records: Vec<ConsumerRecord>) -> Vec<Vec<ConsumerRecord>> 
     lengths.into_iter().map(chunk).collect()
 }
 
-async fn read(settings: Settings, shared: Arc<Shared>, started: &mpsc::Sender<client_thread::Started>) {
+async fn read(settings: Settings, shared: Arc<Shared>, started: &mpsc::Sender<client_thread::StartResult>) {
     let mut reader = match Reader::connect(settings, shared).await {
         Ok(reader) => reader,
         Err(error) => return drop(started.send(Err(error))),
@@ -208,7 +208,7 @@ struct Connection {
 impl Connection {
     async fn open(settings: &Settings, request_timeout: Duration) -> Result<Connection, ConnectError> {
         let kafka = settings.cluster.connect(request_timeout).await?;
-        let isolation = match settings.committed_only {
+        let isolation = match settings.read_committed {
             true => IsolationLevel::ReadCommitted,
             false => IsolationLevel::ReadUncommitted,
         };
@@ -267,8 +267,8 @@ struct Reader {
     /// Partitions that failed to open with a permanent error. They are retried after each discovery.
     failed_opens: Vec<OpenRequest>,
     discover_at: Instant,
-    commit_group_at: Instant,
-    probe_at: Instant,
+    next_offset_commit_at: Instant,
+    next_probe_at: Instant,
     /// The time of the last slow fetch.
     slow_fetch_at: Instant,
 }
@@ -282,8 +282,8 @@ impl Reader {
             append_times: BTreeMap::new(),
             failed_opens: Vec::new(),
             discover_at: Instant::now() + settings.discovery_interval,
-            commit_group_at: Instant::now(),
-            probe_at: Instant::now(),
+            next_offset_commit_at: Instant::now(),
+            next_probe_at: Instant::now(),
             slow_fetch_at: Instant::now(),
             settings,
             shared,
@@ -314,7 +314,7 @@ impl Reader {
             self.open(open_requests).await;
         }
         self.drain().await;
-        self.commit_group().await;
+        self.commit_offsets().await;
         let (any_active, any_full) = self.update_paused().await;
         if !any_active {
             let _ = tokio::time::timeout(FETCH_WAIT, self.shared.notify.notified()).await;
@@ -660,7 +660,7 @@ impl Reader {
                 let has_moved = std::mem::replace(&mut position.next, next) != next;
                 has_progress |= has_moved;
                 if let Some(lag) = progress.lag.filter(|_| has_moved || !progress.stale) {
-                    queue.record_end(next, lag);
+                    queue.record_lag(next, lag);
                 }
             }
         }
@@ -760,9 +760,9 @@ impl Reader {
     }
 
     /// Commits the offsets of the newest committed snapshot to the consumer group.
-    async fn commit_group(&mut self) {
+    async fn commit_offsets(&mut self) {
         let Some(group) = &self.settings.group else { return };
-        if Instant::now() < self.commit_group_at {
+        if Instant::now() < self.next_offset_commit_at {
             return;
         }
         let committed = std::mem::take(&mut self.shared.state().committed);
@@ -783,11 +783,11 @@ impl Reader {
             Ok(results) => results.into_values().find_map(Result::err),
             Err(error) => Some(error),
         };
-        self.commit_group_at = Instant::now() + GROUP_COMMIT_INTERVAL;
+        self.next_offset_commit_at = Instant::now() + OFFSET_COMMIT_INTERVAL;
         if let Some(error) = failure {
             tracing::warn!(group, %error, "failed to commit consumer group offsets");
             // A missing coordinator must not keep the reader from fetching.
-            self.commit_group_at += 3 * REQUEST_TIMEOUT;
+            self.next_offset_commit_at += 3 * REQUEST_TIMEOUT;
             let pending = &mut self.shared.state().committed;
             *pending = committed.into_iter().chain(std::mem::take(pending)).collect();
         }

@@ -15,11 +15,11 @@ use crate::connect::kafka::position::Position;
 use crate::connect::{ConnectError, Waker};
 
 /// How long a broker's report that a partition has no more records stays valid.
-const END_VALID_FOR: Duration = Duration::from_secs(3);
-/// How long a partition may go without a response before an error is reported. `SILENCE_AFTER_ERROR_MAX` applies after
-/// a failed probe (a request for the partition's end offset), and `SILENCE_MAX` otherwise.
-const SILENCE_AFTER_ERROR_MAX: Duration = Duration::from_secs(3);
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const END_OFFSET_TTL: Duration = Duration::from_secs(3);
+/// The time without a response after which a partition reports an error. The shorter timeout applies after a failed
+/// probe (a request for the partition's end offset).
+const RESPONSE_TIMEOUT_AFTER_ERROR: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The approximate overhead of a record, excluding its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 160;
 
@@ -56,7 +56,7 @@ pub(super) struct Queue {
     pub(super) position: Option<Position>,
     /// The partition's end offset when the brokers first reported one. The reader has caught up once it reaches this
     /// offset.
-    pub(super) first_end: Option<i64>,
+    pub(super) initial_end_offset: Option<i64>,
     /// The time of the brokers' last report, if it showed that the partition has no more records.
     pub(super) end_reported_at: Option<Instant>,
     /// Set if the partition was deleted or recreated.
@@ -71,8 +71,8 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Records the brokers' report that the partition ends `lag` offsets after the offset `next`.
-    pub(super) fn record_end(&mut self, next: i64, lag: u64) {
-        self.first_end.get_or_insert(next.saturating_add_unsigned(lag));
+    pub(super) fn record_lag(&mut self, next: i64, lag: u64) {
+        self.initial_end_offset.get_or_insert(next.saturating_add_unsigned(lag));
         self.end_reported_at = (lag == 0).then(Instant::now);
         (self.responded_at, self.probe_error) = (Some(Instant::now()), None);
     }
@@ -84,9 +84,9 @@ impl Queue {
 
     fn silence_error(&self, split: &str, brokers: &str) -> Option<FetchError> {
         let (limit, reason) = match &self.probe_error {
-            Some(error) => (SILENCE_AFTER_ERROR_MAX, &**error),
+            Some(error) => (RESPONSE_TIMEOUT_AFTER_ERROR, &**error),
             None => (
-                SILENCE_MAX,
+                RESPONSE_TIMEOUT,
                 "no records are arriving; check the network, and that the user has the READ permission on the \
                  topic",
             ),
@@ -187,8 +187,8 @@ impl QueueHandle {
     }
 
     /// The first end offset that the brokers reported.
-    pub(in crate::connect::kafka) fn first_end(&self) -> Option<i64> {
-        self.shared.state().queues.get(&self.split)?.first_end
+    pub(in crate::connect::kafka) fn initial_end_offset(&self) -> Option<i64> {
+        self.shared.state().queues.get(&self.split)?.initial_end_offset
     }
 
     /// Returns true if the brokers recently reported no more records. Silence does not count.
@@ -196,7 +196,7 @@ impl QueueHandle {
         let state = self.shared.state();
         let queue = state.queues.get(&self.split);
         queue.is_some_and(|queue| {
-            queue.chunks.is_empty() && queue.end_reported_at.is_some_and(|at| at.elapsed() < END_VALID_FOR)
+            queue.chunks.is_empty() && queue.end_reported_at.is_some_and(|at| at.elapsed() < END_OFFSET_TTL)
         })
     }
 

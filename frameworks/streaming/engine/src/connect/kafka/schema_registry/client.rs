@@ -131,15 +131,15 @@ impl Client {
         Ok(resolved)
     }
 
-    /// Returns the id of a schema under a subject. If `registers` is true, a new schema is added to the subject.
+    /// Returns the id of a schema under a subject. If `auto_register` is true, a new schema is added to the subject.
     pub(super) async fn schema_id(
         &self,
         subject: &str,
         schema: &SchemaDefinition,
-        registers: bool,
+        auto_register: bool,
     ) -> Result<u32, RegistryError> {
         let subject = utf8_percent_encode(subject, PATH_SEGMENT).to_string();
-        let path = format!("/subjects/{subject}{}", if registers { "/versions" } else { "" });
+        let path = format!("/subjects/{subject}{}", if auto_register { "/versions" } else { "" });
         let body = match schema.format {
             BinaryFormat::Avro => json!({"schema": *schema.text}),
             BinaryFormat::Protobuf => json!({"schema": *schema.text, "schemaType": "PROTOBUF"}),

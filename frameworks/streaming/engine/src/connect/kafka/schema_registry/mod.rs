@@ -22,11 +22,11 @@ use crate::connect::{ConnectError, OptionError, Options};
 use crate::format::{SchemaDefinition, WriterSchema};
 
 /// The time after which an unanswered request is reported as a retriable error.
-const PENDING_MAX: Duration = Duration::from_secs(3);
+const SLOW_REQUEST: Duration = Duration::from_secs(3);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The number of schemas that a source caches on each worker.
-const CACHED_MAX: usize = 1_024;
+const CACHE_CAPACITY: usize = 1_024;
 
 /// The address of a registry, and the security settings for it.
 #[derive(Debug, Clone)]
@@ -85,7 +85,7 @@ fn parse_tls(options: &mut Options) -> Result<Tls, OptionError> {
 struct Request<T> {
     /// The result of the latest attempt.
     result: Arc<Mutex<Option<Result<T, RegistryError>>>>,
-    /// The beginning of error messages.
+    /// The prefix of error messages.
     context: String,
     started_at: Instant,
     _background: Background,
@@ -126,7 +126,7 @@ impl<T: Clone + Send + 'static> Request<T> {
         let context = &*self.context;
         Err(match self.result.lock().clone() {
             Some(Ok(response)) => return Ok(response),
-            None if self.started_at.elapsed() < PENDING_MAX => ConnectError::Busy,
+            None if self.started_at.elapsed() < SLOW_REQUEST => ConnectError::Busy,
             None => ConnectError::retriable(context, "it is not responding"),
             Some(Err(RegistryError::Unavailable(reason))) => ConnectError::retriable(context, reason),
             Some(Err(RegistryError::Permanent(reason) | RegistryError::UnknownId(reason))) => {
@@ -180,7 +180,7 @@ impl SchemaLookups {
         };
         let schema = request.poll()?;
         self.pending.remove(&id);
-        if self.cached.len() == CACHED_MAX {
+        if self.cached.len() == CACHE_CAPACITY {
             self.cached.clear();
         }
         self.cached.extend(schema.clone().map(|schema| (id, schema)));
@@ -198,20 +198,20 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// Registers a schema, which is idempotent. If `registers` is false, only looks up its id.
+    /// Registers a schema, which is idempotent. If `auto_register` is false, only looks up its id.
     pub(super) fn start(
         registry: &Registry,
         subject: &str,
         schema: SchemaDefinition,
-        registers: bool,
+        auto_register: bool,
     ) -> Result<Registration, ConnectError> {
         let header = [&[0; 5], schema.indexes.as_slice()].concat();
-        let verb = if registers { "register" } else { "find" };
+        let verb = if auto_register { "register" } else { "find" };
         let action = format!("{verb} the schema of subject {subject} in");
         let subject = subject.to_owned();
         let register = move |client: Arc<Client>| {
             let (subject, schema) = (subject.clone(), schema.clone());
-            async move { client.schema_id(&subject, &schema, registers).await }
+            async move { client.schema_id(&subject, &schema, auto_register).await }
         };
         let request = Some(Request::start(registry, &action, register)?);
         Ok(Registration { request, header })

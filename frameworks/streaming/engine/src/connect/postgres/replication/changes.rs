@@ -23,7 +23,7 @@ use crate::connect::ConnectError;
 use crate::connect::postgres::raw::{self, RawValue};
 use crate::format::toast_placeholder::PLACEHOLDER;
 
-/// A transaction is streamed once its commit is in the WAL, but other sessions see it only when its lock is released.
+/// Checks if a transaction still holds its lock. Until it is released, other sessions do not see a streamed commit.
 const IS_RUNNING: &str = "SELECT FROM pg_catalog.pg_locks WHERE transactionid::text::oid = $1 LIMIT 1";
 const VISIBILITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -38,10 +38,10 @@ pub(super) struct Layout {
 #[derive(Debug)]
 pub(super) struct Change<'a> {
     /// The row whose key no longer exists, after a delete or an update of the key.
-    removed: Option<Vec<Option<&'a [u8]>>>,
+    deleted_row: Option<Vec<Option<&'a [u8]>>>,
     new: Option<Vec<Option<&'a [u8]>>>,
     /// The columns that are missing in `new`.
-    unchanged: Vec<usize>,
+    unchanged_toast: Vec<usize>,
 }
 
 impl Layout {
@@ -73,43 +73,43 @@ impl Layout {
     /// Returns `None` if a tuple does not fit the layout.
     pub(super) fn change<'a>(&self, old: Option<OldTuple<'a>>, new: Option<Vec<Value<'a>>>) -> Option<Change<'a>> {
         let is_full = old.as_ref().is_some_and(|old| old.is_full);
-        let mut removed = match old {
+        let mut deleted_row = match old {
             Some(old) => Some(self.project(&old.values, |_| None)?),
             None => None,
         };
-        let mut unchanged = Vec::new();
+        let mut unchanged_toast = Vec::new();
         let Some(new) = new else {
             return Some(Change {
-                removed,
+                deleted_row,
                 new: None,
-                unchanged,
+                unchanged_toast,
             });
         };
-        let new = self.project(&new, |column| match (&removed, self.key.contains(&column)) {
+        let new = self.project(&new, |column| match (&deleted_row, self.key.contains(&column)) {
             (Some(old), is_key) if is_key || is_full => Some(old[column]),
             (_, true) => None,
             (_, false) => {
-                unchanged.push(column);
+                unchanged_toast.push(column);
                 Some(None)
             }
         })?;
-        removed.take_if(|old| self.key.iter().all(|column| old[*column] == new[*column]));
+        deleted_row.take_if(|old| self.key.iter().all(|column| old[*column] == new[*column]));
         Some(Change {
-            removed,
+            deleted_row,
             new: Some(new),
-            unchanged,
+            unchanged_toast,
         })
     }
 
     fn project<'a>(
         &self,
         tuple: &[Value<'a>],
-        mut unchanged: impl FnMut(usize) -> Option<Option<&'a [u8]>>,
+        mut unchanged_toast: impl FnMut(usize) -> Option<Option<&'a [u8]>>,
     ) -> Option<Vec<Option<&'a [u8]>>> {
         let value = |(column, position): (usize, &usize)| match *tuple.get(*position)? {
             Value::Null => Some(None),
             Value::Binary(bytes) => Some(Some(bytes)),
-            Value::Unchanged => unchanged(column),
+            Value::Unchanged => unchanged_toast(column),
             // All supported types have a binary format.
             Value::Text(_) => None,
         };
@@ -123,21 +123,21 @@ impl Session<'_> {
         change: Change<'_>,
         transaction: &mut Transaction,
     ) -> Result<(), ConnectError> {
-        if let Some(removed) = &change.removed {
-            self.rows.delete(&self.table, removed);
+        if let Some(deleted_row) = &change.deleted_row {
+            self.rows.delete(&self.table, deleted_row);
         }
         let Some(new) = change.new else { return Ok(()) };
-        if change.unchanged.is_empty() {
+        if change.unchanged_toast.is_empty() {
             self.rows.upsert(&self.table, &new, self.position.lsn);
             return Ok(());
         }
         let placeholder_of = |column: &usize| placeholder(&self.rows.types[*column], self.config.schema.field(*column));
-        let placeholders = change.unchanged.iter().map(placeholder_of);
+        let placeholders = change.unchanged_toast.iter().map(placeholder_of);
         let placeholders: Option<Vec<&[u8]>> = placeholders.collect();
-        let has_previous_row = change.removed.is_none() && self.position.load == Load::Complete;
+        let has_previous_row = change.deleted_row.is_none() && self.position.load == Load::Complete;
         let current = match placeholders.is_some() && has_previous_row {
             true => None,
-            false => self.select_current(&new, &change.unchanged, transaction).await?,
+            false => self.select_current(&new, &change.unchanged_toast, transaction).await?,
         };
         let values = match (&current, placeholders) {
             (Some(row), _) => raw::values(row),
@@ -149,7 +149,7 @@ impl Session<'_> {
             }
         };
         let mut new = new;
-        for (column, value) in change.unchanged.iter().zip(values) {
+        for (column, value) in change.unchanged_toast.iter().zip(values) {
             new[*column] = value;
         }
         self.rows.upsert(&self.table, &new, self.position.lsn);
@@ -168,7 +168,7 @@ impl Session<'_> {
                 .client
                 .query_typed_opt(IS_RUNNING, &[(&transaction.xid, Type::OID)])
                 .await;
-            match lock.map_err(|error| self.failed(error))? {
+            match lock.map_err(|error| self.query_error(error))? {
                 Some(_) => tokio::time::sleep(VISIBILITY_POLL_INTERVAL).await,
                 None => transaction.is_visible = true,
             }
@@ -187,7 +187,7 @@ impl Session<'_> {
             .zip(types)
             .collect();
         let row = self.client.query_typed_opt(&query, &parameters).await;
-        row.map_err(|error| self.failed(error))
+        row.map_err(|error| self.query_error(error))
     }
 }
 

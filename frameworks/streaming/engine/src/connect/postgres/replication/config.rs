@@ -58,8 +58,8 @@ impl SourceConfig {
         !self.key.is_empty() && self.fields().all(is_optional)
     }
 
-    /// The start of the message of an error that stops the source.
-    pub(super) fn read_failure(&self) -> String {
+    /// The prefix of the source's error messages.
+    pub(super) fn error_context(&self) -> String {
         format!("failed to read table {} of {}", self.table, self.database)
     }
 }

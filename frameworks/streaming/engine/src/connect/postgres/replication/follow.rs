@@ -14,7 +14,7 @@ use super::config::Replication;
 use super::output::Status;
 use super::pgoutput::{self, Message};
 use super::position::{Load, Lsn};
-use super::session::{Control, Session, diverged};
+use super::session::{Control, Session, divergence_error};
 use super::slot::{Slot, flushed_lsn};
 use super::walsender::{Incoming, Outgoing, SENDER_TIMEOUT, Walsender};
 use crate::connect::ConnectError;
@@ -60,7 +60,7 @@ pub(super) struct Transaction {
 
 impl Session<'_> {
     /// Applies changes up to `end`, or else until the job is drained.
-    pub(super) async fn follow(&mut self, replication: &Replication, end: Option<Lsn>) -> Result<(), ConnectError> {
+    pub(super) async fn replicate(&mut self, replication: &Replication, end: Option<Lsn>) -> Result<(), ConnectError> {
         let (slot, lsn) = (&replication.slot, self.position.lsn);
         let mut walsender = Walsender::connect(&self.config.database).await?;
         let started = walsender.start_replication(replication, lsn).await;
@@ -125,7 +125,7 @@ impl Session<'_> {
                 (Some(Message::Relation { table, columns }), _) if table == oid => {
                     self.check_definition().await?;
                     let layout = Layout::new(&self.table, &columns);
-                    stream.layout = Some(layout.map_err(|reason| diverged(self.config, &reason))?);
+                    stream.layout = Some(layout.map_err(|reason| divergence_error(self.config, &reason))?);
                 }
                 (Some(Message::Change { table, old, new }), Some(transaction)) if table == oid => {
                     let Some(change) = stream.layout.as_ref().and_then(|layout| layout.change(old, new)) else {
@@ -140,7 +140,7 @@ impl Session<'_> {
                         self.flush(self.status(stream, Status::CaughtUp)).await;
                     }
                 }
-                (Some(Message::Truncate { tables }), _) if tables.contains(&oid) => self.truncated().await?,
+                (Some(Message::Truncate { tables }), _) if tables.contains(&oid) => self.handle_truncate().await?,
                 // A shared publication has other tables too.
                 (Some(Message::Relation { .. } | Message::Truncate { .. } | Message::Ignored), _)
                 | (Some(Message::Change { .. }), Some(_)) => {}
@@ -195,7 +195,7 @@ impl Session<'_> {
         }
     }
 
-    async fn truncated(&mut self) -> Result<(), ConnectError> {
+    async fn handle_truncate(&mut self) -> Result<(), ConnectError> {
         let replication = self.config.replication.as_ref();
         if replication.is_some_and(|replication| replication.ignores_truncate) {
             return Ok(());
@@ -205,7 +205,7 @@ impl Session<'_> {
             "it was truncated at {}; to keep its old rows in the job, set on_truncate = 'ignore'",
             self.position.lsn
         );
-        Err(diverged(self.config, &reason))
+        Err(divergence_error(self.config, &reason))
     }
 }
 

@@ -35,12 +35,12 @@ impl Session<'_> {
         }
         let lsn = self.begin_snapshot(replication).await?;
         match is_started {
-            true => self.follow(replication, Some(lsn)).await?,
+            true => self.replicate(replication, Some(lsn)).await?,
             false => self.position.advance(lsn),
         }
         self.copy_rows().await?;
         let committed = self.client.batch_execute("COMMIT").await;
-        committed.map_err(|error| self.failed(error))
+        committed.map_err(|error| self.query_error(error))
     }
 
     /// Begins a transaction that sees the table as of the returned LSN.
@@ -53,18 +53,19 @@ impl Session<'_> {
             self.table.select([])
         );
         let begun = self.client.batch_execute(&begin).await;
-        begun.map_err(|error| self.failed(error))?;
+        begun.map_err(|error| self.query_error(error))?;
         walsender.close().await;
         self.check_definition().await?;
         // A table that was rewritten between the snapshot and the lock would look empty.
         let table = self.position.definition.table;
         let query = "SELECT pg_catalog.pg_relation_filenode($1)";
         let file = self.client.query_typed_one(query, &[(&table, Type::OID)]).await;
-        match file.map_err(|error| self.failed(error))?.get::<_, Option<u32>>(0) == Some(self.position.definition.file)
+        match file.map_err(|error| self.query_error(error))?.get::<_, Option<u32>>(0)
+            == Some(self.position.definition.file)
         {
             true => Ok(lsn),
             false => Err(ConnectError::retriable(
-                self.config.read_failure(),
+                self.config.error_context(),
                 "the table was rewritten while its initial load was starting",
             )),
         }
@@ -103,8 +104,8 @@ impl Session<'_> {
         let types = table.key.iter().map(|column| self.rows.types[*column].clone());
         let parameters: Vec<_> = after.iter().map(|value| RawValue(value)).zip(types).collect();
         let rows = self.client.query_typed_raw(&query, parameters).await;
-        let mut rows = pin!(rows.map_err(|error| self.failed(error))?);
-        while let Some(row) = rows.try_next().await.map_err(|error| self.failed(error))? {
+        let mut rows = pin!(rows.map_err(|error| self.query_error(error))?);
+        while let Some(row) = rows.try_next().await.map_err(|error| self.query_error(error))? {
             let values = raw::values(&row);
             self.rows.upsert(&self.table, &values, self.position.lsn);
             if self.rows.is_full() {

@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 use super::position::Position;
 use crate::connect::{ConnectError, ReadResult, Waker};
 
-/// The capacity of the channel. A full channel pauses the task.
-const CHUNKS_MAX: usize = 4;
+/// A full channel pauses the task.
+const CHANNEL_CAPACITY: usize = 4;
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -49,7 +49,7 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(position: Option<Position>, waker: Waker) -> (Output, mpsc::Receiver<Event>) {
-        let (events, receiver) = mpsc::channel(CHUNKS_MAX);
+        let (events, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let output = Output {
             events,
             waker,

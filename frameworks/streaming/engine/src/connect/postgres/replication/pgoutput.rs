@@ -158,13 +158,13 @@ impl<'a> Input<'a> {
         match self.u8()? {
             b'n' => Some(Value::Null),
             b'u' => Some(Value::Unchanged),
-            b'b' => self.counted().map(Value::Binary),
-            b't' => self.counted().map(Value::Text),
+            b'b' => self.length_prefixed().map(Value::Binary),
+            b't' => self.length_prefixed().map(Value::Text),
             _ => None,
         }
     }
 
-    fn counted(&mut self) -> Option<&'a [u8]> {
+    fn length_prefixed(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(length as usize)
     }

@@ -21,7 +21,7 @@ const CHUNK_BYTES: u64 = 4 << 20;
 /// The values of a row in the binary format, in the order of [`SourceTable::columns`]. `None` is NULL.
 pub(super) type Values<'a> = [Option<&'a [u8]>];
 
-pub(super) struct Rows {
+pub(super) struct RowBuffer {
     builder: BatchBuilder,
     /// One decoder for each column that is read from the table.
     decoders: Vec<ColumnDecoder>,
@@ -31,10 +31,10 @@ pub(super) struct Rows {
     result: ReadResult,
 }
 
-impl Rows {
+impl RowBuffer {
     /// `types` are those of [`SourceTable::columns`].
-    pub(super) fn new(config: &SourceConfig, types: Vec<Type>) -> Result<Rows, ConnectError> {
-        let unsupported = |reason: String| ConnectError::permanent(config.read_failure(), reason);
+    pub(super) fn new(config: &SourceConfig, types: Vec<Type>) -> Result<RowBuffer, ConnectError> {
+        let unsupported = |reason: String| ConnectError::permanent(config.error_context(), reason);
         let decoders = types
             .iter()
             .zip(config.fields())
@@ -43,7 +43,7 @@ impl Rows {
         let deletes = config.schema.fields().get(decoders.len());
         let deletes = deletes.map(|field| ColumnDecoder::new(&Type::BOOL, field));
         let builder = BatchBuilder::new(&config.schema, &Patterns::default());
-        Ok(Rows {
+        Ok(RowBuffer {
             builder: builder.map_err(|error| unsupported(error.to_string()))?,
             decoders,
             deletes: deletes.transpose().map_err(unsupported)?,

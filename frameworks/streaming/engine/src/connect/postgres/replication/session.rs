@@ -12,8 +12,8 @@ use tokio_postgres::Client;
 use super::config::{Replication, SourceConfig};
 use super::output::{Output, Status};
 use super::position::{Load, Lsn, Position};
-use super::rows::Rows;
-use super::slot::{Slot, reload_advice};
+use super::rows::RowBuffer;
+use super::slot::{Slot, reload_hint};
 use super::table::SourceTable;
 use crate::connect::ConnectError;
 use crate::connect::postgres::connection::classify;
@@ -38,7 +38,7 @@ pub(super) struct Session<'a> {
     pub(super) config: &'a SourceConfig,
     pub(super) client: Client,
     pub(super) table: SourceTable,
-    pub(super) rows: Rows,
+    pub(super) rows: RowBuffer,
     /// The position after `rows`.
     pub(super) position: Position,
     pub(super) output: &'a mut Output,
@@ -67,7 +67,7 @@ impl<'a> Session<'a> {
         output: &'a mut Output,
         control: watch::Receiver<Control>,
     ) -> Result<Session<'a>, ConnectError> {
-        let failed = |error| classify(config.read_failure(), error);
+        let failed = |error| classify(config.error_context(), error);
         let client = config.database.client().await?;
         client.batch_execute(SETTINGS).await.map_err(failed)?;
         let mut table = read_table(&client, config).await?;
@@ -79,7 +79,7 @@ impl<'a> Session<'a> {
             .await
             .map_err(failed)?;
         let types = select.columns().iter().map(|column| column.type_().clone());
-        let rows = Rows::new(config, types.collect())?;
+        let rows = RowBuffer::new(config, types.collect())?;
         if let (None, Some(replication)) = (&output.position, &config.replication) {
             prepare_first_run(&client, replication, &mut table).await?;
         }
@@ -106,7 +106,7 @@ impl<'a> Session<'a> {
                 if !is_loaded {
                     self.load(replication).await?;
                 }
-                self.follow(replication, None).await?;
+                self.replicate(replication, None).await?;
             }
         }
         self.flush(Status::Ended).await;
@@ -126,8 +126,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    pub(super) fn failed(&self, error: tokio_postgres::Error) -> ConnectError {
-        classify(self.config.read_failure(), error)
+    pub(super) fn query_error(&self, error: tokio_postgres::Error) -> ConnectError {
+        classify(self.config.error_context(), error)
     }
 }
 
@@ -140,21 +140,21 @@ async fn read_table(client: &Client, config: &SourceConfig) -> Result<SourceTabl
         Ok(table)
     };
     let read = timeout(CATALOG_TIMEOUT, read).await;
-    read.map_err(|error| ConnectError::retriable(config.read_failure(), error))?
+    read.map_err(|error| ConnectError::retriable(config.error_context(), error))?
 }
 
 fn check_compatible(config: &SourceConfig, position: &Position, table: &SourceTable) -> Result<(), ConnectError> {
     let conflict = position.definition.conflict(&table.definition);
-    conflict.map_or(Ok(()), |reason| Err(diverged(config, &reason)))
+    conflict.map_or(Ok(()), |reason| Err(divergence_error(config, &reason)))
 }
 
 /// The error for a change of the table that the job cannot follow.
-pub(super) fn diverged(config: &SourceConfig, reason: &str) -> ConnectError {
+pub(super) fn divergence_error(config: &SourceConfig, reason: &str) -> ConnectError {
     let advice = match &config.replication {
-        Some(replication) => reload_advice(&replication.slot),
+        Some(replication) => reload_hint(&replication.slot),
         None => "start the job without its state".to_owned(),
     };
-    ConnectError::permanent(config.read_failure(), format!("{reason}; {advice}"))
+    ConnectError::permanent(config.error_context(), format!("{reason}; {advice}"))
 }
 
 /// Checks that the slot's name is free, and creates the publication, which must be older than the slot.

@@ -51,7 +51,7 @@ impl Slot {
         };
         Err(ConnectError::permanent(
             format!("cannot resume replication slot {name} at {lsn}"),
-            format!("{reason}; {}", reload_advice(name)),
+            format!("{reason}; {}", reload_hint(name)),
         ))
     }
 }
@@ -65,8 +65,8 @@ pub(super) async fn flushed_lsn(client: &Client) -> Result<Lsn, ConnectError> {
     ))
 }
 
-/// The advice for a job whose rows can no longer be kept equal to the table.
-pub(super) fn reload_advice(slot: &str) -> String {
+/// The recovery hint for a job whose rows have diverged from the table.
+pub(super) fn reload_hint(slot: &str) -> String {
     format!("to load the table again, drop slot {slot} if it exists, and start the job without its state")
 }
 

@@ -56,8 +56,8 @@ pub(super) struct SourceTable {
 impl SourceTable {
     /// Reads and checks the table. Its definition lacks the publication until [`SourceTable::read_publication`].
     pub(super) async fn read(client: &Client, config: &SourceConfig) -> Result<SourceTable, ConnectError> {
-        let failed = |error| classify(config.read_failure(), error);
-        let unsupported = |reason: String| Err(ConnectError::permanent(config.read_failure(), reason));
+        let failed = |error| classify(config.error_context(), error);
+        let unsupported = |reason: String| Err(ConnectError::permanent(config.error_context(), reason));
         let table = Table::read(client, &config.database, &config.table).await?;
         let resolve = |name: &String| table.column(name).map(|column| column.name.clone());
         let columns = config.fields().map(|field| resolve(field.name()));

@@ -268,7 +268,7 @@ impl Incoming {
     }
 
     pub(super) fn timed_out(&self) -> ConnectError {
-        ConnectError::retriable(&self.error_prefix, "the server does not answer")
+        ConnectError::retriable(&self.error_prefix, "timed out waiting for the server")
     }
 
     fn invalid(&self, error: io::Error) -> ConnectError {

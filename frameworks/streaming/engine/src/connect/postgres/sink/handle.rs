@@ -64,7 +64,7 @@ impl<'a> Handle<'a> {
             let has_key = key.iter().all(|index| *index < columns.len());
             (reader.is_empty() && has_types && has_key).then_some(handle)
         };
-        let message = "the snapshot contains a PostgreSQL commit handle that is corrupt, or of a newer release";
+        let message = "the snapshot contains a PostgreSQL commit handle that is corrupt, or from a newer release";
         parse().ok_or_else(|| ConnectError::permanent_msg(message))
     }
 }

@@ -11,15 +11,15 @@ use crate::connect::ConnectError;
 
 #[derive(Debug)]
 pub(super) struct Statements {
-    pub(super) deletes: Staging,
+    pub(super) deletes: StagingTable,
     pub(super) delete: String,
-    pub(super) rows: Staging,
+    pub(super) rows: StagingTable,
     pub(super) merge: String,
 }
 
 /// A temporary table, which lasts as long as the connection and is emptied at each commit.
 #[derive(Debug)]
-pub(super) struct Staging {
+pub(super) struct StagingTable {
     pub(super) name: String,
     pub(super) create: String,
 }
@@ -40,7 +40,7 @@ impl Statements {
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let all: Vec<&Column> = columns.iter().collect();
         let key: Vec<&Column> = target.key.iter().map(|index| &columns[*index]).collect();
-        let (deletes, rows) = (Staging::new("deletes", &key), Staging::new("rows", &all));
+        let (deletes, rows) = (StagingTable::new("deletes", &key), StagingTable::new("rows", &all));
         let delete = format!(
             "DELETE FROM {} AS target USING {} AS staged WHERE ({}) = ({})",
             table.name,
@@ -65,17 +65,17 @@ impl Statements {
     }
 }
 
-impl Staging {
+impl StagingTable {
     /// The table's name includes a hash of its columns. A new version of the job may have different columns, and one
     /// connection may commit handles of both versions.
-    fn new(purpose: &str, columns: &[&Column]) -> Staging {
+    fn new(purpose: &str, columns: &[&Column]) -> StagingTable {
         let definitions = list(columns, |column| column.definition.clone());
         let name = format!(
             "pg_temp.proffer_{purpose}_{:08x}",
             crc32c::crc32c(definitions.as_bytes())
         );
         let create = format!("CREATE TEMPORARY TABLE IF NOT EXISTS {name} ({definitions}) ON COMMIT DELETE ROWS");
-        Staging { name, create }
+        StagingTable { name, create }
     }
 }
 

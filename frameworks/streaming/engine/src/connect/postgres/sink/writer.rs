@@ -12,7 +12,7 @@ use super::super::catalog::Table;
 use super::super::connection::{Database, TableName, classify};
 use super::commit_table::CommitTable;
 use super::handle::{Handle, Target};
-use super::statements::{Staging, Statements};
+use super::statements::{StagingTable, Statements};
 use crate::connect::{ConnectError, SinkContext};
 
 /// Starts a transaction. The timeouts make the server abort the transaction if the worker hangs or its host vanishes,
@@ -157,7 +157,7 @@ async fn apply(client: &Client, statements: &Statements, handle: &Handle<'_>) ->
     Ok(())
 }
 
-async fn copy(client: &Client, staging: &Staging, tuples: &[u8]) -> Result<(), tokio_postgres::Error> {
+async fn copy(client: &Client, staging: &StagingTable, tuples: &[u8]) -> Result<(), tokio_postgres::Error> {
     client.batch_execute(&staging.create).await?;
     let statement = format!("COPY {} FROM STDIN (FORMAT binary)", staging.name);
     let mut input = pin!(client.copy_in(&statement).await?);

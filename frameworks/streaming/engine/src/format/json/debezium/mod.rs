@@ -29,7 +29,7 @@ pub(in crate::format) struct DebeziumDecoder {
     writer: RowWriter,
     wants_deletions: bool,
     /// True if the last record was a deletion, which makes the following tombstone redundant.
-    has_deleted: bool,
+    last_was_deletion: bool,
     unescaped: Vec<u8>,
 }
 
@@ -51,7 +51,7 @@ impl DebeziumDecoder {
             rows: JsonDecoder::new(columns, Timestamps::Milliseconds, &Patterns::default())?,
             writer: RowWriter::new(columns, options)?,
             wants_deletions: columns.wanted().index_of(DELETES).is_ok(),
-            has_deleted: false,
+            last_was_deletion: false,
             unescaped: Vec::new(),
         })
     }
@@ -95,7 +95,7 @@ impl Decoder for DebeziumDecoder {
         if let (None, Some(payload)) = (envelope.operation, envelope.payload) {
             envelope = self.envelope(payload).map_err(malformed)?;
         }
-        self.has_deleted = envelope.operation == Some(b"\"d\"");
+        self.last_was_deletion = envelope.operation == Some(b"\"d\"");
         let no_row = || DecodeError::new("the change record has no row in `before` or `after`");
         match envelope.operation.unwrap_or_default() {
             b"\"c\"" | b"\"r\"" | b"\"u\"" => {
@@ -131,7 +131,7 @@ impl Decoder for DebeziumDecoder {
     fn tombstone(&mut self, key: &[u8]) {
         let key = strip_registry_prefix(key);
         // Compaction removes a `d` record before its tombstone.
-        if !std::mem::take(&mut self.has_deleted)
+        if !std::mem::take(&mut self.last_was_deletion)
             && self.wants_deletions
             && self.writer.has_primary_key()
             && let Ok(envelope) = self.envelope(key)

@@ -184,7 +184,7 @@ impl RowWriter {
         if let Some(index) = indexes.find(|index| *members[*index].name == *quoted) {
             return Ok(index);
         }
-        let name = Node::read(text::utf8(quoted)?);
+        let name = Node::parse(text::utf8(quoted)?);
         let name = name.as_ref().and_then(Node::scalar).unwrap_or_default();
         let column = match self.names.find(name.as_bytes()) {
             // Names that begin with NUL are reserved for the engine.

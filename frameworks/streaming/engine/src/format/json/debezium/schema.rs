@@ -79,7 +79,7 @@ fn temporal(name: &str) -> Option<Encoding> {
 impl Encoding {
     /// The encoding of the rows, from the schema of an envelope or of a key.
     pub(super) fn for_rows(schema: &[u8]) -> Encoding {
-        let schema = std::str::from_utf8(schema).ok().and_then(Node::read);
+        let schema = std::str::from_utf8(schema).ok().and_then(Node::parse);
         let root = schema.map_or(Encoding::Unknown, |schema| Encoding::parse(&schema));
         let mut rows = ["after", "before"].into_iter().map(|name| root.field(name));
         let row = rows.find(|row| matches!(row, Encoding::Struct(_)));

@@ -304,7 +304,7 @@ fn every_form_of_the_placeholder_is_recognised_in_every_type_that_can_hold_it() 
                 .record(insert(Value::Null, &form.replace(',', ", ")).as_bytes())
                 .unwrap();
         }
-        let found = toast_placeholder::rows(decoder.take().column(1)).map(|rows| rows.count_set_bits());
+        let found = toast_placeholder::find_rows(decoder.take().column(1)).map(|rows| rows.count_set_bits());
         assert_eq!(found, Some(toast_placeholder::JSON_FORMS.len()), "{data_type}");
     }
     let found = read(

@@ -64,7 +64,7 @@ impl ValueWriter {
             self.json.extend_from_slice(value);
             Ok(())
         } else {
-            let node = Node::read(text::utf8(value)?).ok_or(ValueError::Mistyped);
+            let node = Node::parse(text::utf8(value)?).ok_or(ValueError::Mistyped);
             node.and_then(|node| self.value(&node, encoding, target))
         };
         written.map_err(|problem| problem.reason(field))
@@ -122,7 +122,7 @@ impl ValueWriter {
     fn scalar(&self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<String, ValueError> {
         let input = node.scalar().unwrap_or(node.text);
         let is_text = matches!(node.kind, Kind::Text(_));
-        let count = text::integer(text::strip_zero_fraction(input.as_bytes()));
+        let count = text::parse_integer(text::strip_zero_fraction(input.as_bytes()));
         let trimmed = |mut digits: String| {
             if target.is_integer() {
                 digits.truncate(text::strip_zero_fraction(digits.as_bytes()).len());
@@ -166,13 +166,16 @@ impl ValueWriter {
         let count = match input {
             "infinity" => Some(i64::MAX),
             "-infinity" => Some(i64::MIN),
-            _ => text::integer(text::strip_zero_fraction(input.as_bytes())),
+            _ => text::parse_integer(text::strip_zero_fraction(input.as_bytes())),
         };
         if let Some(micros) = count.and_then(infinite_timestamp) {
             return Ok(micros.div_euclid(1_000).to_string());
         }
-        let Some(ms) = self.timestamps.number(text::strip_zero_fraction(input.as_bytes())) else {
-            return text::timestamp(input.as_bytes())
+        let Some(ms) = self
+            .timestamps
+            .parse_number(text::strip_zero_fraction(input.as_bytes()))
+        else {
+            return text::parse_timestamp(input.as_bytes())
                 .map(|ms| ms.to_string())
                 .ok_or(ValueError::Mistyped);
         };
@@ -199,20 +202,21 @@ fn needs_no_conversion(value: &[u8], encoding: &Encoding, target: &DataType) -> 
 }
 
 fn is_valid_text(converted_text: &[u8], target: &DataType) -> bool {
-    let integer = || text::integer(converted_text).or_else(|| text::integer(text::strip_decoration(converted_text)));
+    let integer =
+        || text::parse_integer(converted_text).or_else(|| text::parse_integer(text::strip_decoration(converted_text)));
     match target {
         DataType::Utf8 => true,
-        DataType::Boolean => text::boolean(converted_text).is_some(),
+        DataType::Boolean => text::parse_boolean(converted_text).is_some(),
         DataType::Int32 => integer().is_some_and(|number| i32::try_from(number).is_ok()),
         DataType::Int64 => integer().is_some(),
-        DataType::Float64 => text::double(text::strip_decoration(converted_text)).is_some(),
+        DataType::Float64 => text::parse_double(text::strip_decoration(converted_text)).is_some(),
         DataType::Decimal128(precision, scale) => {
-            text::decimal(text::strip_decoration(converted_text), *precision, *scale).is_some()
+            text::parse_decimal(text::strip_decoration(converted_text), *precision, *scale).is_some()
         }
-        DataType::Binary => text::base64(converted_text).is_some(),
-        DataType::Date32 => text::date(converted_text).is_some(),
-        &TIME => text::time(converted_text).is_some(),
-        &EVENT_TIME => Timestamps::Milliseconds.text(converted_text).is_some(),
+        DataType::Binary => text::parse_base64(converted_text).is_some(),
+        DataType::Date32 => text::parse_date(converted_text).is_some(),
+        &TIME => text::parse_time(converted_text).is_some(),
+        &EVENT_TIME => Timestamps::Milliseconds.parse_text(converted_text).is_some(),
         _ => false,
     }
 }
@@ -269,8 +273,8 @@ fn special_double(input: &str) -> &str {
 fn looks_like_decimal(input: &str) -> bool {
     let input = input.as_bytes();
     input.len().is_multiple_of(4)
-        && text::double(input).is_none()
-        && text::base64(input).is_some_and(|bytes| !bytes.is_empty())
+        && text::parse_double(input).is_none()
+        && text::parse_base64(input).is_some_and(|bytes| !bytes.is_empty())
 }
 
 fn variable_scale_decimal(node: &Node<'_>) -> Option<String> {
@@ -282,7 +286,7 @@ fn variable_scale_decimal(node: &Node<'_>) -> Option<String> {
 
 /// Formats a base64 decimal as text.
 fn decimal(base64: &str, scale: i32) -> Option<String> {
-    let mut bytes = text::base64(base64.as_bytes())?;
+    let mut bytes = text::parse_base64(base64.as_bytes())?;
     let is_negative = *bytes.first()? >= 0x80;
     if bytes.len() > DECIMAL_BYTES_MAX || scale.unsigned_abs() > SCALE_MAX {
         return None;
@@ -315,7 +319,7 @@ fn decimal(base64: &str, scale: i32) -> Option<String> {
 /// A bit string as its digits for a VARCHAR, and otherwise as a number.
 fn bits(base64: &str, length: usize, target: &DataType) -> Option<String> {
     let mut digits = String::new();
-    for byte in text::base64(base64.as_bytes())?.iter().rev() {
+    for byte in text::parse_base64(base64.as_bytes())?.iter().rev() {
         write!(digits, "{byte:08b}").ok()?;
     }
     let digits = digits.trim_start_matches('0');
