@@ -182,7 +182,7 @@ impl WriteCache {
             }
         }
         if !repaired.is_empty() {
-            tracing::warn!(keys = ?repaired, "rewrote state that the masters lost in a restore from a backup");
+            tracing::warn!(keys = ?repaired, "the masters were restored from an older backup; stored the scheduler's missing state again");
         }
         Ok(Some(repaired))
     }

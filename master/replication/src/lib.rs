@@ -39,7 +39,7 @@ pub use config::Settings;
 pub use member::{Error, Member, Progress, Role, Start, Status};
 pub use membership::{GroupChange, GroupChangeError};
 pub use output::{Outcome, Write};
-pub use snapshot::{Mark, Position, bootstrap, position};
+pub use snapshot::{Position, SnapshotPosition, bootstrap, position};
 pub use wire::{MessageError, decode, encode};
 
 pub use raft::eraftpb;

@@ -20,14 +20,14 @@ impl Position {
 
 /// The log position and configuration that a snapshot in progress will cover.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Mark {
+pub struct SnapshotPosition {
     pub(crate) position: Position,
     pub(crate) group: ConfState,
     /// The size of the entries delivered since the previous snapshot.
     pub(crate) delivered_bytes: u64,
 }
 
-impl Mark {
+impl SnapshotPosition {
     /// Builds the snapshot from the application state at this mark.
     pub(crate) fn snapshot(self, data: Vec<u8>) -> Snapshot {
         let mut snapshot = Snapshot::default();
@@ -47,7 +47,7 @@ pub fn bootstrap(voters: &[u64], data: Vec<u8>) -> Snapshot {
         voters: voters.to_vec(),
         ..ConfState::default()
     };
-    let mark = Mark {
+    let mark = SnapshotPosition {
         position: Position { index: 1, term: 1 },
         group,
         delivered_bytes: 0,

@@ -62,7 +62,9 @@ impl SecretWrites {
             Answer::State(state) if matches!(state.body, Some(answer::Body::Done(_))) => "ok".to_owned(),
             Answer::State(_) => "version conflict".to_owned(),
             Answer::Rejected(rejection) => rejection.to_string(),
-            Answer::Forbidden(reason) | Answer::Refused(reason) | Answer::Exhausted(reason) => reason.clone(),
+            Answer::Forbidden(reason) | Answer::FailedPrecondition(reason) | Answer::Exhausted(reason) => {
+                reason.clone()
+            }
             Answer::Unauthenticated => WITHOUT_CREDENTIAL.to_owned(),
             _ => "this master is not the leader; the change may have been made".to_owned(),
         };

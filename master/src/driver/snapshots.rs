@@ -7,7 +7,7 @@ use std::{io, thread};
 
 use proffer_master_core::RegistrySnapshot;
 use proffer_proto::compiled::Compiled as _;
-use proffer_replication::Mark;
+use proffer_replication::SnapshotPosition;
 use tokio::sync::Notify;
 
 use super::{Driver, MastersError, RegistryBackup};
@@ -32,7 +32,7 @@ pub(super) struct SnapshotPolicy {
 
 #[derive(Debug)]
 struct PendingSnapshot {
-    mark: Mark,
+    mark: SnapshotPosition,
     encoded: Receiver<Vec<u8>>,
 }
 
@@ -51,9 +51,11 @@ impl SnapshotPolicy {
         self.pending.is_some()
     }
 
-    /// Returns true if the log entries since the last snapshot call for a new one. The log may grow to half the
-    /// registry's size. Two snapshots exist while one replaces the other, so disk use stays below three times the
-    /// registry's size. Snapshots write about twice as many bytes as the log.
+    /// Returns true if the log has half the size of the last snapshot, or has enough entries and a quarter of that
+    /// size.
+    ///
+    /// This keeps peak disk use (two snapshots and the log) below three times the registry's size. The cost is write
+    /// amplification: snapshots write about twice as many bytes as the log.
     fn is_due(&self, entries: u64, bytes: u64) -> bool {
         let by_bytes = bytes >= BYTES_MIN.max(self.last_bytes / 2);
         let by_entries = entries >= self.entries && bytes >= self.last_bytes / 4;

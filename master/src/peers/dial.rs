@@ -39,7 +39,7 @@ pub enum ConnectError {
     )]
     OtherCluster,
     /// The keys differ, shortly after a key rotation step.
-    #[error("one of the two masters has not installed the new cluster key yet")]
+    #[error("key rotation in progress: this master or its peer has not installed the new cluster key yet")]
     KeyRotating,
     #[error("connection timed out")]
     Timeout,

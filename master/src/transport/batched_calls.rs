@@ -59,7 +59,7 @@ pub(super) async fn forward_calls<M: Message>(
 fn check<C>(calls: Vec<(u64, C)>) -> Result<Vec<(u64, C)>, Status> {
     if calls.len() > CALLS_MAX as usize {
         return Err(Status::invalid_argument(format!(
-            "calls: {} in one message; accepted: at most {CALLS_MAX}",
+            "calls: too many in one batch ({}); send at most {CALLS_MAX}",
             calls.len()
         )));
     }

@@ -13,7 +13,7 @@ use proffer_proto::v1::master::{Call, Event, Response as CallResponse};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
 
-use super::operator_http::{Context, events, process_calls};
+use super::operator_http::{Context, events, local_calls};
 use super::{authentication, status};
 use crate::driver;
 use crate::encoded_event::EncodedEvent;
@@ -33,7 +33,7 @@ impl Service {
         }
         let permitted = context.permit(call.r#type());
         permitted.map_err(|rejection| status::from_http_error(&rejection))?;
-        if let Some(answer) = process_calls::answer(&context, &call).await {
+        if let Some(answer) = local_calls::answer(&context, &call).await {
             let answer = answer.map_err(|rejection| status::from_http_error(&rejection))?;
             return Ok(answer.unwrap_or_default());
         }

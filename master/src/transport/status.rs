@@ -40,7 +40,7 @@ pub(super) fn into_result(handle: &Handle, answer: Answer) -> Result<Answer, Sta
         Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
             Err(Status::invalid_argument(rejection.to_string()))
         }
-        Answer::NotSubscribed(reason) | Answer::WrongStream(reason) | Answer::Refused(reason) => {
+        Answer::NotSubscribed(reason) | Answer::WrongStream(reason) | Answer::FailedPrecondition(reason) => {
             Err(Status::failed_precondition(reason))
         }
         Answer::Exhausted(reason) => Err(Status::resource_exhausted(reason)),

@@ -9,7 +9,7 @@ use crate::driver::{Driver, RunError};
 use crate::leadership::Lease;
 use crate::scheduler::{ExitMode, Stopper};
 
-/// A running scheduler. Dropping the handle aborts it like `kill -9`, and its tasks keep running.
+/// A running scheduler. Dropping the handle aborts it without a graceful shutdown. Tasks on agents keep running.
 #[derive(Debug)]
 pub struct Handle<P: Program> {
     remote: P::Remote,
@@ -70,7 +70,7 @@ impl<P: Program> Handle<P> {
         }
     }
 
-    /// Returns the handle for sending requests to the scheduler.
+    /// Returns the client for sending requests to the scheduler.
     pub fn remote(&self) -> &P::Remote {
         &self.remote
     }
@@ -85,7 +85,7 @@ impl<P: Program> Handle<P> {
         self.standby.as_ref().map(Standby::program)
     }
 
-    /// Stops the scheduler. Its tasks keep running, and another process can take over.
+    /// Stops the scheduler. Tasks on agents keep running, and another process can take over.
     ///
     /// # Errors
     /// Fails if the scheduler does not stop cleanly.
@@ -103,7 +103,7 @@ impl<P: Program> Handle<P> {
         self.wait().await
     }
 
-    /// Aborts the scheduler immediately, like `kill -9`. Its tasks keep running.
+    /// Aborts the scheduler immediately, like `kill -9`. Tasks on agents keep running.
     pub fn abort(&mut self) {
         self.scheduler.abort();
         self.background_tasks.abort_all();

@@ -166,7 +166,7 @@ pub enum StateError {
     #[error("the framework state is full: {0}")]
     Full(String),
     /// The masters are too old to support framework state.
-    #[error("these masters do not support framework state: {0}")]
+    #[error("these masters do not support the key-value store for frameworks: {0}")]
     Unsupported(String),
     /// No leader responded in time. Nothing was written.
     #[error("no leading master responded: {0}")]

@@ -66,9 +66,9 @@ pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
         chmod(spec.sandbox.parent().ok_or(io::ErrorKind::NotFound)?, 0o700)?;
         return Ok(chmod(&spec.sandbox, 0o755)?);
     };
-    // In a pod, the parent must stay traversable, because the pod's other tasks reach their sandboxes through it. On
-    // the host, only the pod's Unix group can enter the pod's directory. If this task has another group, mode 0705
-    // locks out the pod's group and admits all other users.
+    // In a pod, the parent must stay traversable, because the pod's other tasks reach their sandboxes through it. Host
+    // users can get there only as members of the pod's Unix group. So if this task has another group, mode 0705 denies
+    // the pod's group. Users in the container enter through the mount, and get the permissions of `other`.
     let group = std::fs::metadata(pod)?.gid();
     if group == spec.user.gid {
         return Ok(chmod(&spec.sandbox, 0o755)?);
@@ -78,8 +78,8 @@ pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
     Ok(chmod(&spec.sandbox, 0o705)?)
 }
 
-/// For `Private`, closes the sandbox's parent directory to other users. For `Open`, admits the group of the task's user
-/// if the parent was closed for an earlier task with the same ID.
+/// Sets the mode of the sandbox's parent directory. `Private` denies all other users. `Open` grants access to the
+/// task's group, if an earlier task with the same ID left the directory private.
 fn set_parent_access(sandbox: &Path, access: ParentAccess, user: &User) -> io::Result<()> {
     let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
     if access == ParentAccess::Private {

@@ -139,7 +139,7 @@ impl Services {
             Err(error) => tracing::warn!(
                 service = id,
                 error = &error as &dyn std::error::Error,
-                "failed to store the stable version"
+                "failed to store the service's last stable version, which is the target of a rollback"
             ),
         }
         if is_deployment {

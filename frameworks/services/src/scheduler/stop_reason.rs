@@ -75,7 +75,7 @@ impl Services {
             } else {
                 tracing::warn!(
                     task_id,
-                    "the agent did not confirm the stop reason for `before_stop`; killing the task"
+                    "the agent did not acknowledge the stop reason; killing the task, so `before_stop` may run without it"
                 );
                 send_kill(context, task_id, pending.grace_ms);
             }

@@ -138,7 +138,7 @@ impl Handle {
     /// The former name of [`Self::metrics`].
     #[deprecated(note = "renamed to `metrics`")]
     pub fn measures(&self) -> Vec<(String, OperatorMetrics)> {
-        self.metrics(OperatorMetrics)
+        self.metrics()
     }
 
     /// The dropped rows of each vertex by reason, summed over the workers.

@@ -96,7 +96,7 @@ fn check_is_outside(store: &Path, sandbox: &Path) -> Result<(), String> {
         false => Ok(()),
         true => Err(format!(
             "snapshots in {} would be deleted with the task, because the directory is in the task's sandbox or private \
-             /tmp; accepted: {}",
+             /tmp; use {}",
             store.display(),
             StoreLocation::ACCEPTED
         )),

@@ -359,7 +359,7 @@ impl ReasonSummary {
         let holder = |(framework_role, holding): (FrameworkRoleSlot, HeldResources)| {
             let framework_role = &leader.framework_roles[framework_role];
             let framework = &leader.frameworks[framework_role.framework];
-            explain::ResourceHolder {
+            explain::Holder {
                 framework_id: framework.id.clone(),
                 framework_name: framework.info.name.clone(),
                 role: framework_role.role.clone(),

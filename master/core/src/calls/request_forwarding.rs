@@ -81,7 +81,7 @@ pub(crate) fn forward(
     let identity = authorization::authorize_ask(leader, step, caller, slot, &call)?;
     let framework = &leader.frameworks[slot];
     let name = framework.info.name.clone();
-    let unavailable = |reason: &str| Answer::Refused(format!("the scheduler of {name} {reason}"));
+    let unavailable = |reason: &str| Answer::FailedPrecondition(format!("the scheduler of {name} {reason}"));
     let stream = match framework.stream() {
         Some(stream) if framework.takes_requests => stream,
         Some(_) => return Err(unavailable("does not accept requests forwarded by the masters")),
@@ -203,7 +203,8 @@ pub(crate) fn fail_disconnected(leader: &mut LeaderState, step: &mut Step<'_>) {
         if !is_connected {
             let reason = "the scheduler disconnected before it responded; the request may have taken effect";
             for waiting in requests.waiting.values() {
-                step.effects.answer(waiting.request, Answer::Refused(reason.to_owned()));
+                step.effects
+                    .answer(waiting.request, Answer::FailedPrecondition(reason.to_owned()));
             }
         }
         is_connected
@@ -219,7 +220,8 @@ pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
         for (_, waiting) in expired {
             requests.bytes -= waiting.bytes;
             let reason = "the request to the scheduler timed out; it may still take effect";
-            step.effects.answer(waiting.request, Answer::Refused(reason.to_owned()));
+            step.effects
+                .answer(waiting.request, Answer::FailedPrecondition(reason.to_owned()));
         }
         let first = requests.waiting.values().map(|waiting| waiting.deadline).min();
         next = next.into_iter().chain(first).min();

@@ -72,7 +72,7 @@ pub(crate) fn handle_request(
     request: RequestId,
 ) {
     if let Err(reason) = feature_level::require(step, 2, "draining or deactivating an agent") {
-        return step.effects.answer(request, Answer::Refused(reason));
+        return step.effects.answer(request, Answer::FailedPrecondition(reason));
     }
     let slot = match agents::find(cluster, id) {
         Ok(slot) => slot,

@@ -79,7 +79,7 @@ pub enum Answer {
     /// event for SUBSCRIBE.
     Removed(Rejection),
     /// The call is valid but conflicts with the current state. gRPC FAILED_PRECONDITION.
-    Refused(String),
+    FailedPrecondition(String),
     /// The call is valid but exceeds a capacity limit. gRPC RESOURCE_EXHAUSTED.
     Exhausted(String),
     /// This master is not the leader, or lost leadership before it could respond. The call may or may not have taken

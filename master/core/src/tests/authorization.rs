@@ -288,14 +288,14 @@ fn tasks_run_as_the_users_that_are_granted() {
 fn closing_names_those_who_would_be_refused() {
     let mut world = world(&["as nobody", "1ms f1 subscribes roles=web timeout=100", "as admin"]);
     let refused = world.answer("2ms access close seen=Operator/Submit");
-    let Answer::Refused(why) = &refused else {
+    let Answer::FailedPrecondition(why) = &refused else {
         panic!("{refused:?}")
     };
     assert!(why.contains("framework f1, Operator/Submit"), "{why}");
     assert!(!world.master.access().is_closed());
     // After a day, only callers that are still connected count.
     let refused = world.answer("86500000ms access close");
-    let Answer::Refused(why) = &refused else {
+    let Answer::FailedPrecondition(why) = &refused else {
         panic!("{refused:?}")
     };
     assert!(why.contains("framework f1") && !why.contains("Operator"), "{why}");

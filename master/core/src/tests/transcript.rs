@@ -34,7 +34,7 @@ impl World {
                 Answer::NotSubscribed(why) | Answer::WrongStream(why) => format!("answer not subscribed: {why}"),
                 Answer::NoEffect(rejection) => format!("answer pointless: {rejection}"),
                 Answer::State(answer) => format!("answer {}", state_answer(answer)),
-                Answer::Refused(why) => format!("answer refused: {why}"),
+                Answer::FailedPrecondition(why) => format!("answer refused: {why}"),
                 Answer::Exhausted(why) => format!("answer exhausted: {why}"),
                 Answer::Access(answer) => format!("answer {:?}", answer.body),
                 Answer::Unauthenticated => "answer unidentified".to_owned(),

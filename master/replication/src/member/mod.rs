@@ -20,7 +20,7 @@ use crate::output::Outcome;
 use crate::pending_writes::PendingWrites;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
-use crate::snapshot::{Mark, Position};
+use crate::snapshot::{Position, SnapshotPosition};
 use crate::wire::MessageError;
 use crate::{election_timeout, logger};
 use early_election::EarlyElection;
@@ -319,12 +319,12 @@ impl Member {
 
     /// Records the position of [`Member::applied`] for a later [`Member::compact_to`]. Returns `None` if nothing was
     /// applied since the last snapshot.
-    pub fn mark(&self) -> Option<Mark> {
+    pub fn mark(&self) -> Option<SnapshotPosition> {
         let store = self.node.store();
         if self.removed || self.applied <= store.snapshot_index() {
             return None;
         }
-        Some(Mark {
+        Some(SnapshotPosition {
             position: Position {
                 index: self.applied,
                 term: store.term(self.applied).ok()?,
@@ -336,7 +336,7 @@ impl Member {
 
     /// Like [`Member::compact`], with the application state as of the mark. Does nothing if a newer snapshot has
     /// arrived from the leader meanwhile.
-    pub fn compact_to(&mut self, mark: Mark, data: Vec<u8>) {
+    pub fn compact_to(&mut self, mark: SnapshotPosition, data: Vec<u8>) {
         self.snapshot_retry_ticks = 0;
         if self.removed || mark.position.index <= self.node.store().snapshot_index() {
             return;

@@ -52,7 +52,7 @@ impl Api {
             Answer::WrongStream(reason) => reject(StatusCode::BAD_REQUEST, reason),
             Answer::NotSubscribed(reason) => reject(StatusCode::FORBIDDEN, reason),
             Answer::Removed(rejection) => reject(StatusCode::CONFLICT, rejection.to_string()),
-            Answer::Refused(reason) => reject(StatusCode::CONFLICT, reason),
+            Answer::FailedPrecondition(reason) => reject(StatusCode::CONFLICT, reason),
             Answer::Exhausted(reason) => reject(StatusCode::SERVICE_UNAVAILABLE, reason),
             Answer::Unauthenticated => reject(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
             Answer::Forbidden(reason) => reject(StatusCode::FORBIDDEN, reason),

@@ -201,7 +201,7 @@ fn error_event(answer: Answer) -> Event {
     let message = match answer {
         Answer::Removed(_) => REMOVED.to_owned(),
         Answer::Rejected(rejection) => rejection.to_string(),
-        Answer::NotSubscribed(reason) | Answer::WrongStream(reason) | Answer::Refused(reason) => reason,
+        Answer::NotSubscribed(reason) | Answer::WrongStream(reason) | Answer::FailedPrecondition(reason) => reason,
         _ => "the master cannot accept this subscription".to_owned(),
     };
     Event {

@@ -1,7 +1,7 @@
 //! The v1 operator API over HTTP: one call in each request, as JSON or protobuf.
 //!
-//! A call is served by the first layer that supports it: the event stream, the master process, a snapshot of the
-//! cluster, or the master's state machine (the core).
+//! SUBSCRIBE opens the event stream. Calls that need no cluster state are handled locally, reads use a snapshot of the
+//! cluster, and all other calls go to the master's state machine (the core).
 
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
@@ -13,16 +13,16 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use prost::Message as _;
 
-use super::{Context, core_requests, events, process_calls, responses};
+use super::{Context, core_requests, events, local_calls, responses};
 use crate::transport::{CALL_BYTES_MAX, error_responses};
 use crate::view::{is_streamed, reader_permit};
 
-pub(super) async fn answer(context: Context, request: Request) -> Response {
-    let answer = respond(&context, request).await;
+pub(super) async fn handle(context: Context, request: Request) -> Response {
+    let answer = dispatch(&context, request).await;
     answer.unwrap_or_else(|rejection| error_responses::rejected(&rejection))
 }
 
-async fn respond(context: &Context, request: Request) -> Result<Response, HttpError> {
+async fn dispatch(context: &Context, request: Request) -> Result<Response, HttpError> {
     let (head, body) = request.into_parts();
     let request_encoding = Encoding::from_content_type(&head.headers)?;
     let response_encoding = Encoding::from_accept(&head.headers)?;
@@ -32,7 +32,7 @@ async fn respond(context: &Context, request: Request) -> Result<Response, HttpEr
     if kind == Type::Subscribe {
         return events::stream(context, &head, response_encoding).await;
     }
-    if let Some(answer) = process_calls::answer(context, &call).await {
+    if let Some(answer) = local_calls::answer(context, &call).await {
         return match answer? {
             Some(response) => encoded(response_encoding, response).await,
             None => Ok(StatusCode::OK.into_response()),

@@ -36,7 +36,7 @@ pub(super) fn into_result(answer: Answer) -> Result<Answer, HttpError> {
         Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
             (StatusCode::BAD_REQUEST, rejection.to_string())
         }
-        Answer::Refused(reason) => (StatusCode::CONFLICT, reason),
+        Answer::FailedPrecondition(reason) => (StatusCode::CONFLICT, reason),
         Answer::NotSubscribed(reason) | Answer::WrongStream(reason) => (StatusCode::FORBIDDEN, reason),
         Answer::Exhausted(reason) => (StatusCode::INSUFFICIENT_STORAGE, reason),
         Answer::Unauthenticated => (StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL.to_owned()),

@@ -12,7 +12,7 @@ use proffer_proto::v1::master::call::{GetEvents, Type};
 use proffer_proto::v1::master::{Call, Response, response};
 use tokio::time::timeout_at;
 
-use super::{Context, core_requests, process_calls};
+use super::{Context, core_requests, local_calls};
 use crate::view::reader_permit;
 
 /// The longest that a call waits for the next event.
@@ -53,7 +53,7 @@ impl Context {
             Some(permit) => permit.run(read).await?,
             None => read(),
         };
-        process_calls::add_process_fields(self, &mut response);
+        local_calls::add_process_fields(self, &mut response);
         Ok(response)
     }
 

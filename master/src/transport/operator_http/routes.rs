@@ -48,7 +48,7 @@ fn json(path: &'static str, summary: &'static str, handler: MethodRouter<Context
 /// Returns the routes about the cluster, which followers forward to the leader.
 pub(super) fn forwarded() -> Vec<Route> {
     const CALLS: &str = "Handles a call of the v1 operator API";
-    let calls = |path| route(path, CALLS, Kind::Calls, post(calls::answer));
+    let calls = |path| route(path, CALLS, Kind::Calls, post(calls::handle));
     const AGENT: &[Parameter] = &[("slave_id", "Only the agent with this id")];
     const FRAMEWORK: &[Parameter] = &[("framework_id", "Only the framework with this id")];
     const IGNORE: &[Parameter] = &[("ignore", "Findings to omit, as KIND or KIND=NAME; may be repeated")];

@@ -74,7 +74,7 @@ impl Replicated {
         if lost > 0 {
             tracing::warn!(
                 entries = lost,
-                "rewrote state that the masters lost in a restore from a backup"
+                "the masters were restored from an older backup; stored the scheduler's missing state again"
             );
             for (id, restarts) in &self.written.restarts {
                 self.write_behind.put(format!("{RESTARTS}{id}"), encode(restarts));

@@ -65,8 +65,8 @@ impl SnapshotTracker {
         Writer::new(base, epoch, self.key_groups.clone())
     }
 
-    /// Accepts a participant's part for the epoch of `writer`. The participant's state must not change again up to and
-    /// including `through_epoch`, so it needs no further parts for those epochs.
+    /// Records a participant's part for the epoch of `writer`, and acknowledges all later epochs up to and including
+    /// `through_epoch`. The caller guarantees that the participant's state does not change in them.
     pub(super) fn deliver(&mut self, participant: usize, through_epoch: u64, writer: Writer) {
         let participant = &mut self.participants[participant];
         participant.through_epoch = through_epoch;

@@ -1,8 +1,8 @@
 //! Planner versions. A stored job is one that a scheduler accepted earlier. After an upgrade it must get the same plan
 //! as before, or it cannot find its state. So the planner keeps each old behaviour under a version number.
 //!
-//! Each script is planned on its own thread, and the version is a thread-local of that thread. As a parameter, it would
-//! have to pass through the public constructors of `Expr`. Operators must not read the version at run time: every
+//! Each script is planned on its own thread, and the version is a thread-local of that thread. This avoids a version
+//! parameter in the public constructors of `Expr`. Operators must not read the version at run time: every
 //! difference between versions is expressed in the plan.
 
 use std::cell::Cell;
@@ -37,7 +37,7 @@ thread_local! {
     static VERSION: Cell<PlannerVersion> = const { Cell::new(PlannerVersion::CURRENT) };
 }
 
-/// Marks the script as that of a stored job. Such a script gets version 1, unless it sets a version itself.
+/// Marks the script as that of a stored job. Without `SET planner_version`, it predates versions and gets version 1.
 pub(crate) fn mark_stored_job() {
     STORED.set(true);
     VERSION.set(PlannerVersion::V1);

@@ -187,7 +187,7 @@ impl Flow {
     pub fn query<T: Record>(&self, name: &str, script: &str) -> Stream<T> {
         let mut nodes = self.nodes.borrow_mut();
         let (port, step, mapping) = match query::plan::<T>(name, script) {
-            Ok((planned, mapping)) => (planned.rows.port, Step::Query(planned), Some(mapping)),
+            Ok((planned, mapping)) => (planned.result_edge.port, Step::Query(planned), Some(mapping)),
             Err(error) => {
                 nodes.fail(error);
                 (0, Step::Union, None)

@@ -1,8 +1,8 @@
-//! The steps (sources, operations and sinks) of a typed job, and their translation to a dataflow graph. Stateless steps
-//! are chained into the vertex that feeds them.
+//! The steps of a typed job, and their translation to a dataflow graph. A [`Node`] is one step: a source, an operation
+//! or a sink. A *vertex* of the graph is one step, together with the stateless steps that are chained to it.
 //!
-//! State is identified by vertex names. An unnamed step gets the name of the last named or stateful step before it,
-//! plus its own kind, as in `bids/count`. So adding or removing stateless steps does not change the names.
+//! A vertex has the name of its first step, and that name identifies its state. The default name of a step is
+//! `<nearest named or stateful step upstream>/<kind>`, as in `bids/count`. So stateless steps do not affect names.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -41,6 +41,7 @@ pub(super) struct Node {
     pub(super) schema: SchemaRef,
     /// The output column with the event time.
     pub(super) event_time: Option<usize>,
+    /// The implementation of the step.
     pub(super) step: Step,
 }
 

@@ -155,7 +155,7 @@ impl<T> Pattern<T> {
                 Condition::Record(_) => rules.row_conditions |= 1 << index,
                 Condition::Previous(_) => {
                     rules.row_conditions |= 1 << index;
-                    rules.read_previous(1 << index, 1);
+                    rules.extend_lookback(1 << index, 1);
                 }
                 Condition::Match(_) => rules.match_conditions |= 1 << index,
             }

@@ -91,7 +91,7 @@ impl Agent {
 /// The caller must:
 /// - add an agent or framework role before any other call that names it;
 /// - call `set_free` after every change of an agent's free resources, including the allocator's own grants
-/// (*decisions*);
+///   (*decisions*);
 /// - track what a framework role holds with `charge` and `credit`. A decision is already charged, so credit an offer
 ///   when it ends, and charge the tasks launched from it;
 /// - set quotas and weights once they are committed, even for roles that no framework uses yet.

@@ -1,9 +1,10 @@
 //! Placement of the members of *gangs* (tasks that are launched together or not at all), one agent at a time.
 //!
-//! To place members on an agent, all gangs release what they hold on that agent, and then reacquire it, oldest gang
-//! first. Each gang keeps its existing placements while there is room, and then places more members. So an older gang
-//! can take resources from a younger one. A placement may include resources that are lent to short (*backfill*) tasks,
-//! but the gang holds the placement only after those tasks have released the resources.
+//! A *placement* assigns a member to an agent. It is *held* once the gang has all its resources. Until then, short
+//! (*backfill*) tasks may use some of them.
+//!
+//! Each pass reallocates the agent's resources, oldest gang first. A gang keeps the placements that still fit, and then
+//! places more members. So an older gang can take resources from a younger one.
 
 use std::collections::BTreeSet;
 

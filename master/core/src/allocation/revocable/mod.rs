@@ -171,7 +171,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let missing = held.without(&backed);
         if !backing::select_backing(&agent_usage::free(allocation, slot), &missing).is_empty() {
             return Err(format!(
-                "agent {}: nothing is set aside for the revocable resources {missing}, although resources are idle",
+                "agent {}: the revocable allocation {missing} is not backed by withheld resources, although some are idle",
                 agent.id
             ));
         }

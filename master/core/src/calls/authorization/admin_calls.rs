@@ -60,6 +60,7 @@ pub(crate) fn call(
         call::Body::Show(query) => Some(Ok(answer::Body::State(show(leader, step, &query.seen)))),
         // A request for a scoped token, which gives short-lived access to one agent.
         call::Body::Pass(query) => Some(scoped_tokens::check(leader, step, caller, query).map(answer::Body::Pass)),
+        // A request for a token that a task will use.
         call::Body::Task(task) => {
             Some(task_tokens::check(step, caller, task).map(|()| answer::Body::Task(task.clone())))
         }
@@ -71,7 +72,7 @@ pub(crate) fn call(
             .answer(request, result.map_or_else(|denial| denial, to_answer));
     }
     if let Err(reason) = feature_level::require(step, REQUIRED_LEVEL, "managing principals and tokens") {
-        return step.effects.answer(request, Answer::Refused(reason));
+        return step.effects.answer(request, Answer::FailedPrecondition(reason));
     }
     if leader.access.changes.change_pending {
         return leader
@@ -357,7 +358,7 @@ fn switch_mode(leader: &LeaderState, step: &Step<'_>, switch: &SwitchMode) -> Re
              --force to reject them from now on",
             event_recording::join_names(unknown.iter().map(named))
         );
-        return Err(Answer::Refused(reason));
+        return Err(Answer::FailedPrecondition(reason));
     }
     let access = wire::Access {
         closed: Some(switch.closed),

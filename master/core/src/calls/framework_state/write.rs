@@ -65,7 +65,7 @@ impl PendingWrites {
 
 pub(super) fn propose_write(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, change: WriteState) {
     if let Err(reason) = feature_level::require(step, 2, "writing framework state") {
-        return step.effects.answer(request, Answer::Refused(reason));
+        return step.effects.answer(request, Answer::FailedPrecondition(reason));
     }
     let name = EntryKey::new((change.namespace.clone(), change.key.clone()));
     let growth = max_growth(leader, step, &name, change.value.as_ref());

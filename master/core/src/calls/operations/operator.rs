@@ -108,14 +108,14 @@ impl OperatorOperation {
         let state = &mut leader.agents[slot];
         if state.connection().is_none() {
             let message = format!("agent {agent} is disconnected");
-            return step.effects.answer(self.request, Answer::Refused(message));
+            return step.effects.answer(self.request, Answer::FailedPrecondition(message));
         }
         if state.change_pending {
             let continuation = Continuation::Convert(Box::new(self));
             return leader.agent_queues.push(slot, Deferred::Continue(continuation));
         }
         if let Err(reason) = check_supported(&leader.agents[slot], step) {
-            return step.effects.answer(self.request, Answer::Refused(reason));
+            return step.effects.answer(self.request, Answer::FailedPrecondition(reason));
         }
         let request = self.request;
         if let Err(rejection) = self.begin(leader, step, slot) {

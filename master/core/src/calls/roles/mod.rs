@@ -44,7 +44,7 @@ pub(crate) enum RoleUpdate {
 /// Validates and proposes an update.
 pub(crate) fn update(leader: &mut LeaderState, step: &mut Step<'_>, change: RoleUpdate, request: RequestId) {
     if let Err(reason) = feature_level::require(step, REQUIRED_LEVEL, "setting quotas or weights") {
-        return step.effects.answer(request, Answer::Refused(reason));
+        return step.effects.answer(request, Answer::FailedPrecondition(reason));
     }
     if leader.roles.change_pending {
         return leader.roles.waiting.push_back((request, change));
@@ -89,7 +89,7 @@ fn plan_change(leader: &LeaderState, step: &Step<'_>, change: RoleUpdate) -> Res
                 return Err(Answer::Rejected(to_rejection(first)));
             }
             if !violations.is_empty() && !change.force {
-                return Err(Answer::Refused(violations_message(&violations)));
+                return Err(Answer::FailedPrecondition(violations_message(&violations)));
             }
             let mut quotas: Vec<wire::Quota> = change.requested.into_iter().map(|requested| requested.quota).collect();
             quotas.retain(|quota| match current.quota(&quota.role) {

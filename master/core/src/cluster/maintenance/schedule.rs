@@ -34,7 +34,7 @@ pub(crate) fn handle_request(
     request: RequestId,
 ) {
     if let Err(reason) = feature_level::require(step, 2, "scheduling maintenance") {
-        return step.effects.answer(request, Answer::Refused(reason));
+        return step.effects.answer(request, Answer::FailedPrecondition(reason));
     }
     if cluster.maintenance.change_pending {
         return cluster.maintenance.waiting.push_back((request, update));

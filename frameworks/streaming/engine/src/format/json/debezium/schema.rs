@@ -1,5 +1,5 @@
-//! The types of Kafka Connect schemas, which Debezium records embed, and the options `type.COLUMN`, which declare these
-//! types for records without a schema.
+//! The wire encoding of each Debezium column. It comes from the record's embedded Kafka Connect schema, or from the
+//! option `type.COLUMN` if the record has no schema.
 
 use std::collections::BTreeMap;
 
