@@ -347,9 +347,13 @@ fn executor_socket(layout: &Layout) -> Option<UnixListener> {
         Ok(listener)
     });
     bound
-        .inspect_err(
-            |error| tracing::warn!(path = %path.display(), %error, "failed to create the executor socket: executors use the agent's port"),
-        )
+        .inspect_err(|error| {
+            tracing::warn!(
+                path = %path.display(),
+                %error,
+                "failed to create the executor socket; executors connect to the agent's TCP port instead"
+            )
+        })
         .ok()
 }
 

@@ -67,7 +67,7 @@ pub(crate) async fn run(
             return;
         }
         if failure == MasterFailure::SessionLost {
-            tracing::warn!(master, reason, "lost the master");
+            tracing::warn!(master, reason, "lost the connection to the master; reconnecting");
             logged.clear();
         } else if failure == MasterFailure::Unreachable && search.is_leader_only() {
             tracing::debug!(master, reason, "the leader is unreachable");

@@ -91,7 +91,7 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), ExternalLo
 }
 
 impl Log {
-    /// Sets the level, and returns the number of the change.
+    /// Sets the level, and returns the sequence number of the change.
     fn change(&self, level: u32) -> Option<u64> {
         let mut current = self.current.lock();
         if !(self.filter)(EnvFilter::new(directives(&self.configured, level))) {

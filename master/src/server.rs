@@ -49,7 +49,7 @@ const PEER_CALL_QUEUE_LENGTH: usize = 64;
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
-    /// The task that bootstraps and then supervises the driver. `None` once its result was taken.
+    /// The Tokio task that bootstraps and then supervises the driver. `None` once its result was taken.
     main_task: Option<JoinHandle<anyhow::Result<()>>>,
     stop_main_task: watch::Sender<bool>,
     accepting: JoinHandle<()>,
@@ -186,7 +186,7 @@ impl Server {
 }
 
 impl Startup {
-    /// Spawns the main task. If the master need not wait for peers, its driver is running on return.
+    /// Spawns the main Tokio task. If the master need not wait for peers, its driver is running on return.
     async fn spawn(
         mut self,
         directory: WorkDirectory,

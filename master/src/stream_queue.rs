@@ -2,8 +2,8 @@
 //! the queue fill up is disconnected, and its messages are freed immediately, even if its connection is never read
 //! again.
 //!
-//! The stream is the connection of one agent, scheduler or operator, and its reader is the task that writes to that
-//! connection.
+//! The stream is the connection of one agent, scheduler or operator, and its reader is the Tokio task that writes to
+//! that connection.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

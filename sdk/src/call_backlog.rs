@@ -1,7 +1,7 @@
 //! The count of a connection's unanswered calls, from which the SDK derives backpressure.
 //!
 //! Queueing a call never waits, because handlers queue calls synchronously. Instead, the inputs that cause calls, such
-//! as events and messages, are paused while the backlog is full. This cannot deadlock: background tasks send calls and
+//! as events and messages, are paused while the backlog is full. This cannot deadlock: Tokio tasks send calls and
 //! read responses whatever the framework does, and one unread HTTP/2 stream never uses up its connection's flow-control
 //! window.
 

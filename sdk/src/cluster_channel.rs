@@ -66,7 +66,7 @@ impl MasterChannel {
         }
     }
 
-    /// Starts a background task that watches for a rotation of the cluster key, if the credential stays valid after a
+    /// Starts a Tokio task that watches for a rotation of the cluster key, if the credential stays valid after a
     /// rotation.
     pub(crate) fn with_key_watcher(self) -> Self {
         let credential = self.credential.clone().filter(Credential::survives_key_rotation);

@@ -239,7 +239,7 @@ impl Events {
             Ok(Err(status)) => return Err(Disconnected(format!("{:?}: {}", status.code(), status.message()))),
             Err(_) => {
                 return Err(Disconnected(format!(
-                    "no heartbeat in {} seconds",
+                    "no heartbeat from the master in {} seconds",
                     self.heartbeat_timeout.as_secs_f64()
                 )));
             }

@@ -185,7 +185,7 @@ impl<S: Scheduler> Driver<S> {
         self.framework_info.subscribe()
     }
 
-    /// Returns a handle that stops the run from another task.
+    /// Returns a handle that stops the run from another Tokio task.
     pub fn stopper(&self) -> Stopper {
         self.exit_requests.0.clone()
     }
@@ -219,7 +219,10 @@ impl<S: Scheduler> Driver<S> {
                 },
                 ControlFlow::Continue(disconnected) => disconnected,
             };
-            tracing::warn!(reason = disconnected.0, "subscription ended, looking for the leader");
+            tracing::warn!(
+                reason = disconnected.0,
+                "lost the subscription to the master; looking for the leader to resubscribe"
+            );
             self.on_disconnected().await;
         }
     }
@@ -254,7 +257,11 @@ impl<S: Scheduler> Driver<S> {
                     }
                     // An earlier TEARDOWN may have succeeded and lost its response. Either way the framework is gone.
                     (Err(rejected), Some(exit_mode @ ExitMode::Teardown)) => {
-                        tracing::warn!(reason = rejected.0, "the master rejected the subscription of the framework that is being torn down");
+                        tracing::warn!(
+                            reason = rejected.0,
+                            "the master rejected the resubscription during teardown; assuming that the framework is \
+                             already removed"
+                        );
                         Ok(ControlFlow::Break(exit_mode))
                     }
                     (Err(rejected), _) => Err(rejected.into()),
@@ -512,7 +519,7 @@ impl<S: Scheduler> Driver<S> {
         if let Some(publish) = &call.publish {
             return self.context.publisher().on_rejected(publish, reason);
         }
-        tracing::warn!(kind = ?call.r#type(), reason, "call rejected");
+        tracing::warn!(kind = ?call.r#type(), reason, "the master rejected a scheduler call");
         for (task_id, agent_id) in launched_tasks(&call) {
             self.synthetic_updates.push_back(TaskStatus {
                 task_id: task_id.clone(),
@@ -600,7 +607,7 @@ async fn connect(
                 Err(rejected) if rejected.is_removed() => {
                     tracing::warn!(
                         reason = rejected.0,
-                        "the stored framework was removed; registering a new one"
+                        "the masters have removed the framework with the stored id; registering a new one"
                     );
                     id_store.delete().await;
                     subscribe.framework_info.id = None;
@@ -623,7 +630,10 @@ async fn shut_down(queues: CallQueues, calls: &Calls, exit_mode: ExitMode) -> Re
         Ok(()) => Ok(()),
         // The framework is already gone.
         Err(CallError::Rejected(reason)) => {
-            tracing::warn!(reason, "teardown rejected");
+            tracing::warn!(
+                reason,
+                "the master rejected the teardown; assuming that the framework is already removed"
+            );
             Ok(())
         }
         Err(error) => Err(Disconnected(error.to_string())),

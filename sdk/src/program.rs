@@ -116,7 +116,7 @@ pub trait Program: Sized + Send + 'static {
 #[non_exhaustive]
 pub enum Error {
     /// The runtime could not be set up.
-    #[error("failed to set up the runtime")]
+    #[error("failed to set up the async runtime or the signal handlers")]
     Start(#[source] std::io::Error),
     /// The control port could not be bound.
     #[error("failed to listen on {address}")]

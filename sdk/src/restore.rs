@@ -182,7 +182,11 @@ impl WriteCache {
             }
         }
         if !repaired.is_empty() {
-            tracing::warn!(keys = ?repaired, "the masters were restored from an older backup; stored the scheduler's missing state again");
+            tracing::warn!(
+                keys = ?repaired,
+                "the masters were restored from an older backup; the scheduler rewrote the state that the backup \
+                 lacked"
+            );
         }
         Ok(Some(repaired))
     }

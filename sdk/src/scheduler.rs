@@ -309,7 +309,7 @@ pub(crate) enum ExitMode {
     StepDown,
 }
 
-/// Stops a run from another task, like [`Context::stop`] and [`Context::teardown`]. Cheap to clone.
+/// Stops a run from another Tokio task, like [`Context::stop`] and [`Context::teardown`]. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Stopper {
     exit_requests: mpsc::UnboundedSender<ExitMode>,
@@ -402,7 +402,7 @@ impl<M> Context<M> {
         &self.tasks
     }
 
-    /// Returns a sender that delivers to [`Scheduler::message`] from other tasks.
+    /// Returns a sender that delivers to [`Scheduler::message`] from other Tokio tasks.
     pub fn sender(&self) -> Sender<M> {
         self.sender.clone()
     }

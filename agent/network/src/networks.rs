@@ -282,7 +282,7 @@ impl Networks {
             }
         }
         if let Err(error) = self.0.default.reconcile(&addresses) {
-            tracing::warn!(%error, "failed to reconcile the default network");
+            tracing::warn!(%error, "failed to check and repair the host's configuration of the default network");
         }
         pending_disconnects
             .iter()

@@ -17,8 +17,8 @@ use crate::startup::{read_plan, stage_report};
 use crate::supervise::{self, supervise};
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// Forks the supervisor into the container's pid namespace. The caller, which is the shim's resident process (the
-/// *starter*), then switches back to `own_pid_namespace`.
+/// Forks the supervisor into the container's pid namespace. The caller is the *starter*, the shim's fork server. After
+/// the fork, the starter switches back to `own_pid_namespace`.
 ///
 /// The supervisor's pid is reported to the agent before the supervisor continues. The agent must always reap the
 /// supervisor, or the container's pid namespace cannot terminate.
@@ -59,8 +59,8 @@ pub(crate) fn fork_rootless(container: Descriptor, report_pipe: Descriptor) -> R
     syscalls::exit(0)
 }
 
-/// Forks the supervisor. The `task` field of the report to the agent carries `helper`, the helper process of
-/// [`fork_rootless`], if any.
+/// Forks the supervisor and reports its pid to the agent. `helper` is the helper process of [`fork_rootless`], if any.
+/// The agent must reap the helper too, so the report reuses its `task` field for it.
 fn fork_and_report(report_pipe: Descriptor, helper: Process) -> Result<i64, Errno> {
     let is_pipe = true;
     let [barrier_read, barrier_write] = syscalls::pipe_or_socket_pair(is_pipe)?;

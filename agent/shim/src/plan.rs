@@ -1,7 +1,7 @@
 //! The launch plan: the agent's instructions for one container, in a flat format that the shim reads without
 //! allocating.
 //!
-//! The agent sends requests (`REQUEST_*`) to the shim's resident process. For each request that process forks a
+//! The agent sends requests (`REQUEST_*`) to the shim's fork server. For each request the server forks a
 //! *supervisor*, which launches and watches one container. The supervisor writes the result of the launch to the
 //! *report pipe*, which the agent reads.
 //!

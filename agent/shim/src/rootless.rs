@@ -1,6 +1,6 @@
 //! Containers of a rootless agent, one that runs without root privileges.
 //!
-//! The agent and the *starter* (the shim's resident process) stay in the host's user namespace. If the host allows it,
+//! The agent and the *starter* (the shim's fork server) stay in the host's user namespace. If the host allows it,
 //! the starter forks each container's *supervisor* process into a new user namespace. There the supervisor may create
 //! the container's other namespaces. The user namespace maps only the agent's own user and group, to themselves. Its
 //! owner is the agent's user, so a restarted agent can still enter the container: user_namespaces(7), "Capabilities".

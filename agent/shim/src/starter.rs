@@ -1,4 +1,4 @@
-//! The starter: the shim's resident process. For each request from the agent it forks a *supervisor*, the process that
+//! The starter: the shim's fork server. For each request from the agent it forks a *supervisor*, the process that
 //! launches and watches one container.
 //!
 //! A request is one socket message, with a byte for its kind and with file descriptors. There are three kinds:

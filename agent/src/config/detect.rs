@@ -59,7 +59,11 @@ fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
             let used_by_others = size.saturating_sub(free).saturating_sub(work_dir_bytes >> 20);
             if is_complete && let Err(error) = std::fs::write(layout.non_agent_disk_usage(), used_by_others.to_string())
             {
-                tracing::warn!(%error, "failed to save the measured disk usage of other programs");
+                tracing::warn!(
+                    %error,
+                    "failed to save how much disk space other programs use; the agent measures it again at its next \
+                     start"
+                );
             }
             used_by_others
         }

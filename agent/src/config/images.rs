@@ -124,8 +124,8 @@ fn warn_about_overlaps(ids: IdRange) {
                 account,
                 first = ids.first,
                 count = ids.count,
-                "the subordinate ids of an account overlap --image-uids, so the account can act as the users in \
-                 images; drain the agent and set --image-uids to a free range"
+                "the subordinate ids of an account overlap --image-uids, so that host account can impersonate the \
+                 users of containers with images; drain the agent and set --image-uids to a free range"
             );
         }
     }

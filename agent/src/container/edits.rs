@@ -254,7 +254,7 @@ impl NodeEdit {
                     return Err(failed("is not a device".into()));
                 }
                 if declared.is_some_and(|declared| declared != kind) {
-                    return Err(failed(format!("is not of type {}", self.r#type)));
+                    return Err(failed(format!("is not a device of the declared type {}", self.r#type)));
                 }
                 let device = metadata.rdev();
                 match self.major {

@@ -54,7 +54,8 @@ pub fn raise_disk(core: &mut Core) {
         tracing::warn!(
             detected = disk.value,
             held = used,
-            "the detected disk size is less than what tasks and volumes already use"
+            "the detected disk size is less than what tasks and volumes already use; advertising the used amount \
+             instead"
         );
         disk.value = used;
     }

@@ -33,13 +33,23 @@ pub(super) fn record(core: &mut Core, container: &ContainerId, refused: RefusedB
         Some(Owner::Task(name)) => {
             let Some(task) = core.tasks.get_mut(name) else { return };
             if task.refused_binds.as_ref() != Some(&refused) {
-                tracing::warn!(framework_id = name.framework, task_id = name.task, reason = %refused, "refused a bind");
+                tracing::warn!(
+                    framework_id = name.framework,
+                    task_id = name.task,
+                    reason = %refused,
+                    "denied bind() to a port that is not allocated to the task"
+                );
                 task.refused_binds = Some(refused);
             }
         }
         Some(Owner::Executor(name)) => {
             let (framework_id, executor_id) = (&name.framework, &name.executor);
-            tracing::warn!(framework_id, executor_id, reason = %refused, "refused a bind");
+            tracing::warn!(
+                framework_id,
+                executor_id,
+                reason = %refused,
+                "denied bind() to a port that is not allocated to the executor or its tasks"
+            );
         }
         None => {}
     }

@@ -58,7 +58,7 @@ pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut
             tracing::warn!(
                 role = volume.role,
                 volume_id = volume.id,
-                "the masters no longer know this volume; its data is kept"
+                "the masters no longer have a record of this persistent volume; its data is kept"
             );
         }
     }

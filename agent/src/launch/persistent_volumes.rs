@@ -55,7 +55,7 @@ impl PersistentVolumes {
             if !journaled.contains(&path) {
                 tracing::warn!(
                     path = %path.display(),
-                    "found an unknown persistent volume; its data is kept"
+                    "found a persistent volume on disk that is not in the agent's journal; its data is kept"
                 );
             }
         }

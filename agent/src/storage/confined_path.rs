@@ -99,7 +99,7 @@ impl ConfinedDirectory {
     pub(crate) fn symlink(&self, path: &Path, target: &Path) -> io::Result<()> {
         if !stays_inside(path, target) {
             return Err(io::Error::other(format!(
-                "its target `{}` leads out of the directory",
+                "the symlink's target `{}` leads out of the directory",
                 target.display()
             )));
         }
@@ -116,7 +116,7 @@ impl ConfinedDirectory {
         let is_file = rustix::fs::FileType::from_raw_mode(status.st_mode).is_file();
         if !is_file || status.st_uid != self.uid.as_raw() {
             return Err(io::Error::other(format!(
-                "its target `{}` is not a file of the archive",
+                "the hard link's target `{}` is not a file of the archive",
                 target.display()
             )));
         }

@@ -93,7 +93,9 @@ async fn an_unknown_volume_is_named_and_left_alone() -> anyhow::Result<()> {
     fs::create_dir_all(&volume)?;
     fs::write(volume.join("rows"), "precious")?;
     agent.restart()?;
-    let line = agent.says("found an unknown persistent volume").await?;
+    let line = agent
+        .says("persistent volume on disk that is not in the agent's journal")
+        .await?;
     ensure!(line.contains(&*volume.to_string_lossy()), "{line}");
     master.registered(1).await?;
     agent.signal(Signal::USR1)?;

@@ -196,7 +196,11 @@ pub(crate) async fn copy(
         check_loss(&task)?;
     }
     match readers.iter().find(|reader| reader.has_gap) {
-        Some(reader) => Err(Failure::failed(format!("{} is incomplete", reader.description)).into()),
+        Some(reader) => Err(Failure::failed(format!(
+            "{} is incomplete: part of the file was discarded before it could be read",
+            reader.description
+        ))
+        .into()),
         None => Ok(()),
     }
 }

@@ -18,7 +18,8 @@ pub(crate) struct PoolArgs {
     /// Role whose resources are used; by default your only role, or else `*`.
     #[arg(long)]
     role: Option<String>,
-    /// Unix user of the workers; by default the image's, the token's first, or as for `proffer run`.
+    /// Unix user of the workers; by default the image's user, else the first user that your token allows. Without an
+    /// image or a token: your own user, or `nobody` if you are root.
     #[arg(long, short)]
     user: Option<String>,
     /// Use revocable resources when no regular ones are offered. Workers on them can be preempted.

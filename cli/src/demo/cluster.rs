@@ -45,8 +45,9 @@ impl DemoCluster {
             (None, true) => rootless::state_path(&name)?,
             (None, false) => PathBuf::from(format!("/var/tmp/proffer-{name}")),
         };
-        // Copy this executable, because tasks may run as another user, who may lack access to the original. Without
-        // root, the copy only serves to find leaked processes by its path, and the demo's directory stays private.
+        // Copy this executable, because tasks may run as another user, who may lack access to the original. In rootless
+        // mode, tasks run as the caller, so the directory stays private. The copy is still needed there: the demo finds
+        // leaked processes by the path of their executable.
         let program = directory.join(if is_rootless {
             "program/bin/proffer"
         } else {

@@ -184,7 +184,9 @@ async fn progress_until(load: &Load, job: &Job, answered: u64) -> Result<(), Fai
         if progress.answered != last {
             (last, last_change) = (progress.answered, Instant::now());
         } else if last_change.elapsed() > STEP_TIMEOUT {
-            return Err(Failure::failed(format!("no request was answered for {STEP_TIMEOUT:?}")));
+            return Err(Failure::failed(format!(
+                "the demo's service answered no request for {STEP_TIMEOUT:?}"
+            )));
         }
         if last_printed.elapsed() >= PROGRESS_INTERVAL {
             let (read, window_rows) = job.progress();

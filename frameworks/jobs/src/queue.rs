@@ -28,7 +28,7 @@ use crate::spec::{JobSpec, Overlap, UploadId};
 use crate::status::StepState;
 use crate::task_id::AttemptId;
 
-/// The number of a run among all runs of the scheduler, in order of submission.
+/// The sequence number of a run among all runs of the scheduler, in order of submission.
 pub(crate) type RunKey = u64;
 
 #[derive(Debug, Default)]

@@ -29,7 +29,7 @@ pub(crate) struct ScheduleRecord {
     pub(crate) submitted_ms: Millis,
     /// All runs that were scheduled up to this time have been started or skipped.
     pub(crate) handled_ms: Millis,
-    /// The number of the latest run, even if that run was since removed from the history.
+    /// The sequence number of the latest run, even if that run was since removed from the history.
     pub(crate) last_run: u64,
     /// The scheduled time of the latest run that the `overlap` or `missed` policy skipped.
     pub(crate) skipped_ms: Option<Millis>,

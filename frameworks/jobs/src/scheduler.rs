@@ -128,7 +128,10 @@ impl Scheduler for Jobs {
 
     async fn reregistered(&mut self, context: &mut Context<Request>) {
         if let Err(error) = self.store.repair().await {
-            tracing::error!(%error, "failed to check whether the masters have lost state");
+            tracing::error!(
+                %error,
+                "failed to check for and repair state that the masters lost in a restore from backup"
+            );
         }
         self.subscribed(context).await;
     }
@@ -161,7 +164,12 @@ impl Scheduler for Jobs {
         let Some(outcome) = cause::outcome(&status) else { return };
         if outcome == Err(Cause::Unknown) {
             let (state, reason) = (status.state().as_str_name(), status.reason().as_str_name());
-            tracing::warn!(task_id = task_id.value, state, reason, "an attempt was lost");
+            tracing::warn!(
+                task_id = task_id.value,
+                state,
+                reason,
+                "a task attempt was lost; its outcome is unknown"
+            );
         }
         if let Some(example) = self.queue.finish(now(), &task_id.value, outcome, status.message())
             && example.cause.has_output()

@@ -52,7 +52,7 @@ pub(crate) async fn tasks(mut operator: OperatorClient, framework_id: FrameworkI
                 return list.tasks;
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "failed to list the workers of the previous pool; retrying"),
+            Err(error) => tracing::warn!(%error, "failed to list the pool's existing workers for recovery; retrying"),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -35,9 +35,12 @@ pub enum Error {
     Removed,
     #[error(transparent)]
     Rejected(RunError),
-    #[error("no leading master confirmed the pool's exit; the masters stop its workers after the failover timeout")]
+    #[error(
+        "the pool's teardown timed out: no leading master responded; the masters stop the workers after the failover \
+         timeout"
+    )]
     ExitTimeout,
-    #[error("the client left more than {} MiB of events unread", BACKLOG_BYTES_MAX >> 20)]
+    #[error("the pool's client reads too slowly: it left more than {} MiB of events unread", BACKLOG_BYTES_MAX >> 20)]
     Overflow,
 }
 

@@ -7,7 +7,7 @@ use crate::spec::ServiceSpec;
 
 mod lines;
 
-/// One changed field. A list counts as one field.
+/// The old and new value of a changed field. A list is compared as a whole; [`Self::details`] splits it up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// The path of the field in the specification.
@@ -17,7 +17,8 @@ pub struct Difference {
     pub to: Value,
 }
 
-/// One changed value, for display. Its path reaches into lists of maps, as in `files[0].content`.
+/// The display form of a [`Difference`]: a single changed value, with a line diff if it is a multi-line text. The path
+/// can include list indexes, as in `files[0].content`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldDiff {
     #[serde(flatten)]

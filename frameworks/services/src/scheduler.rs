@@ -236,9 +236,10 @@ impl Services {
             Some(outage) if !had_outage => tracing::warn!(
                 silent = outage.silent,
                 agents = outage.agents,
-                "most agents with instances are unresponsive; keeping their endpoints and postponing replacements"
+                "most agents that run service instances are unresponsive; keeping their endpoints and postponing \
+                 replacements"
             ),
-            None if had_outage => tracing::info!("most agents with instances are responsive again"),
+            None if had_outage => tracing::info!("most agents that run service instances are responsive again"),
             _ => {}
         }
         self.apply_effects(context, effects);
@@ -401,7 +402,7 @@ impl Scheduler for Services {
             }
             tracing::error!(
                 error = &error as &dyn std::error::Error,
-                "failed to store launches; retrying before the tasks are launched"
+                "failed to store the records of new tasks; their launch is postponed until a retry succeeds"
             );
             send_after(context, STORE_RETRY, Message::Wake);
             return;
@@ -448,7 +449,7 @@ impl Scheduler for Services {
             ObservedState::Ended | ObservedState::Lost => {
                 tracing::info!(task_id, reason = update.message, "instance terminated")
             }
-            ObservedState::Unreachable => tracing::warn!(task_id, "instance unreachable"),
+            ObservedState::Unreachable => tracing::warn!(task_id, "service instance is unreachable"),
             ObservedState::Starting | ObservedState::Running => {
                 tracing::debug!(task_id, state = ?update.state, "instance status received")
             }

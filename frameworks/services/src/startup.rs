@@ -46,7 +46,7 @@ pub struct ServicesProgram {
     mirror: Option<Mirror>,
 }
 
-/// The task that mirrors the active scheduler's directory for the DNS server.
+/// The Tokio task that mirrors the active scheduler's directory for the DNS server.
 #[derive(Debug)]
 struct Mirror {
     active: String,

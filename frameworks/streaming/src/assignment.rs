@@ -118,7 +118,7 @@ impl Default for Tuning {
 /// The commit entry of a job, stored under [`snapshot_key`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitEntry {
-    /// The number of the latest attempt. No other attempt may commit.
+    /// The sequence number of the latest attempt. No other attempt may commit.
     pub attempt: u64,
     /// The latest committed epoch; 0 before the first, and `u64::MAX` after the end of all input.
     pub epoch: u64,

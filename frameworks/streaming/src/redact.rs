@@ -23,7 +23,7 @@ pub(crate) fn report(report: &mut Status) {
 }
 
 pub(crate) fn redacted_error_text(name: &str) -> String {
-    format!("`proffer stream show {name}` has the error, for callers with `read`")
+    format!("the error is redacted; to see it, run `proffer stream show {name}` with the `read` permission")
 }
 
 /// Redacts savepoint paths. They contain the job's secret id, with which another job of the same Unix user could access

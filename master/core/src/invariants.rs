@@ -49,7 +49,7 @@ fn check_framework_state(master: &Master) -> Result<(), String> {
         .find(|name| !master.registry.is_namespace_usable(name))
     {
         return Err(format!(
-            "framework state namespace {stale} belongs to a removed framework"
+            "framework state namespace {stale} still exists, although its framework was removed"
         ));
     }
     state.check()
@@ -65,7 +65,8 @@ fn check_pending_writes(leader: &LeaderState) -> Result<(), String> {
     let pending_writes = &leader.state.pending_writes;
     if (count, growth) != (pending_writes.len(), pending_writes.growth) {
         return Err(format!(
-            "{count} pending writes to the framework state may add {growth} bytes, but {} bytes are recorded",
+            "the framework state has {count} pending writes that add up to {growth} bytes, but the cached count or \
+             size ({} bytes) differs",
             pending_writes.growth
         ));
     }
@@ -86,14 +87,17 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
         }
         if has_overlap && !usage.has_overlap {
             return Err(format!(
-                "a resource of agent {} is allocated twice, but the agent's cached usage does not record that",
+                "a resource of agent {} is allocated twice, but the agent's `has_overlap` flag is not set",
                 agent.id
             ));
         }
         let expected = agent_usage::free(leader, slot);
         let Some(free) = leader.allocator().free(slot) else {
             if !used.is_empty() || matches!(agent.phase, Phase::Attached(_)) {
-                return Err(format!("agent {} is not known to the allocator", agent.id));
+                return Err(format!(
+                    "agent {} is registered or has resources in use, but is not known to the allocator",
+                    agent.id
+                ));
             }
             continue;
         };
@@ -135,7 +139,11 @@ fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
         }
         held.add(&revocable::promised_to(leader, slot));
         if held != leader.allocator().held(slot) {
-            return Err(format!("the allocation of role {} is miscounted", framework_role.role));
+            return Err(format!(
+                "the allocator's recorded allocation of role {} differs from the sum of the resources that are \
+                 allocated to the role",
+                framework_role.role
+            ));
         }
     }
     Ok(())
@@ -150,7 +158,11 @@ fn check_quota_limits(master: &Master, leader: &LeaderState) -> Result<(), Strin
                 continue;
             }
             if !crate::allocation::quota::offers_with(leader, &quota.role, resource).is_empty() {
-                return Err(format!("role {} is offered {resource} beyond its limit", quota.role));
+                return Err(format!(
+                    "role {} exceeds its quota limit for {resource}, but still has an outstanding offer of that \
+                     resource",
+                    quota.role
+                ));
             }
         }
     }
@@ -217,16 +229,19 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
     for (slot, task) in leader.tasks.iter() {
         let id = &task.record.id();
         if leader.frameworks[task.framework].tasks.get(id) != Some(slot) {
-            return Err(format!("task {id} is not listed with its framework"));
+            return Err(format!(
+                "task {id} exists, but is missing from its framework's task index"
+            ));
         }
         if !leader.agents[task.agent].tasks.contains(&slot) {
-            return Err(format!("task {id} is not listed with its agent"));
+            return Err(format!("task {id} exists, but is missing from its agent's task index"));
         }
         let unreachable = matches!(leader.agents[task.agent].phase, Phase::Unreachable { .. });
         let may_hold = !task.state().is_terminal() && !unreachable;
         if task.holds_resources && !may_hold {
             return Err(format!(
-                "task {id} holds resources although its state is {:?}",
+                "task {id} still has resources allocated, although it is terminal or its agent is unreachable (state \
+                 {:?})",
                 task.state()
             ));
         }
@@ -236,7 +251,8 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
             && matches!(agent.phase, Phase::Unreachable { .. } | Phase::Recovered)
         {
             return Err(format!(
-                "agent {} is unreachable or recovered, but has orphaned tasks or executors",
+                "agent {} is unreachable or has not reregistered since the election, but the leader still records \
+                 executors or orphaned tasks on it",
                 agent.id
             ));
         }
@@ -254,7 +270,10 @@ fn check_tasks(leader: &LeaderState) -> Result<(), String> {
 fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for (_, agent) in leader.agents.iter() {
         let Some(stored) = master.registry.agents.get(&agent.id) else {
-            return Err(format!("agent {} is not in the registry", agent.id));
+            return Err(format!(
+                "agent {} is in the leader's memory, but not in the registry",
+                agent.id
+            ));
         };
         let unreachable = matches!(agent.phase, Phase::Unreachable { .. });
         if unreachable != stored.unreachable_ms.is_some() && !agent.change_pending {
@@ -266,7 +285,10 @@ fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), S
     }
     for (_, framework) in leader.frameworks.iter() {
         let Some(stored) = master.registry.frameworks.get(&framework.id) else {
-            return Err(format!("framework {} is not in the registry", framework.id));
+            return Err(format!(
+                "framework {} is in the leader's memory, but not in the registry",
+                framework.id
+            ));
         };
         if framework.stream().is_some() && stored.failover_deadline_ms.is_some() {
             return Err(format!(
@@ -295,7 +317,7 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
         let layout = stored.and_then(|stored| stored.layout.clone()).unwrap_or_default();
         if layout != agent.layout {
             return Err(format!(
-                "the reservations and volumes of agent {} differ from the registry",
+                "the reservations and volumes of agent {} differ between the leader's memory and the registry",
                 agent.id
             ));
         }
@@ -315,7 +337,8 @@ fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
         let declared = Resources::from_wire(&agent.info.resources).unwrap_or_default();
         if agent.total.clone().to_declared() != declared.unallocate() {
             return Err(format!(
-                "the total of agent {} differs from its declared resources: {}",
+                "the total resources that the leader records for agent {} ({}) differ from those that the agent \
+                 declared",
                 agent.id, agent.total
             ));
         }
@@ -337,7 +360,9 @@ fn check_streams(leader: &LeaderState) -> Result<(), String> {
         if let StreamState::Open(slot) = state
             && leader.frameworks.get(*slot).and_then(|framework| framework.stream()) != Some(*stream)
         {
-            return Err(format!("stream {stream} points to a framework that does not own it"));
+            return Err(format!(
+                "the stream index maps stream {stream} to a framework that is not subscribed on that stream"
+            ));
         }
     }
     for (_, framework) in leader.frameworks.iter() {
@@ -356,7 +381,7 @@ fn check_streams(leader: &LeaderState) -> Result<(), String> {
             && leader.agents.get(*slot).and_then(|agent| agent.connection()) != Some(*connection)
         {
             return Err(format!(
-                "connection {connection} points to an agent that does not own it"
+                "the connection index maps connection {connection} to an agent that does not use that connection"
             ));
         }
     }

@@ -71,7 +71,7 @@ impl Master {
         self.history.add(index, change);
     }
 
-    /// Returns the number of the latest event in the history, or 0.
+    /// Returns the sequence number of the latest event in the history, or 0.
     pub fn last_event(&self) -> u64 {
         self.history.last()
     }

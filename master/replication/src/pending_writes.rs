@@ -14,7 +14,7 @@ use crate::output::Write;
 /// The pending writes, in order.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
-    /// The number of the newest write.
+    /// The sequence number of the newest write.
     last_number: u64,
     /// Writes that must be synced and are not durable yet.
     waiting: VecDeque<PendingWrite>,
@@ -22,7 +22,7 @@ pub(crate) struct PendingWrites {
     held: VecDeque<(u64, Vec<Message>)>,
     /// Snapshots from the leader, which are reported once they are durable.
     restoring: VecDeque<(u64, Restored)>,
-    /// The number of the newest write that changes the term or the vote.
+    /// The sequence number of the newest write that changes the term or the vote.
     term_or_vote_write: u64,
     hard_state: HardState,
     /// The number of ticks since the commit index changed, while that change is not yet written.

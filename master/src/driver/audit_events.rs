@@ -31,7 +31,7 @@ const TEXT_BYTES_MAX: usize = 256;
 const ENTRIES_MAX: usize = 16;
 
 tokio::task_local! {
-    /// The recorder of the request that this task handles.
+    /// The recorder of the request that this Tokio task handles.
     static RECORDER: Recorder;
 }
 

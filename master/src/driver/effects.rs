@@ -15,8 +15,8 @@ use crate::stream_queue::{SendError, Sent};
 
 /// The approximate size of a batch of proposals. Raft accepts or drops a batch as a whole.
 const PROPOSAL_BATCH_BYTES: usize = 256 << 10;
-/// The maximum number of *readers* that the driver's thread wakes directly. A reader is the task that takes a stream's
-/// messages from its queue and sends them.
+/// The maximum number of *readers* that the driver's thread wakes directly. A reader is the Tokio task that takes a
+/// stream's messages from its queue and sends them.
 const DIRECT_WAKES_MAX: usize = 4;
 
 impl Driver {
@@ -99,16 +99,16 @@ impl Driver {
         let _ = reply.send(answer);
     }
 
-    /// Defers waking the task that writes the stream to its connection (the reader) until the event loop is idle or has
-    /// finished a batch. Returns the queue length.
+    /// Defers waking the Tokio task that writes the stream to its connection (the reader) until the event loop is idle
+    /// or has finished a batch. Returns the queue length.
     fn wake_later(&mut self, sent: Result<Sent, SendError>) -> Result<usize, SendError> {
         let Sent { waker, waiting } = sent?;
         self.readers.extend(waker);
         Ok(waiting)
     }
 
-    /// Wakes the readers that have queued messages. Many are woken by one task on their own runtime, because each wake
-    /// from another thread takes a global lock, and may need a system call.
+    /// Wakes the readers that have queued messages. Many are woken by one Tokio task on their own runtime, because each
+    /// wake from another thread takes a global lock, and may need a system call.
     pub(super) fn wake_readers(&mut self) {
         match &self.transport {
             Some(transport) if self.readers.len() > DIRECT_WAKES_MAX => {

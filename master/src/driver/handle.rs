@@ -268,7 +268,7 @@ pub enum ClosedStream {
 /// The latest cluster event and the leadership status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EventCursor {
-    /// The number of the latest cluster event.
+    /// The sequence number of the latest cluster event.
     pub event: u64,
     /// True if this master is the leader.
     pub is_leader: bool,

@@ -1,9 +1,9 @@
 //! Detection of overload in the tokio runtime that serves the master's network connections (the transport).
 //!
 //! When ten thousand agents register at once, messages from other masters queue behind the agents' messages. The leader
-//! must not mistake the delay for a failure of those masters. So the master's event loop spawns a trivial marker task
-//! on the runtime, and skips raft ticks until the marker has run. The skipping is bounded: a master whose runtime hangs
-//! must lose its leadership.
+//! must not mistake the delay for a failure of those masters. So the master's event loop spawns a trivial Tokio task
+//! (the marker task) on the runtime, and skips raft ticks until the marker has run. The skipping is bounded: a master
+//! whose runtime hangs must lose its leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

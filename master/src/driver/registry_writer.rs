@@ -146,7 +146,7 @@ impl RegistryWriter {
         }
         self.shared.failed.store(false, Ordering::Relaxed);
         if self.rebuilds_left == 0 {
-            tracing::warn!("registry cache keeps failing; it is rebuilt at the next start");
+            tracing::warn!("registry cache keeps failing; continuing without it until the master restarts");
             return false;
         }
         self.rebuilds_left -= 1;

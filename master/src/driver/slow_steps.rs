@@ -32,7 +32,7 @@ impl StepTimer {
                 input,
                 spent_ms,
                 effects,
-                "a scheduling step was slow enough to delay raft heartbeats"
+                "the master's event loop took so long to handle one input that it may have delayed raft heartbeats"
             );
         }
     }

@@ -53,7 +53,7 @@ pub async fn join(
             continue;
         }
         if blockers.send_replace(vec![problem.clone()]) != [problem.clone()] {
-            tracing::warn!(problem, "this master has not joined yet; retrying");
+            tracing::warn!(problem, "this master has not joined the raft group yet; retrying");
         }
         tokio::time::sleep(delay).await;
     };

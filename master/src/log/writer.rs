@@ -5,7 +5,8 @@
 //! can join the next group commit. A snapshot that this master takes is saved on its own thread, while log writes
 //! continue. The log references the snapshot only once it is saved.
 //!
-//! Each write has a number, and the driver learns of durability by polling the number of the last synced write.
+//! Each write has a sequence number, and the driver learns of durability by polling the number of the last synced
+//! write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,7 +71,7 @@ pub struct WriteProgress {
 }
 
 impl WriteProgress {
-    /// Returns the number of the last durable write, or 0. All earlier writes are durable too.
+    /// Returns the sequence number of the last durable write, or 0. All earlier writes are durable too.
     ///
     /// # Errors
     /// The writer has failed. The error is returned only once.

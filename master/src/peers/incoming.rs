@@ -207,8 +207,8 @@ impl Incoming {
         let message = proffer_replication::decode(bytes).map_err(|reason| reason.to_string())?;
         if message.from != from || message.to != self.shared.me.member {
             return Err(format!(
-                "a message from member {} to member {} does not belong on the stream from member {from} to \
-                 this one",
+                "a raft message from member {} to member {} arrived on the wrong stream, which only carries messages \
+                 from member {from} to this master",
                 message.from, message.to
             ));
         }

@@ -126,7 +126,7 @@ impl Drop for BackgroundRuntime {
     }
 }
 
-/// A task that is aborted on drop.
+/// A Tokio task that is aborted on drop.
 #[derive(Debug)]
 struct AbortOnDrop(JoinHandle<()>);
 

@@ -364,7 +364,7 @@ async fn what_is_not_of_the_group_is_refused_and_the_refusal_says_why() {
                 envelope.messages = vec![proffer_replication::encode(&message(5, 2, 1))]
             })
             .await,
-            "a message from member 5",
+            "a raft message from member 5",
         ),
         (
             refusal(&two, |envelope| {

@@ -104,8 +104,8 @@ struct Link {
     permits: Arc<Semaphore>,
 }
 
-/// Notifies the event loop that the agent has disconnected when the task that reads from the agent ends for any reason,
-/// including a panic.
+/// Notifies the event loop that the agent has disconnected when the Tokio task that reads from the agent ends for any
+/// reason, including a panic.
 impl Drop for Link {
     fn drop(&mut self) {
         self.handle.report_closed(ClosedStream::Agent(self.connection));

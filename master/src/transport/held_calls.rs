@@ -31,7 +31,7 @@ struct Inner {
 }
 
 impl HeldCalls {
-    /// Spawns a timer task, which stops when the leader's sender is dropped.
+    /// Spawns a Tokio task as a timer. It stops when the leader's sender is dropped.
     pub(super) fn start(leader: watch::Receiver<Option<String>>) -> Self {
         let (sender, timed_out) = watch::channel(false);
         tokio::spawn(time_elections(leader.clone(), sender));

@@ -58,13 +58,17 @@ impl InitialMembers {
         let initial_members = self.clone();
         tokio::spawn(async move {
             match formation::announce(&initial_members.dial, &address, config).await {
-                Ok(()) => tracing::info!(member = id, address, "announced the new group to a master"),
+                Ok(()) => tracing::info!(
+                    member = id,
+                    address,
+                    "sent the initial raft group configuration to another master"
+                ),
                 // No retry is needed: the member keeps sending handshakes, and each triggers another announcement.
                 Err(reason) => tracing::warn!(
                     member = id,
                     address,
                     reason,
-                    "failed to announce the new group to a master"
+                    "failed to send the initial raft group configuration to another master"
                 ),
             }
             initial_members.in_flight.lock().remove(&id);

@@ -90,7 +90,7 @@ impl batched_calls::Message for Calls {
         let is_list = |call: &Call| matches!(call.body, Some(call::Body::List(_)));
         match self.calls.iter().position(|call| is_list(&call.call)) {
             Some(index) => Err(Status::invalid_argument(format!(
-                "calls[{index}].call.list: listing is supported only by Submit"
+                "calls[{index}].call.list: a list call cannot be batched; send it with the Submit RPC"
             ))),
             None => Ok(self.calls.into_iter().map(|call| (call.number, call.call)).collect()),
         }

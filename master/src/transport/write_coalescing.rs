@@ -42,7 +42,7 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     ) -> Poll<io::Result<usize>> {
         if !self.has_yielded {
             self.has_yielded = true;
-            // A task that wakes itself is queued behind all other ready tasks.
+            // A Tokio task that wakes itself is queued behind all other ready tasks.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }

@@ -122,7 +122,7 @@ impl<'a> Cursor<'a> {
         std::iter::from_fn(move || (self.peek() == Some(field.number)).then(|| self.take()))
     }
 
-    /// The number of the next field.
+    /// The field number of the next field.
     #[inline]
     fn peek(self) -> Option<u32> {
         let mut rest = self;

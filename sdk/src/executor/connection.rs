@@ -132,7 +132,7 @@ impl Events {
             Ok(Ok(None)) => Err(Failure::Unavailable("the agent closed the stream".into())),
             Ok(Err(status)) => Err(status.into()),
             Err(_) => Err(Failure::Unavailable(format!(
-                "no heartbeat in {} s",
+                "no heartbeat from the agent in {} s",
                 HEARTBEAT_TIMEOUT.as_secs()
             ))),
         }

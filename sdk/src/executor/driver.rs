@@ -87,7 +87,7 @@ impl<E: Executor> Driver<E> {
             let ControlFlow::Continue(reason) = ended else {
                 return Ok(self.executor);
             };
-            tracing::warn!(reason, "the subscription ended, subscribing again");
+            tracing::warn!(reason, "lost the subscription to the agent; resubscribing");
             self.executor.disconnected(&mut self.context).await;
         }
     }
@@ -241,7 +241,7 @@ impl<E: Executor> Driver<E> {
         for status in self.context.outbound.take_unsent_updates() {
             let update = Some(call::Update { status });
             backlog.add();
-            // If the sending task has exited, it has already reported why.
+            // If the sending Tokio task has exited, it has already reported why.
             let _ = queue.send(Call {
                 update,
                 ..calls.call(call::Type::Update)
@@ -274,7 +274,7 @@ impl<E: Executor> Driver<E> {
     }
 }
 
-/// Spawns a task that sends calls in order until the agent is unavailable. Dropping the `JoinSet` aborts it.
+/// Spawns a Tokio task that sends calls in order until the agent is unavailable. Dropping the `JoinSet` aborts it.
 fn spawn_sender(
     calls: Calls,
     backlog: CallBacklog,

@@ -82,7 +82,7 @@ impl LeadershipTerm {
         self.open_paths.push(path);
     }
 
-    /// Spawns a background task that is aborted when the term ends.
+    /// Spawns a Tokio task that is aborted when the term ends.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.background_tasks.spawn(task);
     }

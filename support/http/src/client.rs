@@ -241,7 +241,7 @@ fn send_once_boxed(
 ) -> BoxFuture<'static, Result<http::Response<ResponseBody>, hyper::Error>> {
     Box::pin(async move {
         let (mut sender, connection) = http1::handshake(connection).await?;
-        // Connection errors also reach the response. The task is aborted when the set is dropped.
+        // Connection errors also reach the response. The Tokio task is aborted when the set is dropped.
         let mut task = JoinSet::new();
         task.spawn(connection);
         let response = sender.send_request(request).await?;

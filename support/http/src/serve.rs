@@ -20,8 +20,9 @@ use crate::{Duplex, connection};
 /// Adds the peer's identity to the extensions of a request.
 type Identify = Box<dyn Fn(&mut Extensions) + Send + Sync>;
 
-/// Serves until the returned task is aborted; requests in flight may then finish. `caller` identifies the peer of each
-/// connection, and handlers receive its result as [`ConnectInfo`]. Connections have the timeouts of [`connection`].
+/// Serves until the returned Tokio task is aborted; requests in flight may then finish. `caller` identifies the peer of
+/// each connection, and handlers receive its result as [`ConnectInfo`]. Connections have the timeouts of
+/// [`connection`].
 pub fn serve<L, C>(mut listener: L, router: Router, caller: fn(&L::Io, L::Addr) -> C) -> JoinHandle<()>
 where
     L: Listener,

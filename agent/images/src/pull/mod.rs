@@ -277,7 +277,7 @@ impl Pull {
                     self.budget.request_space(needed);
                 }
                 Err(format!(
-                    "not enough disk space: needs {}, and {} are free",
+                    "not enough disk space: the image needs {}, and {} are free",
                     format_bytes(needed),
                     format_bytes(space.free)
                 ))

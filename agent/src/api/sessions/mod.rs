@@ -43,8 +43,8 @@ const EXITED_MAX: usize = 256;
 /// The maximum number of queued messages in an output stream.
 pub(crate) const OUTPUT_QUEUE_MAX: usize = 4;
 
-/// The stream of a program's output to a client. The sending task detects when the client drops it. An `Err` item ends
-/// the stream.
+/// The stream of a program's output to a client. The sending Tokio task detects when the client drops it. An `Err` item
+/// ends the stream.
 pub(crate) type OutputStream = mpsc::Receiver<Result<ProcessIo, Status>>;
 /// The other end of [`OutputStream`].
 type Sender = mpsc::Sender<Result<ProcessIo, Status>>;

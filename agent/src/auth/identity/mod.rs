@@ -156,7 +156,10 @@ impl Identity {
         }
         match renewal::request_next(channel, pin, &self.file).await {
             Ok(next) => self.next = Some(next),
-            Err(reason) => tracing::warn!(reason, "failed to get a certificate under the cluster's next key"),
+            Err(reason) => tracing::warn!(
+                reason,
+                "key rotation: failed to get a certificate signed by the cluster's next key"
+            ),
         }
     }
 }

@@ -79,6 +79,9 @@ pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential)
 
 async fn write_or_warn(write: impl FnOnce() -> io::Result<()> + Send + 'static) {
     if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
-        tracing::warn!(%error, "failed to store the certificate under the cluster's new key: a restart may need a new join token");
+        tracing::warn!(
+            %error,
+            "key rotation: failed to store the agent's new certificate; a restart may need a new join token"
+        );
     }
 }

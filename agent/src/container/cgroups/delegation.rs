@@ -14,8 +14,8 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 /// Processes may fork while they are moved, so moving them takes several passes.
 const PASSES_MAX: usize = 20;
 
-/// Returns the hierarchies in which this process runs below a cgroup that it may manage. The topmost such cgroup is
-/// returned in place of the hierarchy's mount point, because that cgroup is the same in all of the user's login
+/// Returns the *delegation root* of each cgroup hierarchy that has one, in place of the hierarchy's mount point. The
+/// delegation root is the topmost writable cgroup that contains this process. It is the same in all of the user's login
 /// sessions.
 pub fn delegated() -> Mounted {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();

@@ -101,7 +101,11 @@ impl EditRecords {
             let id = ContainerId(entry.file_name().to_string_lossy().into_owned());
             let record = fs::read(entry.path().join(RECORD_FILE)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
             let record = record.unwrap_or_else(|error| {
-                tracing::warn!(container_id = %id, %error, "failed to read the container's device and module record");
+                tracing::warn!(
+                    container_id = %id,
+                    %error,
+                    "failed to read the record of the container's devices and isolator modules"
+                );
                 EditRecord::default()
             });
             records.insert(id, Arc::new(record));

@@ -195,7 +195,11 @@ pub(super) fn cleanup(inner: &Inner, id: &ContainerId) {
             return;
         }
         if let Err(error) = inner.edit_records.remove(id) {
-            tracing::warn!(container_id = %id, %error, "failed to remove the container's device and module record");
+            tracing::warn!(
+                container_id = %id,
+                %error,
+                "failed to remove the record of the container's devices and isolator modules"
+            );
         }
     }
     inner.inventory.release(id);
@@ -291,5 +295,5 @@ fn call(inner: &Inner, module: &str, command: Command, request: Value) -> Result
 
 fn save(inner: &Inner, id: &ContainerId, record: &EditRecord) -> Result<(), String> {
     (inner.edit_records.save(id, record))
-        .map_err(|error| format!("failed to write the container's device and module record: {error}"))
+        .map_err(|error| format!("failed to write the record of the container's devices and isolator modules: {error}"))
 }

@@ -367,7 +367,9 @@ fn open_terminal(target: &Container, multiplexer: &str, uid: u32) -> io::Result<
     let terminal = rustix::fs::openat2(&root, multiplexer, flags, Mode::empty(), resolve_flags)?;
     let device = rustix::fs::fstat(&terminal)?.st_rdev;
     if (rustix::fs::major(device), rustix::fs::minor(device)) != PTMX {
-        return Err(io::Error::other(format!("the container has no /{multiplexer}")));
+        return Err(io::Error::other(format!(
+            "cannot allocate a terminal: /{multiplexer} in the container is not the pseudoterminal multiplexer"
+        )));
     }
     rustix::pty::unlockpt(&terminal)?;
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;

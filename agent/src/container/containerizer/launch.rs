@@ -2,7 +2,7 @@
 //! supervisor's report.
 //!
 //! The *launch plan* is the list of steps (mounts, user switch, seccomp filter and so on) that run before the program
-//! is executed. The *starter* is a resident process that forks one *supervisor* for each container. The supervisor
+//! is executed. The *starter* is a fork server that creates one *supervisor* for each container. The supervisor
 //! executes the plan and reports the result on a pipe.
 
 use std::ffi::CString;

@@ -1,4 +1,4 @@
-//! The starter: a resident process that forks the supervisor process of every container, and exits with the agent.
+//! The starter: a fork server that creates the supervisor process of every container, and exits with the agent.
 //!
 //! The agent sends the starter a request with a *launch plan* (the steps that set up a container) and a pipe, on which
 //! the new supervisor reports its result.

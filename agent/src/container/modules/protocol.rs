@@ -122,7 +122,7 @@ fn validate_resource(name: &str, supply: &Supply) -> Result<(), String> {
     let is_id = |id: &str| id.len() <= NAME_BYTES_MAX && cdi::is_device_name(id);
     if !name.split('/').all(is_id) || name.contains(':') || name.len() > NAME_BYTES_MAX {
         return Err(format!(
-            "expected up to {NAME_BYTES_MAX} letters and digits, with _-./ between them"
+            "invalid resource name: expected up to {NAME_BYTES_MAX} letters and digits, with _-./ between them"
         ));
     }
     if BUILT_IN_RESOURCES.contains(&name) {
@@ -132,7 +132,9 @@ fn validate_resource(name: &str, supply: &Supply) -> Result<(), String> {
         Supply::Amount(_) if name == "gpus" => Err("expected a list of units".into()),
         Supply::Amount(amount) if !(0.0..=AMOUNT_MAX).contains(amount) => Err("expected 0 to 1e12".into()),
         Supply::Amount(_) => Ok(()),
-        Supply::Units(ids) if ids.len() > UNITS_MAX => Err(format!("at most {UNITS_MAX} units are accepted")),
+        Supply::Units(ids) if ids.len() > UNITS_MAX => {
+            Err(format!("too many device IDs: at most {UNITS_MAX} units are accepted"))
+        }
         Supply::Units(ids) => {
             let mut seen = BTreeSet::new();
             match ids.iter().find(|id| !is_id(id) || !seen.insert(*id)) {

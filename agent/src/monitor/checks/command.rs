@@ -18,7 +18,7 @@ pub(super) async fn probe(
     match (exit.code, exit.signal) {
         (Some(0), _) => Ok((ProbeOutcome::ExitCode(0), String::new())),
         (Some(code), _) => Ok((ProbeOutcome::ExitCode(code), format!("exited with code {code}"))),
-        (None, Some(signal)) => Err(format!("ended by signal {signal}")),
+        (None, Some(signal)) => Err(format!("the check command was terminated by signal {signal}")),
         (None, None) => Err("the check command was terminated with its container".into()),
     }
 }

@@ -368,7 +368,11 @@ fn repair_if_needed(image: &Path) -> io::Result<()> {
         return Ok(());
     }
     if let Err(error) = run(tool("e2fsck").arg("-p").arg(image), &[0, 1]) {
-        tracing::error!(image = %image.display(), %error, "the file system of a volume is damaged");
+        tracing::error!(
+            image = %image.display(),
+            %error,
+            "the file system of a volume is damaged, and e2fsck failed to repair it"
+        );
     }
     Ok(())
 }

@@ -164,7 +164,7 @@ fn relative(name: &str) -> Result<PathBuf, String> {
         Ok(path.to_owned())
     } else {
         Err(format!(
-            "`{}` is not a relative path without `..`, with names of 1 to 255 bytes",
+            "`{}` is not a valid path; accepted: a relative path without `..`, whose components have 1 to 255 bytes",
             name.chars().take(200).collect::<String>().escape_debug()
         ))
     }

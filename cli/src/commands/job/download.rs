@@ -89,7 +89,7 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
         (0, 0) => Ok(()),
         (0, _) => Err(Failure::failed("the download is incomplete")),
         _ => Err(Failure::failed(format!(
-            "the download is incomplete: {incomplete} of the selected tasks did not succeed, or not yet"
+            "the download is incomplete: {incomplete} of the selected tasks did not succeed or have not finished"
         ))),
     }
 }

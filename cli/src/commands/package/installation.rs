@@ -69,7 +69,8 @@ impl Installation {
         }
         let services: Vec<_> = roles().map(|(id, role)| format!("{id} in {role}")).collect();
         Err(Failure::rejected(format!(
-            "services of several roles claim to be part of `{}`: {}; stop the foreign ones, or use a token for one role",
+            "services of several roles claim to be part of `{}`: {}; stop those that do not belong to this \
+             installation, or use a token that is limited to one role",
             self.name,
             services.join(", ")
         )))

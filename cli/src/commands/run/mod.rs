@@ -344,13 +344,13 @@ struct Run<'a> {
     /// Where the task was launched.
     location: Option<TaskLocation>,
     archive: Option<Archive>,
-    /// The task that sends the archive.
+    /// The Tokio task that sends the archive.
     transfers: JoinSet<Result<(), UploadError>>,
     raw_terminal: Option<RawTerminal>,
     is_following: bool,
     /// The tasks that copy stdout and stderr.
     streams: JoinSet<Result<CopyResult, WriteError>>,
-    /// The task that forwards standard input.
+    /// The Tokio task that forwards standard input.
     input: JoinSet<Result<(), Failure>>,
     has_ended: watch::Sender<bool>,
     outcome: Outcome,

@@ -126,7 +126,7 @@ impl OutputStream {
 
     /// Copies until the container has ended, and prints a message for each loss.
     pub(super) async fn copy(self) -> Result<CopyResult, WriteError> {
-        // A separate task, because the lease must be renewed while a write blocks. Dropping the set aborts it.
+        // A separate Tokio task, because the lease must be renewed while a write blocks. Dropping the set aborts it.
         let mut acknowledger = JoinSet::new();
         acknowledger.spawn(self.clone().acknowledge());
         let (stream, address) = (self.stream, &self.endpoint.address);

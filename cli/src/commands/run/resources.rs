@@ -102,7 +102,7 @@ fn mebibytes(text: &str) -> Result<f64, String> {
 fn resource(text: &str) -> Result<(String, f64), String> {
     let (name, value) = name_and_value(text)?;
     let amount = match name.as_str() {
-        "cpus" | "mem" | "gpus" => return Err(format!("use --{name}")),
+        "cpus" | "mem" | "gpus" => return Err(format!("this resource has its own flag; use --{name}")),
         "ports" => return Err("use --port or --publish".into()),
         _ if !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c)) => {
             return Err("expected a name of letters, digits and `_-./`".into());

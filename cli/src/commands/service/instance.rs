@@ -42,7 +42,9 @@ pub(super) async fn restart(client: &SchedulerClient, id: &str, index: u32, args
 pub(super) async fn replace(client: &SchedulerClient, args: &ReplaceArgs) -> Result<(), Failure> {
     let id = &args.instance.service;
     let Some(index) = args.instance.index else {
-        return Err(Failure::usage(format!("name one instance, such as {id}.0")));
+        return Err(Failure::usage(format!(
+            "the instance index is missing; name one instance, such as {id}.0"
+        )));
     };
     let route = route(id, index, "replace", args.destroy_volumes, &args.change);
     if args.cancel {
@@ -77,7 +79,8 @@ async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args:
         if started.elapsed() >= Duration::from_secs(seconds) {
             let why: String = wait_reasons(&service).iter().map(|why| format!("; {why}")).collect();
             return Err(Failure::failed(format!(
-                "{id}.{index}: not done after {seconds} s, and the request stays in effect{why}"
+                "{id}.{index}: timed out after {seconds} s waiting for the new task to be ready; the request stays in \
+                 effect{why}"
             )));
         }
         tokio::time::sleep(INTERVAL).await;

@@ -97,8 +97,8 @@ fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
         .chain(failure)
 }
 
-/// Returns the last committed epoch, which is the number of the job's last completed snapshot. A job that has read all
-/// its input reports `u64::MAX`, for which this function returns 0.
+/// Returns the last committed epoch, which is the sequence number of the job's last completed snapshot. A job that has
+/// read all its input reports `u64::MAX`, for which this function returns 0.
 fn epoch(job: &JobStatus) -> u64 {
     if job.committed == u64::MAX { 0 } else { job.committed }
 }

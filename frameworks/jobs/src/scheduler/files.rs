@@ -74,7 +74,11 @@ impl Jobs {
                 Err(error @ UploadError::Rejected(_)) => error.to_string(),
                 // The agent repeats its request, and fails the task after a timeout.
                 Err(error) => {
-                    tracing::warn!(%task_id, %error, "failed to deliver an upload");
+                    tracing::warn!(
+                        %task_id,
+                        %error,
+                        "failed to send the job's --upload archive to the agent, which will request it again"
+                    );
                     continue;
                 }
             };

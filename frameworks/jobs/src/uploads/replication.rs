@@ -54,7 +54,10 @@ pub(crate) async fn run(uploads: Arc<Uploads>, masters: Masters, namespace: Stri
         }
         let error = result.err().map(|error| format!("{error:#}"));
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
-            tracing::warn!(error, "failed to synchronize the uploads");
+            tracing::warn!(
+                error,
+                "failed to replicate --upload archives between schedulers, or to delete expired ones"
+            );
         }
         last_error = error;
     }

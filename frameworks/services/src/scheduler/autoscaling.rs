@@ -72,7 +72,11 @@ impl Services {
             status.reason = format!("failed to store the change to {to} instances; retrying");
             if !self.step_down_if_fenced(context, &error) {
                 let error = &error as &dyn std::error::Error;
-                tracing::warn!(service = id, error, "failed to store the number of instances");
+                tracing::warn!(
+                    service = id,
+                    error,
+                    "failed to store the autoscaler's new instance count; retrying"
+                );
             }
             return;
         }

@@ -155,7 +155,7 @@ impl Services {
         reason: String,
         is_rollback: bool,
     ) {
-        tracing::warn!(service = id, reason, "update failed");
+        tracing::warn!(service = id, reason, "service update failed");
         context.report("update-failed", &id, &reason);
         let versions = self.versions.get(&id);
         let policy = versions.map(|versions| versions.current.spec.update.on_failure);

@@ -132,7 +132,7 @@ pub enum ChangeError {
     #[error("{0}")]
     Forbidden(String),
     /// The masters did not return the framework's user or the version of a secret, so the change cannot be checked.
-    #[error("failed to check the change because the masters did not respond; try again")]
+    #[error("failed to validate the change to the service because the masters did not respond; try again")]
     NoMaster,
     /// A concurrent change came first.
     #[error("`{id}` is at version {found}, not {expected}: it was changed concurrently")]

@@ -345,7 +345,7 @@ impl Services {
                 volume_set,
                 state = state.as_str_name(),
                 message = status.message(),
-                "failed to destroy volumes"
+                "failed to destroy the persistent volumes of an instance"
             ),
         }
     }

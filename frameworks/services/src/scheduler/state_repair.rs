@@ -24,7 +24,10 @@ impl Services {
             && !self.step_down_if_fenced(context, &error)
         {
             let error = &error as &dyn std::error::Error;
-            tracing::error!(error, "failed to check whether the masters have lost state");
+            tracing::error!(
+                error,
+                "failed to check for and repair state that the masters lost in a restore from backup"
+            );
         }
     }
 }

@@ -75,7 +75,8 @@ impl Services {
             } else {
                 tracing::warn!(
                     task_id,
-                    "the agent did not acknowledge the stop reason; killing the task, so `before_stop` may run without it"
+                    "the agent did not acknowledge the stop reason; killing the task anyway, so `before_stop` may not \
+                     receive the reason"
                 );
                 send_kill(context, task_id, pending.grace_ms);
             }

@@ -332,7 +332,7 @@ fn shell_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
     }
 }
 
-/// The number of the port that a probe names. Validation has ensured that the port exists.
+/// The port number for the port name in a probe. Validation has ensured that the port exists.
 fn probed_port(probe: &Probe, context: &InstanceContext<'_>) -> u32 {
     let port = context
         .ports

@@ -23,7 +23,8 @@ use crate::sql::{self, PlannerVersion};
 use crate::state::manifest::{Manifest, Report, SnapshotCollector};
 use crate::state::store::{Store, StoreError};
 
-/// The extensions of a job's marker files: the path of its latest snapshot, and the number of its latest attempt.
+/// The extensions of a job's marker files: the path of its latest snapshot, and the sequence number of its latest
+/// attempt.
 const CURRENT_MARKER: &str = "current";
 const ATTEMPT_MARKER: &str = "attempt";
 

@@ -95,7 +95,7 @@ pub struct Streaming {
     pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) worker_summaries: monitors::WorkerSummaries,
     pub(super) cleanups: Vec<Cleanup>,
-    /// The background tasks that watch the keys that workers write in the masters' state.
+    /// The Tokio tasks that watch the keys that workers write in the masters' state.
     watches: Monitor,
     catalogue: watch::Sender<Arc<Catalogue>>,
     /// The offers that the scheduler holds until they suffice for a whole job.
@@ -224,7 +224,7 @@ impl Streaming {
                         tracing::warn!(
                             job = name,
                             agent_id,
-                            "agent is unresponsive; placing jobs elsewhere for a while"
+                            "agent is unresponsive; temporarily placing jobs on other agents"
                         );
                         self.silent_agents.exclude(now, &agent_id);
                     }

@@ -8,7 +8,7 @@
 //! | [`job`], [`failures`], [`scaling`] | pure: the job state machine, restarts and autoscaling |
 //! | [`silence`], [`shortfall`] | pure: unresponsive agents; reasons why a job cannot be placed |
 //! | `task_updates`, `worker` | status updates; worker tasks and the client of worker 0 |
-//! | `event_loop`, `launching`, `supervision`, `monitors`, `change` | the SDK event loop and its background tasks |
+//! | `event_loop`, `launching`, `supervision`, `monitors`, `change` | the SDK event loop and its Tokio tasks |
 //! | `cleanup` | tasks that end the transactions of cancelled and failed jobs |
 //! | `permissions`, `roles`, `redact` | authorization, framework roles and redaction |
 //! | `store` | persistent state |

@@ -21,7 +21,7 @@ use crate::assignment::SNAPSHOT_PREFIX;
 use crate::report::Phase;
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
-/// The latest metrics of each job's workers, by job name, with the number of the job's attempt (execution).
+/// The latest metrics of each job's workers, by job name, with the sequence number of the job's attempt (execution).
 pub(super) type WorkerSummaries = Arc<Mutex<BTreeMap<String, (u64, Vec<WorkerSummary>)>>>;
 
 /// The prefixes of the keys that workers write: the entry that names a job's committed snapshot, and the job's last
@@ -40,7 +40,7 @@ const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before a failed watch is retried.
 const WATCH_RETRY: Duration = Duration::from_secs(1);
 
-/// Background tasks that are aborted on drop.
+/// Tokio tasks that are aborted on drop.
 pub(super) type Monitor = JoinSet<()>;
 
 /// Watches the keys that workers write in the masters' state, and sends each change to the scheduler's event loop.

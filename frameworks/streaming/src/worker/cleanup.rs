@@ -24,12 +24,15 @@ pub(super) fn run(assignment: &Assignment, build: impl Fn() -> Result<Graph, Str
             Ok(Err(error @ (ConnectError::Again { .. } | ConnectError::Busy))) if Instant::now() < deadline => {
                 tracing::warn!(
                     error = with_causes(&error),
-                    "failed to end the job's transactions; retrying"
+                    "failed to commit or abort the open transactions of the job's sinks; retrying"
                 );
                 thread::sleep(BACKOFF);
             }
             Ok(Err(error)) => {
-                tracing::error!(error = with_causes(&error), "failed to end the job's transactions");
+                tracing::error!(
+                    error = with_causes(&error),
+                    "failed to commit or abort the open transactions of the job's sinks"
+                );
                 return Exit::Fault;
             }
             Err(error) => {

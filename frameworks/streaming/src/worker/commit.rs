@@ -211,7 +211,7 @@ impl Committer {
         }
     }
 
-    /// Handles a conflict, which has one of three causes: an earlier write of this task whose response was lost, a
+    /// Handles a conflict, which has one of three causes: an earlier write of this committer whose response was lost, a
     /// change of the savepoints, or a newer attempt.
     fn handle_conflict(&mut self, present: Option<Entry>) -> Result<(), CommitError> {
         let entry = present.ok_or_else(|| CommitError::Fenced("the job was removed".to_owned()))?;

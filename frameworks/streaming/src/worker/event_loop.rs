@@ -1,5 +1,5 @@
-//! The event loop of a worker: handles events from the dataflow, the other workers and the committer (the task that
-//! records snapshots at the masters), and decides when to exit.
+//! The event loop of a worker: handles events from the dataflow, the other workers and the committer (the Tokio task
+//! that records snapshots at the masters), and decides when to exit.
 //!
 //! A snapshot is taken at the end of each *epoch*. The dataflow passes its snapshot to the writer thread, which stores
 //! it and reports to this loop. The loop forwards the report over the control connection to worker 0, whose committer
@@ -293,7 +293,7 @@ impl EventLoop {
                 return Err(Shutdown::fatal(Exit::Fenced, why));
             }
             Input::Fenced(why) => {
-                tracing::warn!(why, "fenced; exiting");
+                tracing::warn!(why, "this worker is fenced and may no longer commit snapshots; exiting");
                 return Err(Exit::Fenced.into());
             }
             Input::StoreNotShared(why) => return Err(Shutdown::fatal(Exit::Usage, why)),
@@ -342,7 +342,7 @@ impl EventLoop {
         };
         let worker = self.assignment.index;
         let problem = self.problems.entry(place.clone()).or_insert_with(|| {
-            tracing::warn!(place, problem = text, "problem reported");
+            tracing::warn!(place, problem = text, "a component of the job reported a problem");
             WorkerProblem {
                 worker,
                 place,

@@ -1,6 +1,5 @@
-//! The state that only worker 0, the leader of a job's workers, has: the snapshot coordinator, the metrics of all
-//! workers, and the channel to the *committer*, the task that commits snapshots. An *epoch* is the interval between two
-//! snapshots.
+//! The state of a job's lead worker (worker 0). The leader coordinates snapshots, collects the metrics of all workers,
+//! and sends completed snapshots to the *committer*, a Tokio task. An *epoch* is the interval between two snapshots.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -180,7 +180,11 @@ fn try_restore(
     if *index == 0 {
         match store.protect(job) {
             Err(error) if is_permanent(&error) => return Err(error),
-            Err(error) => tracing::warn!(error = with_causes(&error), "failed to make older snapshots private"),
+            Err(error) => tracing::warn!(
+                error = with_causes(&error),
+                "failed to restrict the file permissions of the job's existing snapshots; other users may be able to \
+                 read them"
+            ),
             Ok(()) => {}
         }
     }

@@ -465,7 +465,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     for (number, copy) in &optimistic.copies {
         let Some(offer) = allocation.offers.get(&copy.offer) else {
             return Err(format!(
-                "offer {number:?} is an optimistic copy of an offer that has ended"
+                "optimistic offer {number:?} is outstanding, but the original offer that it copies no longer exists"
             ));
         };
         let indexed = optimistic

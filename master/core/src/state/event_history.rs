@@ -42,7 +42,7 @@ impl EventHistory {
         }
     }
 
-    /// Returns the number of the latest event.
+    /// Returns the sequence number of the latest event.
     pub(crate) fn last(&self) -> u64 {
         self.events.back().map_or(0, |(index, _)| *index)
     }

@@ -415,7 +415,7 @@ fn an_agent_that_has_a_certificate_is_one_machine() {
            a1 <- rejected: agent m1-A0001 is bound to a certificate, but this machine presented none: empty the work directory to join as a new agent
            close a1
          > 3ms a1 registers cert=c1 boot=b2
-           a1 <- rejected: this is a copy of agent m1-A0001, which runs at a1:5051: empty the work directory to join as a new agent
+           a1 <- rejected: this agent's work directory is a copy of agent m1-A0001, which runs at a1:5051: empty the work directory to join as a new agent
            close a1
          > 4ms a1 registers cert=c1 boot=b1
            close a1

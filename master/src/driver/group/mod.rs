@@ -42,7 +42,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The bit that distinguishes the driver's proposal numbers from the core's.
 const DRIVER_PROPOSAL_BIT: u64 = 1 << 63;
 
-/// Returns the number of a proposal if the driver made it.
+/// Returns the sequence number of a proposal if the driver made it.
 pub(super) fn driver_proposal_number(proposal: u64) -> Option<u64> {
     (proposal & DRIVER_PROPOSAL_BIT != 0).then_some(proposal & !DRIVER_PROPOSAL_BIT)
 }

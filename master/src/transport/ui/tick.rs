@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// The number of a tick.
+/// The sequence number of a tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tick(u64);
 

@@ -63,7 +63,7 @@ async fn nobody_else_registers_as_an_agent_that_has_a_certificate() -> anyhow::R
     let copied = proffer_identity::Credential::from_pem(&std::fs::read_to_string(certificate)?)?;
     let refused = message(register(channel(&address, &authority, &copied).await?, info).await?)?;
     ensure!(
-        refused.contains("this is a copy of agent") && refused.contains("127.0.0.1"),
+        refused.contains("this agent's work directory is a copy of agent") && refused.contains("127.0.0.1"),
         "{refused}"
     );
 

@@ -172,7 +172,7 @@ fn lost_attempts(teams: &Teams) -> anyhow::Result<Lost> {
     let mut task_ids = BTreeSet::new();
     for scheduler in &teams.schedulers {
         let log = std::fs::read_to_string(scheduler.log_file())?;
-        for line in log.lines().filter(|line| line.contains("an attempt was lost")) {
+        for line in log.lines().filter(|line| line.contains("a task attempt was lost")) {
             let (_, rest) = line.split_once("task_id=").context("a task id")?;
             task_ids.extend(rest.split(' ').next().map(|id| id.trim_matches('"').to_owned()));
         }

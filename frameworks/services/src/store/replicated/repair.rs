@@ -74,7 +74,8 @@ impl Replicated {
         if lost > 0 {
             tracing::warn!(
                 entries = lost,
-                "the masters were restored from an older backup; stored the scheduler's missing state again"
+                "the masters were restored from an older backup; the scheduler rewrote the state that the backup \
+                 lacked"
             );
             for (id, restarts) in &self.written.restarts {
                 self.write_behind.put(format!("{RESTARTS}{id}"), encode(restarts));

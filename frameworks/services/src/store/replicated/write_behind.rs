@@ -21,7 +21,7 @@ enum Command {
 }
 
 impl WriteBehind {
-    /// Spawns the writer task, which still drains the queue after the `WriteBehind` is dropped.
+    /// Spawns the writer, a Tokio task that still drains the queue after the `WriteBehind` is dropped.
     pub(super) fn start(state: State, fence: Fence) -> Self {
         let (sender, mut commands) = mpsc::unbounded_channel();
         tokio::spawn(async move {

@@ -11,7 +11,7 @@ use crate::batch::RecordBatch;
 pub struct SinkContext {
     /// The job's [id](crate::job_id) without its secret part, so that it can appear in output.
     pub job: String,
-    /// The number of the attempt.
+    /// The sequence number of the attempt.
     pub attempt: u64,
     /// The sink's name within the job.
     pub sink: String,

@@ -18,8 +18,8 @@ use crate::{job_id, key};
 /// Commits the pending transactions of the job's newest committed snapshot and aborts all others, in each sink that
 /// [needs cleanup](crate::connect::Sink::needs_cleanup). The job can resume from the snapshot afterwards.
 ///
-/// `attempt` must be greater than the number of the job's last attempt (run of its workers). The workers of that
-/// attempt must be unable to commit another snapshot.
+/// `attempt` must be greater than the sequence number of the job's last attempt (run of its workers). The workers of
+/// that attempt must be unable to commit another snapshot.
 ///
 /// # Errors
 /// The first error, after all sinks were tried. It is [`ConnectError::Again`] if a retry may succeed.

@@ -30,7 +30,7 @@ pub(super) struct WorkerContext {
     /// The backpressure gates of the asynchronous operators downstream. Each vertex has its own list, and pauses while
     /// any of its gates is closed.
     pub(super) gates: Vec<Rc<Gate>>,
-    /// The current epoch: the number of the interval between two snapshots. Sources stamp new rows with it.
+    /// The current epoch: the sequence number of the interval between two snapshots. Sources stamp new rows with it.
     pub(super) epoch: Rc<Cell<u64>>,
     pub(super) read_limit: Rc<Cell<ReadLimit>>,
     pub(super) restore: Rc<Restore>,

@@ -73,7 +73,7 @@ pub use crate::state::{LAST, Restore, WrittenEpoch, WrittenPart};
 pub struct Settings {
     /// The job's id.
     pub job: String,
-    /// The number of this run of the job's workers. It increases with each restart.
+    /// The sequence number of this run of the job's workers. It increases with each restart.
     pub attempt: u64,
     /// The length of an epoch, which is the snapshot interval.
     pub epoch: Duration,

@@ -10,11 +10,11 @@ use super::watermark::Trigger;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SourceDependencies {
     pub(super) name: String,
-    /// The numbers of the sources of lookup tables that must be loaded before this source starts.
+    /// The indexes of the sources of lookup tables that must be loaded before this source starts.
     pub(super) tables: BTreeSet<usize>,
     /// True if this source is a lookup table that another source waits for.
     pub(super) is_awaited: bool,
-    /// The numbers of the other sources with event time that feed a stateful operator together with this one.
+    /// The indexes of the other sources with event time that feed a stateful operator together with this one.
     pub(super) co_inputs: BTreeSet<usize>,
     /// The watermark advances at which downstream operators emit results. They are used to diagnose a stalled
     /// watermark.

@@ -332,7 +332,12 @@ impl Stage {
         }
         for Warning { reason, rows, first } in output.warnings.drain(..) {
             self.shared.dropped_rows.borrow_mut().add(&self.name, reason, rows, || {
-                tracing::warn!(step = self.name, reason, first, "rows were not fully processed");
+                tracing::warn!(
+                    step = self.name,
+                    reason,
+                    first,
+                    "an operator skipped rows or emitted incomplete rows"
+                );
                 first
             });
         }

@@ -60,7 +60,7 @@ impl Inputs {
 
 impl Input {
     fn new(outlet: &Outlet, features: &[Field], range: Range<usize>) -> Result<Input, String> {
-        let input = format!("its input `{}` is {}", outlet.name(), outlet.dtype());
+        let input = format!("the model's input `{}` is {}", outlet.name(), outlet.dtype());
         let ValueType::Tensor { ty, shape, .. } = outlet.dtype() else {
             return Err(format!(
                 "{input}, which is not supported; export the model with tensors as inputs"

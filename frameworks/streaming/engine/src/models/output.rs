@@ -47,11 +47,11 @@ impl Output {
     fn check_width(&self, width: usize) -> Result<(), String> {
         match self.class_index {
             Some(index) if index >= width => Err(format!(
-                "its output `{}` has {width} values for each row, so class_index must be less than {width}",
+                "the model's output `{}` has {width} values for each row, so class_index must be less than {width}",
                 self.name
             )),
             None if width != 1 && !self.returns.is_nested() => Err(format!(
-                "its output `{}` has {width} values for each row; select one with the option `class_index`, or \
+                "the model's output `{}` has {width} values for each row; select one with the option `class_index`, or \
                  declare RETURNS ARRAY<DOUBLE>",
                 self.name
             )),
@@ -67,7 +67,7 @@ impl Output {
                 let (found_rows, values) = doubles(value)?;
                 if found_rows != rows {
                     return Err(format!(
-                        "its output `{}` has {found_rows} rows; expected {rows}, one per input row",
+                        "the model's output `{}` has {found_rows} rows; expected {rows}, one per input row",
                         self.name
                     )
                     .into());

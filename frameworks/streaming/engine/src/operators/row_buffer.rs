@@ -13,20 +13,20 @@ const SMALL_BATCH_ROWS: usize = 1_024;
 /// [`RowBuffer::merge`] copies at most this many bytes, so that the 32-bit offsets of a string column cannot overflow.
 const MERGED_BYTES_MAX: usize = 256 << 20;
 
-/// Rows with consecutive numbers, stored in chunks.
+/// Rows, stored in chunks. Rows and chunks have consecutive indexes, which stay valid when older chunks are dropped.
 #[derive(Debug, Default)]
 pub(crate) struct RowBuffer {
     chunks: VecDeque<Chunk>,
     /// The number of chunks that were dropped from the front.
     dropped: u32,
-    /// The number of the next row.
+    /// The index of the next row.
     end: u32,
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct Chunk {
-    /// The number of its first row.
+    /// The index of its first row.
     start: u32,
     batch: RecordBatch,
     bytes: usize,
@@ -43,7 +43,7 @@ impl Chunk {
 }
 
 impl RowBuffer {
-    /// Creates an empty buffer whose first row gets the number `start`.
+    /// Creates an empty buffer whose first row gets the index `start`.
     pub(crate) fn new(start: u32) -> RowBuffer {
         RowBuffer {
             end: start,
@@ -60,7 +60,7 @@ impl RowBuffer {
         self.bytes + self.chunks.capacity() * size_of::<Chunk>()
     }
 
-    /// Appends rows. Returns the number of the chunk that holds them, and the number of that chunk's first row. The
+    /// Appends rows. Returns the index of the chunk that holds them, and the index of that chunk's first row. The
     /// chunk can start with earlier rows, if small batches were concatenated.
     pub(crate) fn push(&mut self, batch: RecordBatch) -> (u32, u32) {
         let rows = batch.num_rows() as u32;
@@ -84,7 +84,7 @@ impl RowBuffer {
         (self.dropped + last as u32, self.chunks[last].start)
     }
 
-    /// Concatenates all rows into one chunk, which speeds up reading rows by number. Returns that chunk's number, or
+    /// Concatenates all rows into one chunk, which speeds up reading rows by index. Returns that chunk's index, or
     /// `None` if the buffer is empty or too large.
     pub(crate) fn merge(&mut self) -> Option<u32> {
         let first = self.chunks.front().filter(|_| self.bytes <= MERGED_BYTES_MAX)?;
@@ -116,7 +116,7 @@ impl RowBuffer {
         }
     }
 
-    /// The rows from `row` on, in batches, each with the number of its first row.
+    /// The rows from `row` on, in batches, each with the index of its first row.
     pub(crate) fn batches_from(&self, row: u32) -> impl Iterator<Item = (u32, RecordBatch)> + '_ {
         self.chunks.iter().filter_map(move |chunk| {
             let skipped = row.saturating_sub(chunk.start) as usize;
@@ -131,7 +131,7 @@ impl RowBuffer {
         self.dropped + next_chunk as u32 - 1
     }
 
-    /// Gathers the columns of `rows`, given as (chunk, row number). It must not be empty.
+    /// Gathers the columns of `rows`, given as (chunk index, row index). It must not be empty.
     pub(crate) fn columns(&self, rows: &[(u32, u32)]) -> Vec<ArrayRef> {
         let chunks = rows.iter().map(|(chunk, _)| (chunk - self.dropped) as usize);
         let (first, last) = chunks.fold((usize::MAX, 0), |(first, last), chunk| {

@@ -12,7 +12,7 @@ const RECORDS_MAX: usize = 2_000;
 /// The maximum number of title lines before the header.
 const TITLE_LINES_MAX: usize = 20;
 
-/// A record, with the 0-based number of its first line.
+/// A record, with the 0-based index of its first line.
 struct Record {
     line: usize,
     fields: Vec<String>,

@@ -89,7 +89,7 @@ impl Frame {
 /// A window function.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum OverFunction {
-    /// The number of the row, from 1.
+    /// The row number, from 1.
     Number,
     /// The rank: one more than the number of rows before the row's peers.
     Rank,

@@ -236,7 +236,7 @@ fn group_by_all_keys(select: &Select, relation: &Relation) -> Vec<Expr> {
     plain.filter(|key| uses(key, |_| true)).collect()
 }
 
-/// A key: an expression over the columns, or the name or number of a selected one.
+/// A key: an expression over the columns, or the name or position of a selected one.
 fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanError> {
     let index = match ast {
         Ast::Identifier(name) => {

@@ -200,7 +200,7 @@ impl Store {
                 let options = GetOptions::new().with_range(Some(range));
                 let object = self.objects.get_opts(&Path::from(&*path), options).await?;
                 let mut chunks = match self.directory {
-                    // Read a file in one piece: its stream has small chunks, each read by a separate task.
+                    // Read a file in one piece: its stream has small chunks, each read by a separate Tokio task.
                     Some(_) => stream::once(object.bytes()).boxed(),
                     None => object.into_stream(),
                 };

@@ -283,7 +283,7 @@ fn records_that_expand_without_bound_are_rejected() {
     let error = WriterSchema::compile("PROTOBUF", &nested, &[]).format().unwrap_err();
     assert_eq!(
         error.to_string(),
-        "invalid Protobuf schema: it is nested more than 32 levels deep"
+        "invalid Protobuf schema: the schema is nested more than 32 levels deep"
     );
 }
 

@@ -891,7 +891,10 @@ impl HierarchicalAllocator {
                 .for_agent(slot)
                 .collect_filtered_roles(&agent.free, &mut filtered_by);
             if agent.filter_cache_valid && !filtered_by.iter().eq(agent.filtered_by.iter()) {
-                return Err(format!("the cached offer filters of {slot:?} are stale"));
+                return Err(format!(
+                    "the cached set of roles that have an offer filter on agent {slot:?} differs from the recomputed \
+                     set"
+                ));
             }
         }
         if available != self.available {

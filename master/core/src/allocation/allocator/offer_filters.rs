@@ -325,11 +325,16 @@ impl OfferFilters {
                 .earliest_expiry
                 .is_some_and(|earliest_expiry| !self.expiries.contains(&(earliest_expiry, agent)))
             {
-                return Err(format!("offer filters of {agent:?} have no scheduled expiry"));
+                return Err(format!(
+                    "the offer filters of agent {agent:?} have an expiry time that is missing from the expiry queue"
+                ));
             }
             for group in &for_agent.groups {
                 if group.framework_roles.len() != group.until.len() {
-                    return Err(format!("offer filters of {agent:?}: role and expiry counts differ"));
+                    return Err(format!(
+                        "an offer filter group of agent {agent:?} does not have exactly one expiry time for each \
+                         framework role"
+                    ));
                 }
                 for (framework_role, _) in &group.until {
                     counts[framework_role.index()] += 1;

@@ -147,7 +147,7 @@ impl Gangs {
         for gang in self.waiting.values() {
             if gang.held_count() >= gang.minimum {
                 return Err(format!(
-                    "gang {} is waiting although enough members are placed",
+                    "gang {} is still waiting, although its minimum number of members have resources",
                     gang.id
                 ));
             }
@@ -158,14 +158,22 @@ impl Gangs {
                     .get(number)
                     .filter(|withheld| withheld.agent == *agent)
                 else {
-                    return Err(format!("gang {} refers to resources that are not held for it", gang.id));
+                    return Err(format!(
+                        "gang {} lists resources as withheld from offers on an agent, but the allocator has no such \
+                         record",
+                        gang.id
+                    ));
                 };
                 let placements = gang
                     .placements()
                     .filter(|placement| placement.agent == *agent && placement.held);
                 let used: Resources = placements.map(|placement| &placement.resources).sum();
                 if !held.resources.contains(&used) || allocation.agents[*agent].connection().is_none() {
-                    return Err(format!("gang {} has a placement whose resources are not held", gang.id));
+                    return Err(format!(
+                        "gang {} has members placed on an agent that is disconnected, or that has too few resources \
+                         withheld from offers for them",
+                        gang.id
+                    ));
                 }
             }
             for placement in gang.placements() {

@@ -164,20 +164,23 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let backed = backing::normalize(&usage.backing);
         if !held.contains(&backed) && !allocation.revocable.preemptions.contains_key(&slot) {
             return Err(format!(
-                "agent {}: the backing of revocable resources ({backed}) exceeds their usage ({held})",
+                "agent {}: more regular resources are withheld to back revocable allocations ({backed}) than these \
+                 allocations use ({held})",
                 agent.id
             ));
         }
         let missing = held.without(&backed);
         if !backing::select_backing(&agent_usage::free(allocation, slot), &missing).is_empty() {
             return Err(format!(
-                "agent {}: the revocable allocation {missing} is not backed by withheld resources, although some are idle",
+                "agent {}: no regular resources are withheld to back the revocable allocation {missing}, although \
+                 suitable ones are free",
                 agent.id
             ));
         }
         if usage.is_lending() && !allocation.revocable.lending.contains(&slot) {
             return Err(format!(
-                "agent {} has revocable resources in use or set aside, but is missing from the `lending` index",
+                "agent {} has revocable allocations, or resources withheld to back them, but is missing from the \
+                 `lending` index",
                 agent.id
             ));
         }

@@ -60,7 +60,8 @@ impl Watches {
             let indexed = self.by_namespace.get(&watch.namespace);
             if indexed.is_some_and(|streams| streams.contains(stream)) != watch.started {
                 return Err(format!(
-                    "the namespace index of framework state watches disagrees with the watch on {stream}"
+                    "the framework state watch on stream {stream} has started but is not in the namespace index, or is \
+                     indexed but has not started"
                 ));
             }
         }

@@ -57,7 +57,8 @@ fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> R
     let attached = agent.filter(|agent| agent.connection().is_some());
     match attached.map(|agent| (agent, &agent.boot_id, &registration.register.boot_id)) {
         Some((agent, Some(attached_boot), Some(new_boot))) if attached_boot != new_boot => Err(format!(
-            "this is a copy of agent {id}, which runs at {}: empty the work directory to join as a new agent",
+            "this agent's work directory is a copy of agent {id}, which runs at {}: empty the work directory to join \
+             as a new agent",
             agent.address
         )),
         _ => Ok(()),

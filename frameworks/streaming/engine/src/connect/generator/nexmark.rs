@@ -222,12 +222,12 @@ fn unknown_column(name: &str, valid_names: &str) -> OptionError {
     OptionError::new(name, format!("one of the columns of this Nexmark table: {valid_names}"))
 }
 
-/// The number of the last person that exists at an event, from 0.
+/// The index of the last person that exists at an event, from 0.
 fn last_person(event: u64) -> u64 {
     event / EVENTS
 }
 
-/// The number of the last auction that exists at an event, from 0.
+/// The index of the last auction that exists at an event, from 0.
 fn last_auction(event: u64) -> u64 {
     let (round, offset) = (event / EVENTS, event % EVENTS);
     match offset {

@@ -270,7 +270,7 @@ async fn write(
 enum SlotState {
     Free,
     Open,
-    /// Carries the 1-based number of the transaction.
+    /// Carries the 1-based sequence number of the transaction.
     Prepared(u64),
     /// Committed, but the next snapshot may still list it.
     Committed,

@@ -19,9 +19,9 @@ use crate::connect::{ConnectError, Waker};
 #[derive(Debug)]
 pub(crate) struct LookupClient {
     keys: UnboundedSender<RecordBatch>,
-    /// The outcome of each attempt, with the number of the request's first key.
+    /// The outcome of each attempt, with the sequence number of the request's first key.
     attempts: UnboundedReceiver<(u64, Result<Response, ConnectError>)>,
-    /// The last error of each request that is being retried, by the number of its first key.
+    /// The last error of each request that is being retried, by the sequence number of its first key.
     errors: BTreeMap<u64, ConnectError>,
     _background: Background,
 }
@@ -29,7 +29,7 @@ pub(crate) struct LookupClient {
 /// The response for consecutive keys.
 #[derive(Debug)]
 pub(crate) struct Response {
-    /// The numbers of the keys.
+    /// The sequence numbers of the keys.
     pub(crate) keys: std::ops::Range<u64>,
     pub(crate) found: LookupResult,
 }

@@ -90,7 +90,7 @@ impl RegisteredSchema {
         let reader = self.schema.format().and_then(|found| match found == format.name() {
             true => Reader::new(&self.schema.record_type(indexes)?, columns),
             false => Err(DecodeError::new(format!(
-                "the record's schema needs format = '{found}'"
+                "the record's registered schema is of another format; reading it needs format = '{found}'"
             ))),
         });
         self.readers.truncate(CACHED_MAX - 1);

@@ -55,7 +55,7 @@ pub(in crate::format) fn read_schema_file(path: &Path) -> Result<String, String>
     let read = File::open(path).and_then(|file| file.take(SCHEMA_BYTES_MAX as u64 + 1).read_to_string(&mut text));
     match read.map_err(|error| error.to_string())? {
         ..=SCHEMA_BYTES_MAX => Ok(text),
-        _ => Err(format!("the file is larger than {} MiB", SCHEMA_BYTES_MAX >> 20)),
+        _ => Err(format!("the schema file is larger than {} MiB", SCHEMA_BYTES_MAX >> 20)),
     }
 }
 

@@ -78,7 +78,7 @@ struct Resolver {
 impl FileResolver for Resolver {
     fn open_file(&self, name: &str) -> Result<File, Error> {
         if self.opened.replace(self.opened.get() + 1) == FILES_MAX {
-            return Err(invalid(format!("it imports more than {FILES_MAX} files")));
+            return Err(invalid(format!("the schema imports more than {FILES_MAX} files")));
         }
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {
             return Ok(file);
@@ -109,7 +109,9 @@ fn parse(name: &str, source: &str) -> Result<File, Error> {
     }
     match nesting(source) <= NESTING_MAX {
         true => File::from_source(name, source),
-        false => Err(invalid(format!("it is nested more than {NESTING_MAX} levels deep"))),
+        false => Err(invalid(format!(
+            "the schema is nested more than {NESTING_MAX} levels deep"
+        ))),
     }
 }
 

@@ -1,5 +1,5 @@
 //! The accumulators for ARRAY_AGG, and for MIN and MAX of ROW, BYTES and TIME values. Both keep values in Arrow's row
-//! format, whose bytes sort like the values. A *slot* is the number of a group of the GROUP BY.
+//! format, whose bytes sort like the values. A *slot* is the index of a group of the GROUP BY.
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, ListArray};

@@ -1,4 +1,4 @@
-//! The accumulators for FIRST_VALUE, LAST_VALUE and NTH_VALUE over append-only input. A *slot* is the number of a group
+//! The accumulators for FIRST_VALUE, LAST_VALUE and NTH_VALUE over append-only input. A *slot* is the index of a group
 //! of the GROUP BY.
 
 use arrow_array::cast::AsArray;

@@ -1,5 +1,5 @@
 //! Panes. A *pane* holds the state of a GROUP BY for one *slice* of time, a span whose rows all belong to the same
-//! windows. It has a table that maps each key to a *slot* (the number of its group), and an accumulator for each
+//! windows. It has a table that maps each key to a *slot* (the index of its group), and an accumulator for each
 //! aggregate.
 
 use arrow_array::builder::BinaryBuilder;

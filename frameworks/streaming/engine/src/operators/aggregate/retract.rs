@@ -1,5 +1,5 @@
 //! Accumulators that support retractions, for aggregates over a changelog (a stream of insertions and retractions of
-//! rows). A *slot* is the number of a group of the GROUP BY.
+//! rows). A *slot* is the index of a group of the GROUP BY.
 //!
 //! Within an epoch (the interval between two snapshots), a retraction may arrive before its insertion. So counts can be
 //! negative until the epoch ends.

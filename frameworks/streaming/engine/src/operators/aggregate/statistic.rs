@@ -1,4 +1,4 @@
-//! The accumulators for mean, variance and standard deviation. A *slot* is the number of a group of the GROUP BY.
+//! The accumulators for mean, variance and standard deviation. A *slot* is the index of a group of the GROUP BY.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! GROUP BY without a window. It emits a changelog: at the end of each epoch (the interval between two snapshots), it
-//! retracts the old row and inserts the new row of every group whose result changed. A *slot* is the number of a group.
+//! retracts the old row and inserts the new row of every group whose result changed. A *slot* is the index of a group.
 //!
 //! A snapshot has one block that is common to all keys, and blocks for each key group:
 //!

@@ -1,7 +1,7 @@
 //! The hash table of one side of an append-only join.
 //!
 //! Rows are numbered in arrival order. Each bucket points to its newest row, and each row to the previous row in the
-//! bucket, which forms a chain. Old rows are evicted by advancing `first_live`, the number of the oldest row that is
+//! bucket, which forms a chain. Old rows are evicted by advancing `first_live`, the oldest row that is
 //! still stored. A chain ends at any lower number, so eviction does not have to update links.
 
 use std::cmp::Reverse;
@@ -51,7 +51,7 @@ pub(super) struct JoinBuffer {
     /// For an outer side: the expiry time of each row.
     expiry_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
     first_live: u32,
-    /// The number of the first row that has not been written to a snapshot.
+    /// The first row that has not been written to a snapshot.
     first_dirty_row: u32,
     /// Rows that an earlier snapshot stored as unmatched, and that have since found a match.
     newly_matched: Vec<u32>,
@@ -175,7 +175,7 @@ impl JoinBuffer {
         self.links[ring_index].older = std::mem::replace(&mut self.heads[slot], row);
     }
 
-    /// Appends rows with their hashes and optional event times. Returns the number of the first.
+    /// Appends rows with their hashes and optional event times. Returns the first new row number.
     pub(super) fn push(
         &mut self,
         batch: RecordBatch,

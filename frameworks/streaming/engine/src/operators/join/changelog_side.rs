@@ -67,7 +67,7 @@ impl SideRows {
         &mut self.rows[number as usize]
     }
 
-    /// The numbers of the rows of a slot.
+    /// The row numbers of a slot.
     pub(super) fn in_slot(&self, slot: u32) -> impl Iterator<Item = u32> {
         let first = self.heads.get(slot as usize).copied().unwrap_or(NONE);
         let non_empty = |number: u32| (number != NONE).then_some(number);

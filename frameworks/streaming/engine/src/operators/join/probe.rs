@@ -42,7 +42,7 @@ pub(super) struct Matcher {
     /// Pairs of key columns that must be compared, because equal hashes do not imply equal values.
     keys_to_compare: Vec<(usize, usize)>,
     condition: Option<Expr>,
-    /// For each probing row whose hash chain is not exhausted: its index in the batch, and the number of the next
+    /// For each probing row whose hash chain is not exhausted: its index in the batch, and the index of the next
     /// buffered row to test.
     candidates: Vec<(u32, u32)>,
     hash_matches: Vec<(u32, u32)>,

@@ -66,7 +66,7 @@ struct Side {
     outer: bool,
     codec: RowCodec,
     buffer: JoinBuffer,
-    /// For an outer side during a restore: maps the key group and stored number of a row to its new number.
+    /// For an outer side during a restore: maps the key group and stored row number to the new row number.
     restored_rows: HashMap<(KeyGroup, u32), u32>,
 }
 

@@ -53,7 +53,7 @@ struct Side {
 #[derive(Debug, Default)]
 struct WindowRows {
     buffer: RowBuffer,
-    /// The number of the first row that has not been written to a snapshot.
+    /// The index of the first row that has not been written to a snapshot.
     first_dirty_row: u32,
 }
 

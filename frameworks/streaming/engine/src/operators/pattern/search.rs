@@ -1,6 +1,6 @@
 //! The pattern search (MATCH_RECOGNIZE) in many partitions at once. Partitions advance in rounds, so that each
 //! condition is evaluated for a whole batch of rows or *threads* (partial matches). A *row condition* reads only a row
-//! and its predecessors, while a *match condition* depends on the partial match. A *slot* is the number of a partition.
+//! and its predecessors, while a *match condition* depends on the partial match. A *slot* is the index of a partition.
 
 use std::sync::Arc;
 

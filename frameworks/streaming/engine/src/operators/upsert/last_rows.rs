@@ -177,7 +177,7 @@ impl LastRows {
         }
     }
 
-    /// The number of the current record of a key.
+    /// The current record number of a key.
     pub(super) fn row_of(&self, slot: u32) -> Option<u32> {
         let entry = self.entries[slot as usize];
         (!entry.is_deleted).then_some(entry.record)

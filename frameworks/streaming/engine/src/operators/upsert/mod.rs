@@ -47,7 +47,7 @@ pub(crate) struct UpsertMaterializer {
     schema: SchemaRef,
     format: RowFormat,
     rows: LastRows,
-    /// The keys that changed in this epoch: the slot of each key, and the number of the record that was last emitted
+    /// The keys that changed in this epoch: the slot of each key, and the index of the record that was last emitted
     /// for it.
     pending: Vec<(u32, Option<u32>)>,
     is_pending: Vec<bool>,

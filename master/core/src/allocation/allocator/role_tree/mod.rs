@@ -482,7 +482,8 @@ impl RoleTree {
             }
             if (node.active == 1) != (self.only_active[slot.index()] != NONE_OR_MANY) {
                 return Err(format!(
-                    "role tree node {slot:?} has {} active framework roles, so its `only_active` entry is stale",
+                    "role tree node {slot:?} has {} active framework roles, but its `only_active` entry must be set if \
+                     and only if it has one",
                     node.active
                 ));
             }

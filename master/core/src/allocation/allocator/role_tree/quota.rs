@@ -306,15 +306,19 @@ impl RoleTree {
             }
             if children_need != state.children_need {
                 return Err(format!(
-                    "role tree node {slot:?} has a stale sum of its children's unmet guarantees"
+                    "role tree node {slot:?}: the cached sum of its children's unmet quota guarantees differs from the \
+                     recomputed sum"
                 ));
             }
             if state.recompute(&node.consumed) != (state.need.clone(), state.own_need.clone()) {
-                return Err(format!("role tree node {slot:?} has a stale unmet guarantee"));
+                return Err(format!(
+                    "role tree node {slot:?}: the cached unmet quota guarantee differs from the recomputed amount"
+                ));
             }
             if state.exhausted != state.is_exhausted(&node.consumed) {
                 return Err(format!(
-                    "role tree node {slot:?} has a stale flag for an exhausted quota limit"
+                    "role tree node {slot:?}: the cached `exhausted` flag disagrees with the node's consumption and \
+                     quota limit"
                 ));
             }
         }
@@ -325,11 +329,15 @@ impl RoleTree {
             let active = self.nodes[*leaf].active > 0;
             let (under_guarantee, exhausted) = self.quota_flags(framework_role, active);
             if self.under_guarantee.contains(framework_role.index()) != under_guarantee {
-                return Err(format!("{framework_role:?} has a stale flag for an unmet guarantee"));
+                return Err(format!(
+                    "framework role {framework_role:?}: the cached `under_guarantee` flag disagrees with the quota \
+                     state in the role tree"
+                ));
             }
             if self.exhausted.contains(framework_role.index()) != exhausted {
                 return Err(format!(
-                    "{framework_role:?} has a stale flag for an exhausted quota limit"
+                    "framework role {framework_role:?}: the cached `exhausted` flag disagrees with the quota state in \
+                     the role tree"
                 ));
             }
         }

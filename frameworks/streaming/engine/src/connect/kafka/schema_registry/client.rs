@@ -121,7 +121,7 @@ impl Client {
             bytes += stored.schema.len();
             if visited.len() > REFERENCES_MAX || bytes > REFERENCED_BYTES_MAX {
                 return Err(RegistryError::Permanent(format!(
-                    "its references exceed {REFERENCES_MAX} schemas or {} MiB",
+                    "the schema's references exceed {REFERENCES_MAX} schemas or {} MiB",
                     REFERENCED_BYTES_MAX >> 20
                 )));
             }

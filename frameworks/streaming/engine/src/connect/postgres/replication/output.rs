@@ -84,7 +84,7 @@ impl Output {
     }
 
     async fn push(&self, event: Event) {
-        // The task stops together with the receiver.
+        // The Tokio task stops together with the receiver.
         let _ = self.events.send(event).await;
         self.waker.wake();
     }

@@ -5,7 +5,7 @@
 //! as the data, so a handle is applied once, no matter who commits it. Writers have random ids, so a job that is run
 //! again without state never mistakes an earlier run's commits for its own.
 //!
-//! The row with an empty writer id is the sink's *fence*, and holds the number of the newest attempt. Commits lock the
+//! The row with an empty writer id is the sink's *fence*, and holds the highest attempt number. Commits lock the
 //! fence in shared mode. So a new attempt waits for the commits in progress, and later commits of old attempts are
 //! refused. Without the fence, a worker that outlives a restart from an older savepoint could overwrite newer rows.
 

@@ -1,4 +1,4 @@
-//! The task that owns a sink's connection, and runs its transactions one at a time.
+//! The Tokio task that owns a sink's connection, and runs its transactions one at a time.
 
 use std::io::Cursor;
 use std::pin::pin;

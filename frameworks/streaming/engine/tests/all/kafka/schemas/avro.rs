@@ -184,7 +184,7 @@ fn an_invalid_record_is_a_dead_letter_and_leaves_nothing_in_the_batch() {
         "orders/0 offset 6: the schema registry does not know the record's schema id",
         r#"orders/0 offset 7: expected the columns "id", "shop", "note", found "x""#,
         "orders/0 offset 8: the Avro value is not a record",
-        "orders/0 offset 9: the record's schema needs format = 'protobuf'",
+        "orders/0 offset 9: the record's registered schema is of another format; reading it needs format = 'protobuf'",
     ];
     assert_eq!(rejected, expected);
 }
