@@ -1,4 +1,4 @@
-//! A program's main loop, from start-up to SIGTERM.
+//! The main loop of a scheduler's process, from start-up to SIGTERM.
 
 use std::io::IsTerminal as _;
 use std::path::Path;

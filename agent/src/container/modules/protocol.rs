@@ -139,7 +139,7 @@ fn validate_resource(name: &str, supply: &Supply) -> Result<(), String> {
             let mut seen = BTreeSet::new();
             match ids.iter().find(|id| !is_id(id) || !seen.insert(*id)) {
                 Some(id) => Err(format!(
-                    "{id:?}: expected distinct IDs of letters and digits, with _-.: between them"
+                    "{id:?}: expected distinct IDs of letters and digits, with `_`, `-`, `.` or `:` only inside"
                 )),
                 None => Ok(()),
             }

@@ -24,7 +24,7 @@ fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a C
     }
     let is_executor = matches!(&launch.executor, Some(executor) if executor.start != Start::Task);
     let exposes_ports = || images.get(&launch.container).is_some_and(|image| image.exposes_ports());
-    if !is_executor && (!network_requires_exposed_port(launch) || exposes_ports()) {
+    if !is_executor && (!uses_host_network_unless_ports_exposed(launch) || exposes_ports()) {
         let request = networks::task_request(launch.task.container.as_deref(), &launch.task.resources);
         all_requests.extend(request.map_err(invalid)?.map(|request| (&launch.container, request)));
     }
@@ -40,7 +40,7 @@ fn requests<'a>(launch: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a C
 }
 
 /// Returns true if the task asks to stay in the host's network unless its image exposes a port.
-fn network_requires_exposed_port(launch: &LaunchRequest) -> bool {
+fn uses_host_network_unless_ports_exposed(launch: &LaunchRequest) -> bool {
     let infos = launch
         .task
         .container

@@ -9,12 +9,12 @@ use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::groups::Groups;
 use crate::state::codec::{Reader, put_bytes};
 
-/// The partitions of one window, or all partitions if there is no window.
+/// The partitions of one time window (such as TUMBLE), or of the whole stream if the input is not windowed.
 #[derive(Debug)]
 pub(super) struct Pane {
     pub(super) groups: Groups,
     pub(super) partition_states: Vec<Partition>,
-    /// The running accumulator of each call that has one.
+    /// For each window function, its accumulator if it is a running aggregate.
     pub(super) running: Vec<Option<Box<dyn Accumulator>>>,
     /// A min-heap of the earliest buffered time of each partition.
     due_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
