@@ -175,7 +175,9 @@ fn validate(spec: &Spec) -> Result<(), String> {
     for device in &spec.devices {
         let invalid = |problem: &str| format!("device {:?}: {problem}", device.name);
         if !is_device_name(&device.name) {
-            return Err(invalid("expected a name of letters and digits, with _-.: between them"));
+            return Err(invalid(
+                "expected a name of letters and digits, with `_`, `-`, `.` or `:` only inside",
+            ));
         }
         if !names.insert(&device.name) {
             return Err(invalid("is defined twice"));
