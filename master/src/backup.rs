@@ -93,7 +93,7 @@ pub fn from_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error>
             let committed = Input::Committed {
                 index: entry.index,
                 proposal: None,
-                change: driver::log_entry::decode(entry.index, &entry.data)?,
+                change: Box::new(driver::log_entry::decode(entry.index, &entry.data)?),
             };
             master.step(Timestamp(0), committed, &mut effects);
             drop(effects.drain());

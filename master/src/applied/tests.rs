@@ -202,7 +202,7 @@ proptest! {
                 index += 1;
                 let change = change(*kind, *number, index as i64);
                 batch.push((index, change.clone()));
-                let committed = Input::Committed { index, proposal: None, change };
+                let committed = Input::Committed { index, proposal: None, change: Box::new(change) };
                 core.step(Timestamp(index), committed, &mut effects);
             }
             match &batch[..] {
@@ -356,7 +356,7 @@ fn masters_that_left_are_forgotten_as_the_core_forgets_them() {
         let committed = Input::Committed {
             index: *index,
             proposal: None,
-            change: change.clone(),
+            change: Box::new(change.clone()),
         };
         core.step(Timestamp(0), committed, &mut Effects::new());
     }

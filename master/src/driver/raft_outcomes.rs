@@ -103,7 +103,7 @@ impl Driver {
         self.step(Input::Committed {
             index,
             proposal,
-            change,
+            change: Box::new(change),
         });
         if changes_membership {
             self.check_level()?;

@@ -73,7 +73,7 @@ impl World {
                         inputs.push_back(Input::Committed {
                             index: self.index,
                             proposal: Some(id),
-                            change: *change,
+                            change,
                         });
                     }
                     Effect::Read { read } => inputs.push_back(Input::Readable { read }),

@@ -177,7 +177,7 @@ impl Cluster {
                 self.inputs.push_front(Input::Committed {
                     index: self.index,
                     proposal: Some(id),
-                    change: *change,
+                    change,
                 });
             }
             Effect::SendAgent { connection, message } => match message.body {

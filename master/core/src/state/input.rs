@@ -60,9 +60,7 @@ pub enum Dialect {
     Mesos,
 }
 
-/// One event for the state machine.
-// The large variant is rare, and is moved only once.
-#[allow(clippy::large_enum_variant)]
+/// One event for the state machine. Messages are boxed, because every input is queued and moved several times.
 #[derive(Debug, Clone)]
 pub enum Input {
     /// A registry change was committed. Leaders and followers apply it in log order. The driver may itself propose
@@ -73,7 +71,7 @@ pub enum Input {
         index: u64,
         /// Set if this master proposed the change in its current term.
         proposal: Option<ProposalId>,
-        change: registry::Change,
+        change: Box<registry::Change>,
     },
     /// A proposal will not be committed, because leadership was lost or the log rejected it.
     ProposalDropped {

@@ -35,7 +35,7 @@ impl World {
         Input::Committed {
             index: self.index,
             proposal: None,
-            change,
+            change: Box::new(change),
         }
     }
 
@@ -772,7 +772,7 @@ fn followers_and_snapshots_hold_the_same_state() {
         let input = Input::Committed {
             index: index as u64 + 1,
             proposal: None,
-            change: change.clone(),
+            change: Box::new(change.clone()),
         };
         follower.step(Timestamp(0), input, &mut effects);
     }

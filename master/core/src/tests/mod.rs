@@ -514,7 +514,7 @@ impl World {
                 return Some(Input::Committed {
                     index: self.index,
                     proposal: None,
-                    change,
+                    change: Box::new(change),
                 });
             }
             "drop" => {
@@ -565,7 +565,7 @@ impl World {
         Some(Input::Committed {
             index: self.index,
             proposal: Some(proposal),
-            change,
+            change: Box::new(change),
         })
     }
 

@@ -50,7 +50,7 @@ fn followers_and_snapshots_agree_with_the_leader() {
         let input = Input::Committed {
             index: index as u64 + 1,
             proposal: None,
-            change: change.clone(),
+            change: Box::new(change.clone()),
         };
         follower.step(Timestamp(0), input.clone(), &mut effects);
         // A duplicate change is applied once.

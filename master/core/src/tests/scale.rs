@@ -70,7 +70,7 @@ impl Timed {
                     inputs.push_back(Input::Committed {
                         index: self.index,
                         proposal: Some(id),
-                        change: *change,
+                        change,
                     });
                 } else if let Effect::Read { read } = effect {
                     inputs.push_back(Input::Readable { read });
@@ -528,10 +528,10 @@ fn calls_about_the_state_beside_a_large_cluster() {
         Input::Committed {
             index: timed.index,
             proposal: None,
-            change: proffer_proto::registry::Change {
+            change: Box::new(proffer_proto::registry::Change {
                 body: Some(proffer_proto::registry::change::Body::RaiseLevel(level)),
                 event: None,
-            },
+            }),
         },
         &mut timed.effects,
     );
@@ -610,7 +610,7 @@ fn images_of_a_large_registry() {
             Input::Committed {
                 index,
                 proposal,
-                change,
+                change: Box::new(change),
             },
             &mut effects,
         );

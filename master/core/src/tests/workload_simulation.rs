@@ -352,7 +352,7 @@ impl City {
         self.step(Input::Committed {
             index: self.index,
             proposal,
-            change,
+            change: Box::new(change),
         });
     }
 

@@ -365,7 +365,7 @@ impl Process {
         let input = Input::Committed {
             index,
             proposal: of_core.map(ProposalId),
-            change,
+            change: Box::new(change),
         };
         // Applied at once rather than queued, because the next outcome may replace the registry with a snapshot.
         self.step(clock, input, outputs);

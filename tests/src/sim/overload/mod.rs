@@ -206,7 +206,7 @@ impl World {
                     commits.push(Input::Committed {
                         index: self.committed,
                         proposal: Some(id),
-                        change: *change,
+                        change,
                     });
                 }
                 Effect::SendAgent { connection, message } => {

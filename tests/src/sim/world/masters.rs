@@ -233,7 +233,7 @@ impl World {
         let input = Input::Committed {
             index,
             proposal: None,
-            change: change.clone(),
+            change: Box::new(change.clone()),
         };
         self.log.push((index, change));
         let mut nothing = proffer_master_core::Effects::new();
