@@ -148,7 +148,14 @@ impl Machine {
             }
         }
         for directory in &self.directories {
-            succeed(Command::new("cp").args(["-a", "--parents"]).arg(directory).arg(root))?;
+            // In any other working directory, coreutils 9.1 fails to find the parents of an absolute path.
+            succeed(
+                Command::new("cp")
+                    .args(["-a", "--parents"])
+                    .arg(directory)
+                    .arg(root)
+                    .current_dir("/"),
+            )?;
         }
         for library in libraries {
             let target = root.join(library.strip_prefix("/")?);
