@@ -13,8 +13,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use proffer_proto::link::master_message::Body;
-use proffer_proto::link::{AgentMessage, agent_message};
+use proffer_proto::internal::link::master_message::Body;
+use proffer_proto::internal::link::{AgentMessage, agent_message};
 use proffer_proto::v1;
 use proffer_units::unix_time;
 use tokio::sync::{mpsc, oneshot};

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::HANDSHAKE_TIMEOUT;
-use proffer_proto::api::agent_link_client::AgentLinkClient;
+use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
+use proffer_proto::internal::link::{AgentMessage, Ping, master_message};
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
-use proffer_proto::link::{AgentMessage, Ping, master_message};
 use proffer_proto::metadata::{CLUSTER, RETRIES_UPDATES};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;

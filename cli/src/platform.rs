@@ -56,8 +56,8 @@ fn path_from_env(name: &str) -> Option<PathBuf> {
 pub(crate) mod unsupported {
     use std::path::Path;
 
+    use proffer_proto::internal::registry::Registry;
     use proffer_proto::masters::BackupHead;
-    use proffer_proto::registry::Registry;
 
     use crate::exit::Failure;
 

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use proffer_master_core::{Config, Effects, Input, Master, REMOVED_MEMBERS_MAX, Timestamp};
 use proffer_proto::backup_file;
+use proffer_proto::internal::registry::{Layout, Member, Registry};
 use proffer_proto::masters::BackupHead;
-use proffer_proto::registry::{Layout, Member, Registry};
 use proffer_units::unix_time;
 
 use crate::driver::{self, RegistryBackup};
@@ -133,7 +133,7 @@ impl Backup {
     /// # Errors
     /// The content is not a valid backup.
     pub fn decode(bytes: Bytes) -> Result<Self, &'static str> {
-        let (head, registry) = backup_file::decode(bytes)?;
+        let (head, registry) = backup_file::decode_internal(bytes)?;
         Ok(Self { head, registry })
     }
 
@@ -186,7 +186,7 @@ fn reset_for_restore(registry: &mut Registry) {
 
 #[cfg(test)]
 mod tests {
-    use proffer_proto::registry::StateEntry;
+    use proffer_proto::internal::registry::StateEntry;
     use prost::Message as _;
 
     use super::*;

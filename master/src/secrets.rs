@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use proffer_identity::{Authority, Purpose};
 use proffer_master_core::Master;
-use proffer_proto::link::master_message::Body;
-use proffer_proto::link::{Launch, MasterMessage};
+use proffer_proto::internal::link::master_message::Body;
+use proffer_proto::internal::link::{Launch, MasterMessage};
 use proffer_proto::secrets::{NAMESPACE, SEALED, in_executor, in_task, name_of, of};
 use proffer_proto::state::{Call, call};
 use proffer_proto::v1::Secret;

@@ -4,13 +4,12 @@
 //! magic (8 bytes) | head length (u32 LE) | head | registry | CRC-32C of all preceding bytes (u32 LE)
 //! ```
 //! The head (the file's header) and the registry (the masters' replicated state) are the protobuf messages
-//! [`BackupHead`] and [`Registry`].
+//! [`BackupHead`] and `proffer.registry.v1.Registry`.
 
 use bytes::Bytes;
-use prost::Message as _;
+use prost::Message;
 
 use crate::masters::BackupHead;
-use crate::registry::Registry;
 
 const MAGIC: &[u8; 8] = b"PROFBAK\x01";
 const CHECKSUM_LENGTH: usize = 4;
@@ -28,11 +27,22 @@ pub fn encode(head: &BackupHead, registry: &[u8]) -> Vec<u8> {
     file
 }
 
-/// Checks and decodes the content of a file.
+/// Checks and decodes the content of a file. The registry lacks the fields that were added after version 0.1.2.
 ///
 /// # Errors
 /// The content is not a valid backup.
-pub fn decode(bytes: Bytes) -> Result<(BackupHead, Registry), &'static str> {
+#[allow(deprecated)]
+pub fn decode(bytes: Bytes) -> Result<(BackupHead, crate::registry::Registry), &'static str> {
+    decode_as(bytes)
+}
+
+/// Like [`decode`], with all fields of the registry.
+#[doc(hidden)]
+pub fn decode_internal(bytes: Bytes) -> Result<(BackupHead, crate::internal::registry::Registry), &'static str> {
+    decode_as(bytes)
+}
+
+fn decode_as<Registry: Message + Default>(bytes: Bytes) -> Result<(BackupHead, Registry), &'static str> {
     if !bytes.starts_with(&MAGIC[..MAGIC.len() - 1]) {
         return Err("the file does not start with the signature of a Proffer backup");
     }

@@ -43,6 +43,7 @@ pub trait Compiled: Message + Name + Default {
 macro_rules! compiled {
     ($($(#[$condition:meta])? $path:path,)*) => {$(
         $(#[$condition])?
+        #[allow(deprecated)]
         impl Compiled for $path {
             fn encoded(&self) -> Vec<u8> {
                 self.encode_to_vec()
@@ -56,3 +57,4 @@ macro_rules! compiled {
 }
 
 include!("generated/compiled_types.rs");
+include!("frozen/compiled_types.rs");

@@ -20,6 +20,8 @@ pub mod ids;
 #[cfg(test)]
 #[path = "../../tests/imports.rs"]
 mod imports;
+#[doc(hidden)]
+pub mod internal;
 pub mod json;
 pub mod lifecycle;
 pub mod limits;
@@ -67,6 +69,7 @@ pub mod mesos {
 }
 
 /// The messages and services that are Proffer's own, by their packages.
+// The files in `frozen` are the code that was released for the internal protocols. They are never generated again.
 #[allow(missing_docs, deprecated, clippy::all)]
 pub mod proffer {
     pub mod access {
@@ -74,19 +77,22 @@ pub mod proffer {
             include!("generated/proffer.access.v1.rs");
         }
     }
+    #[deprecated(note = "an internal protocol; this copy gets no new fields")]
     pub mod link {
         pub mod v1 {
-            include!("generated/proffer.link.v1.rs");
+            include!("frozen/proffer.link.v1.rs");
         }
     }
+    #[deprecated(note = "an internal protocol; this copy gets no new fields")]
     pub mod raft {
         pub mod v1 {
-            include!("generated/proffer.raft.v1.rs");
+            include!("frozen/proffer.raft.v1.rs");
         }
     }
+    #[deprecated(note = "an internal protocol; this copy gets no new fields")]
     pub mod registry {
         pub mod v1 {
-            include!("generated/proffer.registry.v1.rs");
+            include!("frozen/proffer.registry.v1.rs");
         }
     }
     pub mod state {
@@ -108,6 +114,7 @@ pub mod proffer {
     pub mod api {
         pub mod v1 {
             include!("generated/proffer.api.v1.rs");
+            include!("frozen/proffer.api.v1.rs");
         }
     }
 }
@@ -119,11 +126,9 @@ pub use rejection::Rejection;
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
 pub use mesos::v1;
-pub use proffer::{
-    access::v1 as access, calls::v1 as calls, link::v1 as link, masters::v1 as masters, registry::v1 as registry,
-    state::v1 as state,
-};
+pub use proffer::{access::v1 as access, calls::v1 as calls, masters::v1 as masters, state::v1 as state};
+#[allow(deprecated)]
+pub use proffer::{link::v1 as link, raft::v1 as raft, registry::v1 as registry};
 
 #[cfg(feature = "grpc")]
 pub use proffer::api::v1 as api;
-pub use proffer::raft::v1 as raft;

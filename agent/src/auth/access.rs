@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use proffer_files::atomic::write_private;
 use proffer_identity::{Credential, Pin, ScopedToken, ScopedTokenError, ScopedTokenVerifier, Token, server};
 use proffer_proto::compiled::Compiled as _;
-use proffer_proto::link;
+use proffer_proto::internal::link;
 use proffer_units::unix_time;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use proffer_proto::internal::link::{ExecutorMessage, FrameworkMessage, agent_message};
 use proffer_proto::lifecycle::{COMMAND_BYTES_MAX, EXECUTOR_ID, REQUEST_ID_BYTES_MAX, Reply, Request, StopReason};
-use proffer_proto::link::{ExecutorMessage, FrameworkMessage, agent_message};
 use proffer_proto::v1;
 
 use super::{Core, Effect, Task, TaskName, volumes};

@@ -1,7 +1,7 @@
 //! Validation and launch of the tasks that the master sends. A *command task* has no executor and runs in its own
 //! container; tasks with an executor are passed on to [`executors`]. An invalid task gets `TASK_ERROR` with the reason.
 
-use proffer_proto::link;
+use proffer_proto::internal::link;
 use proffer_proto::{secrets, v1};
 
 use super::status_updates::{self, StatusDraft};

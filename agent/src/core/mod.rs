@@ -45,9 +45,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::time::Duration;
 
+use proffer_proto::internal::link;
+use proffer_proto::internal::link::{AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::lifecycle;
-use proffer_proto::link::{AgentMessage, MasterMessage, agent_message, master_message};
-use proffer_proto::{link, v1};
+use proffer_proto::v1;
 
 use crate::container::networks;
 use crate::spec::{ContainerId, Exit, Recovered, RefusedBinds};
@@ -514,7 +515,7 @@ impl Core {
             Some(Body::ShutdownExecutor(shutdown)) => executors::shutdown(self, now, shutdown, effects),
             Some(Body::Layout(desired)) => volumes::handle_layout(self, desired, effects),
             Some(Body::Ping(ping)) => {
-                let pong = proffer_proto::link::Pong {
+                let pong = proffer_proto::internal::link::Pong {
                     sequence: ping.sequence,
                     usage: None,
                 };

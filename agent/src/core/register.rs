@@ -8,7 +8,7 @@ mod size_limit;
 
 use std::collections::BTreeMap;
 
-use proffer_proto::link::{self, Register, Registered, Rejected, agent_message};
+use proffer_proto::internal::link::{self, Register, Registered, Rejected, agent_message};
 use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
 

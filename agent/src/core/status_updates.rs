@@ -10,8 +10,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use proffer_proto::internal::link::{Acknowledge, Freed, StatusUpdate, agent_message};
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
-use proffer_proto::link::{Acknowledge, Freed, StatusUpdate, agent_message};
 use proffer_proto::{redact, v1};
 
 use super::task::Delivery;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use proffer_proto::link::{Kill, Unregister, agent_message};
+use proffer_proto::internal::link::{Kill, Unregister, agent_message};
 use proffer_proto::v1;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use proffer_proto::link::{self, MasterMessage, agent_message, master_message};
+use proffer_proto::internal::link::{self, MasterMessage, agent_message, master_message};
 use proffer_proto::v1;
 
 use super::*;

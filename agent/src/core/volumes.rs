@@ -12,8 +12,8 @@
 //!
 //! A volume grows through disk reservations that name it in [`GROWS_VOLUME_LABEL`]. Its size includes them.
 
+use proffer_proto::internal::link::{self, LayoutApplied, agent_message};
 use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, Reply};
-use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
 
 use super::{Core, Effect, TaskName};

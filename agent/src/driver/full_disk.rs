@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_proto::link::{AgentMessage, Conditions, agent_message};
+use proffer_proto::internal::link::{AgentMessage, Conditions, agent_message};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::LaunchRequest;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use proffer_proto::link::{RoleUsage, Usage};
+use proffer_proto::internal::link::{RoleUsage, Usage};
 use proffer_proto::v1;
 use proffer_units::unix_time;
 use serde::Serialize;

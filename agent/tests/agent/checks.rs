@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use proffer_proto::link::StatusUpdate;
+use proffer_proto::internal::link::StatusUpdate;
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::task_status::Reason;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use proffer_http::client::Request;
-use proffer_proto::link::{self, master_message::Body};
+use proffer_proto::internal::link::{self, master_message::Body};
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::{TaskError, TaskFinished, TaskRunning};
 

@@ -313,12 +313,14 @@ async fn a_custom_executor_outlives_the_agent_and_no_update_is_lost() -> anyhow:
     assert_eq!(ones, 1, "an update that was acknowledged came again");
 
     // It ignores SHUTDOWN, so it is killed with its task.
-    let shutdown = proffer_proto::link::ShutdownExecutor {
+    let shutdown = proffer_proto::internal::link::ShutdownExecutor {
         framework_id: FRAMEWORK.into(),
         executor_id: "custom".into(),
     };
     master
-        .send(proffer_proto::link::master_message::Body::ShutdownExecutor(shutdown))
+        .send(proffer_proto::internal::link::master_message::Body::ShutdownExecutor(
+            shutdown,
+        ))
         .await?;
     next(&mut events, event::Type::Shutdown).await?;
     let killed = master.update("one", TaskKilled).await?;

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use proffer_proto::link::{Ping, master_message};
+use proffer_proto::internal::link::{Ping, master_message};
 use proffer_proto::v1::TaskState::*;
 
 use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};

@@ -566,7 +566,7 @@ async fn a_persistent_volume_moves_into_an_image_and_back() -> anyhow::Result<()
     let Some((master, agent)) = start(&[]).await? else {
         return Ok(());
     };
-    let layout = proffer_proto::link::Layout {
+    let layout = proffer_proto::internal::link::Layout {
         lineage: 1,
         version: 1,
         resources: vec![persistent("data")],

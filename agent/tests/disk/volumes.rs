@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 use proffer_agent::storage::disk::{BackEndChoice, Disk};
+use proffer_proto::internal::link;
 use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, Reply, Request};
-use proffer_proto::link;
 use proffer_proto::v1::TaskState::{TaskError, TaskFailed, TaskFinished, TaskRunning};
 use proffer_proto::v1::resource::disk_info::Persistence;
 use proffer_proto::v1::resource::{DiskInfo, ReservationInfo, reservation_info};

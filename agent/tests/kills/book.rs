@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::ensure;
-use proffer_proto::link::{self, MasterMessage, master_message};
+use proffer_proto::internal::link::{self, MasterMessage, master_message};
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::{self, *};
 

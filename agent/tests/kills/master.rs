@@ -3,8 +3,8 @@
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
-use proffer_proto::api::agent_link_server::{AgentLink, AgentLinkServer};
-use proffer_proto::link::{AgentMessage, MasterMessage, Registered, agent_message, master_message};
+use proffer_proto::internal::api::agent_link_server::{AgentLink, AgentLinkServer};
+use proffer_proto::internal::link::{AgentMessage, MasterMessage, Registered, agent_message, master_message};
 use proffer_proto::v1;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;

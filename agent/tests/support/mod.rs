@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use proffer_proto::api::agent_link_server::{AgentLink, AgentLinkServer};
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
+use proffer_proto::internal::api::agent_link_server::{AgentLink, AgentLinkServer};
+use proffer_proto::internal::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::lifecycle;
-use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

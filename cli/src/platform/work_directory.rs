@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use proffer_errors::with_causes;
 use proffer_master::access::keys;
 use proffer_master::backup::{self, Backup};
+use proffer_proto::internal::registry::Registry;
 use proffer_proto::masters::BackupHead;
-use proffer_proto::registry::Registry;
 
 use crate::exit::{Failure, FailureKind};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proffer_proto::link::agent_message::Body as FromAgent;
-use proffer_proto::registry as wire;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::link::agent_message::Body as FromAgent;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::scheduler::call::Type as CallType;
 

@@ -101,7 +101,7 @@ mod tests {
     use proffer_identity::Secret;
     use proffer_master_core::{Config, Master};
     use proffer_proto::access::{self, Principal};
-    use proffer_proto::registry::Registry;
+    use proffer_proto::internal::registry::Registry;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use proffer_identity::{Authority, JoinRefusal, JoinToken, Kind, Machine, NotAPublicKey, Token, TokenError};
 use proffer_proto::access::{JoinAnswer, JoinRequest};
-use proffer_proto::registry::SpendToken;
+use proffer_proto::internal::registry::SpendToken;
 use proffer_units::{format_timestamp, unix_time};
 
 /// An approved join request.

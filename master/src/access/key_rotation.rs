@@ -19,7 +19,7 @@ use proffer_errors::with_causes;
 use proffer_identity::{Authority, NotAPublicKey, Pin, client};
 use proffer_master_core::view::AgentState;
 use proffer_proto::access::{JoinAnswer, KeyRotated, StageKey};
-use proffer_proto::link::{MasterMessage, NextKey, master_message};
+use proffer_proto::internal::link::{MasterMessage, NextKey, master_message};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

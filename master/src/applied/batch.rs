@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proffer_master_core::{OWNED_PREFIX, REMOVED_MEMBERS_MAX, WEIGHT_DEFAULT, is_past_retention, spend};
 use proffer_proto::compiled::Compiled;
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{
     AdmitAgent, Agent, Change, Completed, Framework, Gone, Maintenance, MarkGone, Member, PutFramework, Quota,
     RaiseLevel, RemoveFramework, SetPrincipals, SpendToken, SpentToken, UpdateAgent, Weight, WriteState,
 };

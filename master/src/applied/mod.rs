@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 
 use proffer_proto::access::Principal;
 use proffer_proto::compiled::Compiled;
-use proffer_proto::registry::{
+use proffer_proto::internal::registry::{
     Agent, Change, Completed, Framework, Gone, Member, Quota, Registry, SpentToken, StateEntry, Weight,
 };
 

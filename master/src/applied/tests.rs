@@ -2,8 +2,8 @@
 
 use proffer_master_core::{Config, Effects, Input, Master, Timestamp};
 use proffer_proto::access::{self, Principal, Token};
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{
     AdmitAgent, ForgetCompleted, FrameworkConnected, FrameworkDisconnected, Layout, Maintenance, MarkGone,
     MarkReachable, MarkUnreachable, Operation, PutFramework, PutMember, RaiseLevel, RemoveAgent, RemoveFramework,
     RemoveMember, RevokeCredential, SetAccess, SetLayout, SetMaintenance, SetPrincipals, SetQuotas, SetStanding,

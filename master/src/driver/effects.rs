@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use proffer_master_core::{Answer, ConnectionId, Effect, Input, ProposalId, RequestId, StreamId};
-use proffer_proto::{link, state, v1};
+use proffer_proto::internal::link;
+use proffer_proto::{state, v1};
 
 use super::{Driver, PendingReply, Stream, log_entry};
 use crate::encoded_event::EncodedEvent;

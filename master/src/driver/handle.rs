@@ -11,7 +11,8 @@ use proffer_http::metrics::Histogram;
 use proffer_master_core::metrics::PendingMetrics;
 use proffer_master_core::view::View;
 use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, RegistrySnapshot, StreamId};
-use proffer_proto::{access, link, masters, raft, registry, state, v1};
+use proffer_proto::internal::{link, raft, registry};
+use proffer_proto::{access, masters, state, v1};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
 use super::join_tokens::SpendError;

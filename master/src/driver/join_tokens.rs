@@ -6,8 +6,8 @@
 
 use std::collections::HashMap;
 
-use proffer_proto::registry::SpendToken;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry::SpendToken;
+use proffer_proto::internal::registry::change::Body;
 use tokio::sync::oneshot;
 
 use super::Driver;

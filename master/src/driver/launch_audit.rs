@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use proffer_master_core::access::user_of;
 use proffer_master_core::{Caller, Master};
-use proffer_proto::link::{MasterMessage, master_message};
+use proffer_proto::internal::link::{MasterMessage, master_message};
 use proffer_proto::v1::{AgentId, FrameworkId, TaskInfo};
 use serde_json::json;
 

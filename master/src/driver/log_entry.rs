@@ -4,7 +4,7 @@
 //! state diverge.
 
 use bytes::Bytes;
-use proffer_proto::registry::{Change, Registry};
+use proffer_proto::internal::registry::{Change, Registry};
 use prost::Message as _;
 
 use super::Error;
@@ -46,7 +46,7 @@ pub(crate) fn decode_registry(data: Bytes) -> Result<Registry, Error> {
 
 #[cfg(test)]
 mod tests {
-    use proffer_proto::registry::{RaiseLevel, change::Body};
+    use proffer_proto::internal::registry::{RaiseLevel, change::Body};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proffer_master_core::{Input, ProposalId, ReadId};
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry::change::Body;
 use proffer_replication::Outcome;
 
 use super::{Driver, Error, group, log_entry};

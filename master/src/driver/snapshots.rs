@@ -151,7 +151,7 @@ pub(crate) fn encode(image: &RegistrySnapshot) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use proffer_master_core::{Config, Master};
-    use proffer_proto::registry as wire;
+    use proffer_proto::internal::registry as wire;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 use proffer_master_core::{Answer, Caller, Config, Dialect, Effect};
+use proffer_proto::internal::raft::{Introduction as Handshake, JoinAnswer, join_answer};
+use proffer_proto::internal::registry::RaiseLevel;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::masters::master::Role;
-use proffer_proto::raft::{Introduction as Handshake, JoinAnswer, join_answer};
-use proffer_proto::registry::RaiseLevel;
-use proffer_proto::registry::change::Body;
 use proffer_proto::v1;
 use proffer_proto::v1::scheduler::{Call, call};
 use proffer_replication::eraftpb::{ConfChange, ConfChangeType, ConfChangeV2, Entry, EntryType};
@@ -232,7 +232,7 @@ async fn p14_empty_entries_and_every_kind_of_change_are_applied_and_counted() {
     old.node_id = 5;
     // There is no joint configuration to leave.
     let leave = ConfChangeV2::default();
-    let change = proffer_proto::registry::Change {
+    let change = proffer_proto::internal::registry::Change {
         body: Some(Body::RaiseLevel(RaiseLevel { level: 2 })),
         event: None,
     };

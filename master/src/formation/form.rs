@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_proto::raft::{Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake};
+use proffer_proto::internal::raft::{
+    Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 

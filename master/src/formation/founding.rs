@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::raft::Founding as InitialConfig;
+use proffer_proto::internal::raft::Founding as InitialConfig;
 
 use crate::peers::PROTOCOL;
 

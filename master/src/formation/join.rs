@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
-use proffer_proto::raft::{Introduction as Handshake, JoinAnswer, JoinRequest, Joined, join_answer};
+use proffer_proto::internal::raft::{Introduction as Handshake, JoinAnswer, JoinRequest, Joined, join_answer};
 use tokio::sync::watch;
 
 use crate::peers::PROTOCOL;
@@ -79,7 +79,7 @@ async fn request_join(dial: &Dial, address: &str, me: &Handshake) -> Result<join
 }
 
 /// Returns the handshake of a master that has not joined a cluster yet.
-pub(crate) fn handshake(me: &proffer_proto::registry::Member) -> Handshake {
+pub(crate) fn handshake(me: &proffer_proto::internal::registry::Member) -> Handshake {
     Handshake {
         protocol: PROTOCOL,
         member: me.id,

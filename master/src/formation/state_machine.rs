@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::raft::{Founding as InitialConfig, Introduction as Handshake};
-use proffer_proto::registry::Member;
+use proffer_proto::internal::raft::{Founding as InitialConfig, Introduction as Handshake};
+use proffer_proto::internal::registry::Member;
 
 use super::{Blocker, founding};
 use crate::peers::PROTOCOL;

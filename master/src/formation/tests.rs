@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::raft::{Founding as InitialConfig, Introduction as Handshake};
-use proffer_proto::registry::Member;
+use proffer_proto::internal::raft::{Founding as InitialConfig, Introduction as Handshake};
+use proffer_proto::internal::registry::Member;
 
 use super::{Effect, Formation, Input, founding};
 use crate::work_directory::first_registry as registry;

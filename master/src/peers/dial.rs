@@ -18,7 +18,7 @@ use proffer_http::tls::Connector;
 use proffer_identity::client;
 use proffer_proto::api::joining_client::JoiningClient;
 use proffer_proto::api::keys_client::KeysClient;
-use proffer_proto::api::raft_client::RaftClient;
+use proffer_proto::internal::api::raft_client::RaftClient;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};

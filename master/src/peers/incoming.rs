@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use proffer_proto::raft::snapshot_piece::Body;
-use proffer_proto::raft::{Envelope, SnapshotHead, SnapshotPiece, StreamEnd};
+use proffer_proto::internal::raft::snapshot_piece::Body;
+use proffer_proto::internal::raft::{Envelope, SnapshotHead, SnapshotPiece, StreamEnd};
 use proffer_replication::eraftpb::{Message, MessageType};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::raft::Introduction as Handshake;
+use proffer_proto::internal::raft::Introduction as Handshake;
 use proffer_units::backoff::Backoff;
 
 use super::PROTOCOL;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use proffer_proto::raft::Envelope;
+use proffer_proto::internal::raft::Envelope;
 use proffer_units::backoff::Backoff;
 use tokio::time::Instant;
 use tokio_stream::Stream;

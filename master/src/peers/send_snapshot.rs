@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use proffer_proto::raft::snapshot_piece::Body;
-use proffer_proto::raft::{SnapshotHead, SnapshotPiece};
+use proffer_proto::internal::raft::snapshot_piece::Body;
+use proffer_proto::internal::raft::{SnapshotHead, SnapshotPiece};
 use proffer_replication::eraftpb::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -81,7 +81,7 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
     }
 }
 
-fn transfer_result(response: Result<Response<proffer_proto::raft::StreamEnd>, Status>) -> Result<(), String> {
+fn transfer_result(response: Result<Response<proffer_proto::internal::raft::StreamEnd>, Status>) -> Result<(), String> {
     match response {
         Ok(response) => response.into_inner().refusal.map_or(Ok(()), Err),
         Err(status) => Err(dial::reason_of(&status)),

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
 use proffer_http::guard::Hosts;
-use proffer_proto::api::raft_server::{Raft, RaftServer};
-use proffer_proto::raft::SnapshotHead;
-use proffer_proto::raft::snapshot_piece::Body;
-use proffer_proto::raft::{
+use proffer_proto::internal::api::raft_server::{Raft, RaftServer};
+use proffer_proto::internal::raft::SnapshotHead;
+use proffer_proto::internal::raft::snapshot_piece::Body;
+use proffer_proto::internal::raft::{
     Envelope, Founded, Founding, Introduction, JoinAnswer, JoinRequest, SnapshotPiece, StreamEnd,
 };
 use proffer_replication::bootstrap;

@@ -14,9 +14,9 @@ use std::task::Poll;
 
 use futures_util::{Stream, StreamExt as _};
 use proffer_master_core::ConnectionId;
-use proffer_proto::api::agent_link_server::AgentLink;
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{AgentMessage, MasterMessage};
+use proffer_proto::internal::api::agent_link_server::AgentLink;
+use proffer_proto::internal::link::agent_message::Body;
+use proffer_proto::internal::link::{AgentMessage, MasterMessage};
 use proffer_proto::metadata::RETRIES_UPDATES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::metadata::MetadataValue;

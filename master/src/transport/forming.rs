@@ -9,8 +9,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Json, Response as HttpResponse};
 use axum::routing::get;
 use proffer_http::guard::is_grpc;
-use proffer_proto::api::raft_server::{Raft, RaftServer};
-use proffer_proto::raft::{
+use proffer_proto::internal::api::raft_server::{Raft, RaftServer};
+use proffer_proto::internal::raft::{
     Envelope, Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake, JoinAnswer,
     JoinRequest, SnapshotPiece, StreamEnd,
 };

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proffer_identity::Machine;
-use proffer_proto::api::raft_server::Raft;
-use proffer_proto::raft::{
+use proffer_proto::internal::api::raft_server::Raft;
+use proffer_proto::internal::raft::{
     Envelope, Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake, JoinAnswer,
     JoinRequest, SnapshotPiece, StreamEnd,
 };
-use proffer_proto::registry::Member;
+use proffer_proto::internal::registry::Member;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client_certificate::machine;

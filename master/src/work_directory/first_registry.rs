@@ -4,7 +4,7 @@
 //! `Access::closed` is true if the cluster requires authentication.
 
 use proffer_proto::access::Access;
-use proffer_proto::registry::{Member, Registry};
+use proffer_proto::internal::registry::{Member, Registry};
 
 /// New groups at this level or above require authentication, and their masters need a cluster key.
 pub const AUTHENTICATION_LEVEL: u32 = 4;

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use proffer_files::atomic::write_private;
 use proffer_identity::Pin;
-use proffer_proto::registry::Member;
+use proffer_proto::internal::registry::Member;
 use serde::{Deserialize, Serialize};
 
 use super::{Error, io_error};

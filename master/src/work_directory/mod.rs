@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 use proffer_files::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE};
 use proffer_identity::Pin;
 use proffer_proto::compiled::Compiled as _;
-use proffer_proto::registry::{Member, Registry};
+use proffer_proto::internal::registry::{Member, Registry};
 use proffer_replication::eraftpb::{HardState, Snapshot};
 use proffer_replication::{bootstrap, position};
 

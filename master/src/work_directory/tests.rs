@@ -1,4 +1,4 @@
-use proffer_proto::registry::Registry;
+use proffer_proto::internal::registry::Registry;
 
 use super::*;
 

@@ -5,8 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use proffer_master_core::{
     Caller, Config, ConnectionId, Dialect, Effect, Effects, Input, Master, RequestId, StreamId, Timestamp, invariants,
 };
+use proffer_proto::internal::link;
 use proffer_proto::v1::scheduler::{Call, call};
-use proffer_proto::{json, link, v1};
+use proffer_proto::{json, v1};
 
 use crate::corpus::{CALLS, SUBSCRIBE, WORDS};
 use crate::fuzz;

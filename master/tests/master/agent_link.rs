@@ -1,7 +1,7 @@
 //! Tests of the agent link stream.
 
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{AgentMessage, MasterMessage, Pong, Register, master_message};
+use proffer_proto::internal::link::agent_message::Body;
+use proffer_proto::internal::link::{AgentMessage, MasterMessage, Pong, Register, master_message};
 use proffer_proto::v1::agent_info::{Capability, capability};
 use proffer_proto::v1::{self, scheduler::event};
 use tokio::sync::mpsc;

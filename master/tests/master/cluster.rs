@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use proffer_master::Server;
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{AgentMessage, MasterMessage, StatusUpdate, master_message};
+use proffer_proto::internal::link::agent_message::Body;
+use proffer_proto::internal::link::{AgentMessage, MasterMessage, StatusUpdate, master_message};
 use proffer_proto::v1::scheduler::{Call, call, event};
 use proffer_proto::v1::{self, CommandInfo, Offer, TaskInfo, TaskState, TaskStatus, offer};
 use tempfile::TempDir;

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use proffer_master::config::Bootstrap;
 use proffer_master::work_directory::{BootstrapMethod, Membership, WorkDirectory};
 use proffer_master::{Config, Server};
-use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::api::masters_client::MastersClient;
 use proffer_proto::api::scheduler_client::SchedulerClient;
-use proffer_proto::link::AgentMessage;
+use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
+use proffer_proto::internal::link::AgentMessage;
+use proffer_proto::internal::registry::Member;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{AddMaster, ListMasters, Master, MastersList, TransferLeadership};
-use proffer_proto::registry::Member;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
@@ -513,7 +513,7 @@ async fn followers_say_where_the_leader_is() -> anyhow::Result<()> {
     assert!(names_leader(&refused), "{refused:?}");
 
     let mut link = AgentLinkClient::new(follower.channel().await?);
-    let register = proffer_proto::link::Register {
+    let register = proffer_proto::internal::link::Register {
         agent: proffer_proto::v1::AgentInfo {
             hostname: "here".to_owned(),
             ..Default::default()
@@ -521,7 +521,7 @@ async fn followers_say_where_the_leader_is() -> anyhow::Result<()> {
         ..Default::default()
     };
     let register = AgentMessage {
-        body: Some(proffer_proto::link::agent_message::Body::Register(register)),
+        body: Some(proffer_proto::internal::link::agent_message::Body::Register(register)),
     };
     let refused = async {
         let mut stream = link.attach(tokio_stream::iter([register])).await?.into_inner();

@@ -5,9 +5,9 @@ use std::path::Path;
 use proffer_master::applied::AppliedRegistry;
 use proffer_master::config::Bootstrap;
 use proffer_proto::api::scheduler_client::SchedulerClient;
+use proffer_proto::internal::registry::Registry;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{AddMaster, RemoveMaster, TransferLeadership};
-use proffer_proto::registry::Registry;
 use proffer_proto::v1::FrameworkId;
 use tonic::Code;
 

@@ -2,8 +2,8 @@
 
 use proffer_master::Server;
 use proffer_proto::calls::{Calls, NumberedCall};
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{AgentMessage, ExecutorMessage, master_message};
+use proffer_proto::internal::link::agent_message::Body;
+use proffer_proto::internal::link::{AgentMessage, ExecutorMessage, master_message};
 use proffer_proto::v1::Filters;
 use proffer_proto::v1::scheduler::{Call, Event, call, event};
 use tokio::sync::mpsc;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proffer_master::peers::{Event, Incoming, LocalMember, Peers};
-use proffer_proto::api::raft_server::{Raft, RaftServer};
-use proffer_proto::raft::{
+use proffer_proto::internal::api::raft_server::{Raft, RaftServer};
+use proffer_proto::internal::raft::{
     Envelope, Founded, Founding, Introduction, JoinAnswer, JoinRequest, SnapshotPiece, StreamEnd,
 };
 use proffer_replication::eraftpb::{HardState, MessageType};

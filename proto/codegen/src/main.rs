@@ -78,7 +78,11 @@ const FILES: &[&str] = &[
     "proffer/calls/v1/calls.proto",
     "proffer/masters/v1/masters.proto",
     "proffer/api/v1/services.proto",
+    INTERNAL_SERVICES,
 ];
+
+/// The services that are generated into the module `internal`.
+const INTERNAL_SERVICES: &str = "proffer/api/v1/internal.proto";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = generate_files()?;
@@ -140,10 +144,17 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
         out.join("descriptors.bin"),
         strip_source_info(&descriptors).encode_to_vec(),
     )?;
-    tonic_prost_build::configure()
-        .codec_path("crate::codec::CompiledCodec")
-        .out_dir(out)
-        .compile_fds_with_config(descriptors, config)?;
+    let compile = |file, config| {
+        tonic_prost_build::configure()
+            .codec_path("crate::codec::CompiledCodec")
+            .out_dir(out)
+            .compile_fds_with_config(FileDescriptorSet { file }, config)
+    };
+    // prost writes one file for each package, and the internal services share theirs with the released ones.
+    let (internal, others) = (descriptors.file.into_iter()).partition(|file| file.name() == INTERNAL_SERVICES);
+    compile(internal, tonic_prost_build::Config::new())?;
+    fs::rename(out.join("proffer.api.v1.rs"), out.join("proffer.api.v1.internal.rs"))?;
+    compile(others, config)?;
     Ok(())
 }
 

@@ -2,9 +2,13 @@
 
 use std::fmt::Write as _;
 
+/// The packages that are generated into the module `internal`.
+const INTERNAL_PACKAGES: &[&str] = &[".proffer.link.", ".proffer.raft.", ".proffer.registry."];
+
 /// `.mesos.v1.TaskStatus.Reason` -> `crate::mesos::v1::task_status::Reason`.
 pub(crate) fn rust_path(type_name: &str) -> String {
-    let mut path = String::from("crate");
+    let is_internal = INTERNAL_PACKAGES.iter().any(|package| type_name.starts_with(package));
+    let mut path = String::from(if is_internal { "crate::internal" } else { "crate" });
     let mut parts = type_name.trim_start_matches('.').split('.').peekable();
     while let Some(part) = parts.next() {
         let name = match (parts.peek(), part.starts_with(|c: char| c.is_ascii_lowercase())) {

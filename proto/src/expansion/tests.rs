@@ -5,7 +5,7 @@ use prost::encoding::encode_varint;
 
 use super::*;
 use crate::compiled::Compiled;
-use crate::link::{AgentMessage, Register, agent_message};
+use crate::internal::link::{AgentMessage, Register, agent_message};
 use crate::resources::Resources;
 use crate::v1::offer::{Operation, operation};
 use crate::v1::scheduler::{Call, Event, call};

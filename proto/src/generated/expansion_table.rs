@@ -1086,7 +1086,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "task_id", Message(101), Inline),
     ]),
     layout("proffer.link.v1.LayoutApplied", false, &[
-        field(3, "failures", Message(256), List(size_of::<crate::proffer::link::v1::VolumeFailure>())),
+        field(3, "failures", Message(256), List(size_of::<crate::internal::proffer::link::v1::VolumeFailure>())),
     ]),
     layout("proffer.link.v1.Pong", false, &[
         field(2, "usage", Message(255), Inline),
@@ -1113,7 +1113,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.link.v1.Unregister", false, &[
     ]),
     layout("proffer.link.v1.Usage", false, &[
-        field(4, "roles", Message(252), List(size_of::<crate::proffer::link::v1::RoleUsage>())),
+        field(4, "roles", Message(252), List(size_of::<crate::internal::proffer::link::v1::RoleUsage>())),
     ]),
     layout("proffer.link.v1.VolumeFailure", false, &[
         field(1, "role", Text, Inline),
@@ -1142,7 +1142,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.raft.v1.Founding", true, &[
         field(2, "cluster_id", Text, Inline),
         field(3, "cluster", Text, Inline),
-        field(4, "members", Message(268), List(size_of::<crate::proffer::registry::v1::Member>())),
+        field(4, "members", Message(268), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
     ]),
     layout("proffer.raft.v1.Introduction", true, &[
         field(3, "address", Text, Inline),

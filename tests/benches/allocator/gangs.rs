@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use proffer_master_core::{
     Answer, Caller, Config, ConnectionId, Dialect, Effect, Effects, Input, Master, RequestId, StreamId, Timestamp,
 };
-use proffer_proto::link::{self, agent_message, master_message};
+use proffer_proto::internal::link::{self, agent_message, master_message};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::scheduler::{self, call};
 use proffer_proto::v1::{self, TaskState, offer, task_status};

@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Context;
-use proffer_proto::api::agent_link_server::{AgentLink, AgentLinkServer};
-use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
+use proffer_proto::internal::api::agent_link_server::{AgentLink, AgentLinkServer};
+use proffer_proto::internal::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1;
 use proffer_tests::bench::Stamp;
 use tokio::sync::mpsc;

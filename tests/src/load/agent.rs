@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
+use proffer_proto::internal::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1::{self, TaskState};
 use tokio::time::Instant;
 

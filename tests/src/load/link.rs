@@ -13,7 +13,7 @@ use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::{Connector, HANDSHAKE_TIMEOUT};
 use proffer_identity::{Machine, client};
 use proffer_master::transport::CoalescingStream;
-use proffer_proto::api::agent_link_client::AgentLinkClient;
+use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
 use proffer_proto::metadata::RETRIES_UPDATES;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;

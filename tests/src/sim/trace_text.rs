@@ -1,8 +1,8 @@
 //! Short descriptions of messages for the simulator's trace.
 
 use proffer_master_core::Input;
-use proffer_proto::link::{agent_message, master_message};
-use proffer_proto::registry::{Change, change};
+use proffer_proto::internal::link::{agent_message, master_message};
+use proffer_proto::internal::registry::{Change, change};
 use proffer_proto::v1::scheduler::Event as SchedulerEvent;
 
 pub(crate) fn brief(body: &master_message::Body) -> String {

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use proffer_proto::internal::link::{ExecutorMessage, FrameworkMessage, agent_message};
 use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, check_size};
-use proffer_proto::link::{ExecutorMessage, FrameworkMessage, agent_message};
 use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::{abridge, v1};
 use prost::Message as _;

@@ -3,8 +3,9 @@
 //! A *custom executor* is a framework's own program that runs tasks. A *pod* is the set of containers in which the
 //! built-in default executor runs a task group. See the [parent module](super).
 
+use proffer_proto::internal::link;
+use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
-use proffer_proto::{link, v1};
 
 use super::super::launch::{agent_leaving_status, validate_command, validate_container, validate_ids, validate_task};
 use super::super::recover;

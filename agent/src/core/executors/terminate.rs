@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use proffer_proto::link::{ExecutorExited, ShutdownExecutor, agent_message};
+use proffer_proto::internal::link::{ExecutorExited, ShutdownExecutor, agent_message};
 
 use super::super::status_updates::{self, StatusDraft};
 use super::super::task::{Kill, SentToExecutor, Termination};

@@ -5,8 +5,8 @@
 //! their bulky metadata. Every task and executor is still listed with its state and resources, and pending updates are
 //! sent in full afterwards.
 
+use proffer_proto::internal::link::Register;
 use proffer_proto::limits::{INTERNAL_DECODED_BYTES_MAX, LINK_MESSAGE_BYTES_MAX};
-use proffer_proto::link::Register;
 use proffer_proto::{abridge, expansion};
 use prost::Message as _;
 

@@ -1,6 +1,6 @@
 //! Transcript tests of executors and task groups.
 
-use proffer_proto::link::{self, master_message};
+use proffer_proto::internal::link::{self, master_message};
 use proffer_proto::v1;
 use proffer_proto::v1::executor::{Call, Event, call, event};
 

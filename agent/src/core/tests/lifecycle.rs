@@ -1,7 +1,7 @@
 //! Transcript tests of stop signals, before-stop commands and the requests of schedulers.
 
+use proffer_proto::internal::link::{self, master_message};
 use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, EXECUTOR_ID, Request, STOP_SIGNAL_LABEL, StopReason};
-use proffer_proto::link::{self, master_message};
 use proffer_proto::{secrets, v1};
 
 use super::run;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use proffer_files::atomic::write_private;
 use proffer_proto::backup_file;
+use proffer_proto::internal::registry::Registry;
 use proffer_proto::masters::BackupHead;
-use proffer_proto::registry::Registry;
 use serde::Serialize;
 
 use crate::commands::{ClusterArgs, OrFail, OutputArgs};
@@ -55,7 +55,7 @@ pub(super) async fn create(
         None => cluster.group().backup().await.or_fail(cluster)?,
     };
     // Validate now, so that a truncated backup is not first noticed during a restore.
-    let (head, registry) = backup_file::decode(bytes.clone().into())
+    let (head, registry) = backup_file::decode_internal(bytes.clone().into())
         .map_err(|problem| Failure::failed(format!("the backup is incomplete: {problem}")))?;
     // The backup holds the state of all frameworks, so only its owner may read it.
     write_private(path, &bytes)

@@ -1,7 +1,7 @@
 //! Launches validated tasks: allocates their resources and sends them to the agent.
 
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::link::{self};
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::{self};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, TaskState};
 

@@ -1,6 +1,6 @@
 //! Dispatches the messages of registered agents.
 
-use proffer_proto::link::{self, agent_message};
+use proffer_proto::internal::link::{self, agent_message};
 
 use crate::calls::LeaderState;
 use crate::cluster::{agents, executors, operation_status, status_updates};

@@ -2,8 +2,8 @@
 //! change of the same agent.
 
 use proffer_proto::access::answer;
-use proffer_proto::registry::Event;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry::Event;
+use proffer_proto::internal::registry::change::Body;
 
 use crate::calls::framework_state::{self, Write};
 use crate::calls::operations::{self, PendingConversion};

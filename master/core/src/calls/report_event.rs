@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use proffer_proto::Rejection;
-use proffer_proto::registry::Event;
+use proffer_proto::internal::registry::Event;
 use proffer_proto::v1::scheduler::call::Report;
 
 use crate::calls::LeaderState;

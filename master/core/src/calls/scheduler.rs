@@ -1,9 +1,10 @@
 //! Dispatches the calls of the scheduler API, except SUBSCRIBE.
 
-use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::scheduler::call::Type;
-use proffer_proto::{Rejection, link, v1};
+use proffer_proto::{Rejection, v1};
 
 use crate::allocation::{framework_roles, inverse_offers};
 use crate::calls::{

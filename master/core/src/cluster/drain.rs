@@ -16,13 +16,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_proto::Rejection;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::{self};
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::lifecycle::ORDERED_DRAIN_LABEL;
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::link::{self};
-use proffer_proto::registry::change::Body;
 use proffer_proto::v1::master::call::DrainAgent;
 use proffer_proto::v1::{self, DrainConfig, DrainState};
-use proffer_proto::{Rejection, registry as wire};
 
 use crate::allocation;
 use crate::cluster::deferred::Deferred;

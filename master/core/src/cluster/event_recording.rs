@@ -1,8 +1,8 @@
 //! Builds the events that are recorded in the cluster's event history.
 
-use proffer_proto::registry as wire;
-use proffer_proto::registry::Event;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::Event;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::MachineId;
 
 use crate::cluster::proposals::{Proposal, Removal};

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::internal::link;
 use proffer_proto::resources::Resources;
-use proffer_proto::{link, v1};
+use proffer_proto::v1;
 
 use crate::allocation::{Allocation, agent_usage, framework_roles, task_resources};
 use crate::cluster::Cluster;

@@ -6,10 +6,11 @@
 //! that was rejected (ERROR) or lost before the commit (DROPPED) changed nothing. Its status is sent once, without a
 //! uuid, and reconciliation later returns UNKNOWN.
 
+use proffer_proto::Rejection;
+use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOperations};
 use proffer_proto::v1::{self, OperationState, OperationStatus};
-use proffer_proto::{Rejection, link, registry as wire};
 
 use crate::allocation::Allocation;
 use crate::cluster::deferred::Deferred;

@@ -8,8 +8,8 @@
 //!
 //! An orphan is removed by its terminal update, by the agent's next reregistration, or with the agent.
 
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::link::{self};
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::{self};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use proffer_proto::registry as wire;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 
 use crate::cluster::agents::{self, Registration};
 use crate::cluster::deferred::Deferred;

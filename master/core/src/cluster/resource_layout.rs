@@ -4,11 +4,12 @@
 //! reservations or volumes. Reregistering with different declared resources does not change the layout. Any part of the
 //! layout that no longer fits into the declared resources is unavailable until the agent has enough resources again.
 
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::link::{self};
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::{self};
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::resources::{Entry, Resources};
-use proffer_proto::{registry as wire, roles, v1};
+use proffer_proto::{roles, v1};
 
 use crate::allocation::{self, agent_usage, quota};
 use crate::cluster::Cluster;

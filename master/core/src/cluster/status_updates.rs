@@ -9,8 +9,8 @@
 //! Updates that the master generates have no uuid and are sent once; a scheduler that misses one must reconcile.
 
 use proffer_proto::Rejection;
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::link::{self};
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::{self};
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskId, TaskState, TaskStatus, scheduler};
 

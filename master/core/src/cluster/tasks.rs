@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::link;
-use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};

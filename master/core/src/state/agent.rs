@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::resources::Resources;
-use proffer_proto::{link, registry as wire, v1};
+use proffer_proto::v1;
 
 use crate::state::agent_info::SharedAgentInfo;
 use crate::state::executor::Executors;

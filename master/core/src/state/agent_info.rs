@@ -3,7 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use proffer_proto::{registry as wire, v1};
+use proffer_proto::internal::registry as wire;
+use proffer_proto::v1;
 
 use crate::state::step::Step;
 

@@ -1,8 +1,9 @@
 //! Effects: the outputs of the state machine. The *driver*, the I/O loop around the state machine, carries them out.
 
-use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::{link, registry};
 use proffer_proto::v1::{master, scheduler};
-use proffer_proto::{access, link, registry, state};
+use proffer_proto::{access, state};
 
 use crate::state::input::{ConnectionId, ProposalId, ReadId, RequestId, StreamId};
 use crate::state::time::Timestamp;

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use proffer_proto::registry::{self as wire, Event};
+use proffer_proto::internal::registry::{self as wire, Event};
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::call::GetEvents;
 use proffer_proto::v1::master::response::{self, get_events};

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use proffer_proto::internal::{link, registry};
 use proffer_proto::v1::{master, scheduler};
-use proffer_proto::{access, link, registry, state};
+use proffer_proto::{access, state};
 
 use crate::state::caller::Caller;
 

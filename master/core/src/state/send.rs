@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::link::{self};
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::{self};
 use proffer_proto::v1::{self, KillPolicy, scheduler};
 
 use crate::state::BaseState;

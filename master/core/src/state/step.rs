@@ -1,8 +1,8 @@
 //! The context of one step, which is passed to every handler. A *step* is one call of `Master::step`, which handles one
 //! input.
 
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{Change, Event};
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{Change, Event};
 
 use crate::state::config::Config;
 use crate::state::effect::{Effect, Effects};

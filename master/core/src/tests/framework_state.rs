@@ -1,8 +1,8 @@
 //! Transcript tests of the framework state store.
 
 use bytes::Bytes;
-use proffer_proto::registry as log;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry as log;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::state::{self, call};
 
 use super::{Words, World, check};

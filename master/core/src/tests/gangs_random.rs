@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::link::master_message::Body;
+use proffer_proto::internal::link::master_message::Body;
 use proffer_proto::v1::{TaskState, TaskStatus};
 
 use super::World;

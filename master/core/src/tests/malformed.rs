@@ -659,16 +659,16 @@ fn an_unknown_call_is_rejected_with_the_text_that_released_clients_match() {
 
 #[test]
 fn registrations_that_are_wrong_are_refused() {
-    let register = |change: &dyn Fn(&mut proffer_proto::link::Register)| {
+    let register = |change: &dyn Fn(&mut proffer_proto::internal::link::Register)| {
         let mut world = world();
-        let mut register = proffer_proto::link::Register {
+        let mut register = proffer_proto::internal::link::Register {
             protocol: 1,
             agent: v1::AgentInfo {
                 hostname: "a2".to_owned(),
                 resources: resources("cpus:1"),
                 ..v1::AgentInfo::default()
             },
-            ..proffer_proto::link::Register::default()
+            ..proffer_proto::internal::link::Register::default()
         };
         change(&mut register);
         let connection = world.connect("a2");

@@ -52,11 +52,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use proffer_proto::domain;
+use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::executor_info::Type;
 use proffer_proto::v1::scheduler::{self, call};
 use proffer_proto::v1::{self, TaskState, master};
-use proffer_proto::{domain, link, registry as wire};
 
 use crate::{
     Caller, Config, ConnectionId, Dialect, Effect, Effects, Input, Master, ProposalId, ReadId, RequestId, StreamId,

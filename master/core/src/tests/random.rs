@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use proffer_proto::link;
+use proffer_proto::internal::link;
 use proptest::prelude::*;
 
 use super::World;

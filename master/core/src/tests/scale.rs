@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use proffer_proto::internal::link;
 use proffer_proto::json::Form;
-use proffer_proto::link;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_frameworks};
 use proffer_proto::v1::scheduler::{Call, call};
@@ -522,14 +522,14 @@ fn the_state_of_a_large_cluster_as_json() {
 fn calls_about_the_state_beside_a_large_cluster() {
     let mut timed = take_over(10_000, 10, 100);
     timed.index += 1;
-    let level = proffer_proto::registry::RaiseLevel { level: 2 };
+    let level = proffer_proto::internal::registry::RaiseLevel { level: 2 };
     timed.master.step(
         Timestamp(0),
         Input::Committed {
             index: timed.index,
             proposal: None,
-            change: Box::new(proffer_proto::registry::Change {
-                body: Some(proffer_proto::registry::change::Body::RaiseLevel(level)),
+            change: Box::new(proffer_proto::internal::registry::Change {
+                body: Some(proffer_proto::internal::registry::change::Body::RaiseLevel(level)),
                 event: None,
             }),
         },
@@ -593,14 +593,14 @@ fn images_of_a_large_registry() {
     let mut index = 0;
     let mut write = |master: &mut Master, key: u64| {
         index += 1;
-        let write = proffer_proto::registry::WriteState {
+        let write = proffer_proto::internal::registry::WriteState {
             namespace: "n".to_owned(),
             key: format!("key-{key:08}"),
             value: Some(value.clone()),
             expected_version: None,
         };
-        let change = proffer_proto::registry::Change {
-            body: Some(proffer_proto::registry::change::Body::WriteState(write)),
+        let change = proffer_proto::internal::registry::Change {
+            body: Some(proffer_proto::internal::registry::change::Body::WriteState(write)),
             event: None,
         };
         let began = Instant::now();

@@ -190,21 +190,21 @@ impl World {
     }
 
     /// Builds an agent's report that it applied its layout, except the volumes in `fail=web/v1+...`.
-    pub(super) fn applied(&self, agent: &str, failed: &[String]) -> proffer_proto::link::LayoutApplied {
+    pub(super) fn applied(&self, agent: &str, failed: &[String]) -> proffer_proto::internal::link::LayoutApplied {
         let id = v1::AgentId::from(self.id(agent));
         let leading = self.master.leader.as_ref().expect("a leader");
         let agent = leading.agent_ids.get(&id).map(|slot| &leading.agents[*slot]);
         let (lineage, version) = agent.map_or((0, 0), |agent| (agent.layout_epoch, agent.layout.version));
         let failures = failed.iter().map(|volume| {
             let (role, id) = volume.rsplit_once('/').expect("role/id");
-            proffer_proto::link::VolumeFailure {
+            proffer_proto::internal::link::VolumeFailure {
                 role: role.to_owned(),
                 volume_id: id.to_owned(),
                 version,
                 message: "the disk is broken".to_owned(),
             }
         });
-        proffer_proto::link::LayoutApplied {
+        proffer_proto::internal::link::LayoutApplied {
             lineage,
             version,
             failures: failures.collect(),

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{Change, WriteState};
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{Change, WriteState};
 use proffer_proto::state::{self, answer, call, event};
 
 use super::World;

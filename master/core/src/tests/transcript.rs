@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use proffer_proto::link;
-use proffer_proto::registry as wire;
-use proffer_proto::registry::change::Body as Change;
+use proffer_proto::internal::link;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body as Change;
 use proffer_proto::resources::Scalar;
 use proffer_proto::state;
 use proffer_proto::v1::master::response::get_loans;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::internal::{link, registry};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::scheduler::{self, call};
 use proffer_proto::v1::{self, TaskState, offer::operation};
-use proffer_proto::{link, registry};
 
 use crate::{Caller, Config, ConnectionId, Dialect, Effect, Effects, Input, Master, RequestId, StreamId, Timestamp};
 

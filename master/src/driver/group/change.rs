@@ -4,9 +4,9 @@
 //! operation changes the raft configuration first and the registry record second. An `advance_*` method performs the
 //! next step. It returns what the operation waits for, or `None` once the reply is sent.
 
+use proffer_proto::internal::registry::RemoveMember;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::masters::{AddMaster, RemoveMaster};
-use proffer_proto::registry::RemoveMember;
-use proffer_proto::registry::change::Body;
 use proffer_replication::{GroupChange, GroupChangeError, Status};
 
 use super::{CATCH_UP_TIMEOUT, CHANGE_TIMEOUT, MastersReply, MembershipRequest, TRANSFER_TIMEOUT, Trigger, WaitingFor};

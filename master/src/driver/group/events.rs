@@ -3,8 +3,8 @@
 //! Cluster events are the history that `proffer events` shows. They are stored with the registry change that caused
 //! them.
 
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{Event, ForgetCompleted};
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{Event, ForgetCompleted};
 
 use crate::driver::Driver;
 

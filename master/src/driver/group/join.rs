@@ -3,9 +3,9 @@
 //! The leader first writes the new master's record to the registry, and then adds it to raft. A level is a
 //! version of the registry's format; a group uses the highest level that all of its masters support.
 
-use proffer_proto::raft::{Introduction as Handshake, JoinAnswer, Joined, join_answer};
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{Member, PutMember};
+use proffer_proto::internal::raft::{Introduction as Handshake, JoinAnswer, Joined, join_answer};
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{Member, PutMember};
 use proffer_replication::{GroupChange, GroupChangeError};
 use tokio::sync::oneshot;
 

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::internal::registry::Member;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{Master, MastersList};
-use proffer_proto::registry::Member;
 use proffer_replication::Status;
 
 use crate::driver::Driver;

@@ -22,10 +22,10 @@ mod transfer;
 
 use std::time::Duration;
 
+use proffer_proto::internal::raft::JoinAnswer;
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{Change, Member};
 use proffer_proto::masters::MastersList;
-use proffer_proto::raft::JoinAnswer;
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{Change, Member};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

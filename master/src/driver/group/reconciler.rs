@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::raft::Introduction as Handshake;
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{Member, PutMember, RaiseLevel};
+use proffer_proto::internal::raft::Introduction as Handshake;
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{Member, PutMember, RaiseLevel};
 
 use super::join::member_of;
 use crate::driver::Driver;

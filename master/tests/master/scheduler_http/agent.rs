@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use proffer_master::Server;
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{self, AgentMessage, MasterMessage, Register, master_message};
+use proffer_proto::internal::link::agent_message::Body;
+use proffer_proto::internal::link::{self, AgentMessage, MasterMessage, Register, master_message};
 use proffer_proto::v1;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

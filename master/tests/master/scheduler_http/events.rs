@@ -1,7 +1,7 @@
 //! Tests of the documented format of each event type.
 
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{ExecutorMessage, master_message};
+use proffer_proto::internal::link::agent_message::Body;
+use proffer_proto::internal::link::{ExecutorMessage, master_message};
 use proffer_proto::v1::TaskState;
 use serde_json::{Value, json};
 
@@ -71,7 +71,9 @@ async fn offers_updates_messages_and_failures_are_told() -> anyhow::Result<()> {
 
     // The agent's remaining resources are offered again, then it disconnects.
     let agent_id = agent.id.clone();
-    agent.say(Body::Unregister(proffer_proto::link::Unregister {})).await?;
+    agent
+        .say(Body::Unregister(proffer_proto::internal::link::Unregister {}))
+        .await?;
     scheduler.until("RESCIND").await?;
     let failure = scheduler.until("FAILURE").await?;
     assert_eq!(failure["failure"]["agent_id"]["value"], agent_id);

@@ -1,7 +1,7 @@
 //! Tests of 10 MB calls and events.
 
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{ExecutorMessage, master_message};
+use proffer_proto::internal::link::agent_message::Body;
+use proffer_proto::internal::link::{ExecutorMessage, master_message};
 use serde_json::json;
 
 use super::agent::Agent;

@@ -1,7 +1,7 @@
 //! Tests that an HTTP scheduler that does not read uses bounded memory and is disconnected.
 
-use proffer_proto::link::ExecutorMessage;
-use proffer_proto::link::agent_message::Body;
+use proffer_proto::internal::link::ExecutorMessage;
+use proffer_proto::internal::link::agent_message::Body;
 use serde_json::json;
 
 use super::agent::Agent;

@@ -72,7 +72,8 @@ async fn json_may_be_loose() -> anyhow::Result<()> {
         json!({"agent_id": agent_id, "slave_id": agent_id, "executor_id": {"value": "e1"}, "data": "aGk="}),
     ] {
         scheduler.accepted("MESSAGE", payload).await?;
-        let proffer_proto::link::master_message::Body::FrameworkMessage(message) = agent.heard().await? else {
+        let proffer_proto::internal::link::master_message::Body::FrameworkMessage(message) = agent.heard().await?
+        else {
             anyhow::bail!("no message");
         };
         assert_eq!(message.data, b"hi");

@@ -15,7 +15,7 @@ use proffer_agent::spec::{ContainerId, Exit};
 use proffer_agent::storage::checkpoint::Durability;
 use proffer_agent::storage::checkpoint::record::{Record, RecordBody, Volume, Volumes};
 use proffer_master_core::ConnectionId;
-use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
+use proffer_proto::internal::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1::{AgentId, AgentInfo, TaskId, TaskStatus};
 
 use super::rng::Rng;

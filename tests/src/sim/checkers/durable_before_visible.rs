@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::registry::Change;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry::Change;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::{AgentId, FrameworkId};
 
 use super::Violation;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::registry::Change;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry::Change;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::FrameworkId;
 
 use super::Violation;

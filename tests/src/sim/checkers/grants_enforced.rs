@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use proffer_master_core::{Answer, RequestId};
-use proffer_proto::registry::Change;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry::Change;
+use proffer_proto::internal::registry::change::Body;
 
 use super::Violation;
 

@@ -11,7 +11,7 @@ mod model;
 
 use std::collections::BTreeSet;
 
-use proffer_proto::registry::{Change, WriteState, change};
+use proffer_proto::internal::registry::{Change, WriteState, change};
 use proffer_proto::state::{Answer, Call, answer, call};
 
 use super::Violation;

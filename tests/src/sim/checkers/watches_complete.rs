@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::registry::{Change, change};
+use proffer_proto::internal::registry::{Change, change};
 use proffer_proto::state::event::Body;
 use proffer_proto::state::{Deleted, Entry, Event};
 
@@ -87,7 +87,7 @@ fn changes(log: &[(u64, Change)], namespace: &str) -> Vec<Event> {
 
 #[cfg(test)]
 mod tests {
-    use proffer_proto::registry::WriteState;
+    use proffer_proto::internal::registry::WriteState;
     use proffer_proto::state::Current;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! Encoding of log entries, as in the real master's driver.
 
-use proffer_proto::registry::Change;
+use proffer_proto::internal::registry::Change;
 use prost::Message as _;
 
 /// The first byte is a type tag.

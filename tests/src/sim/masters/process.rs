@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use proffer_master_core::{Config, Effect, Effects, Input, Master, ProposalId, ReadId, Timestamp};
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{self, Change, Registry};
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{self, Change, Registry};
 use proffer_replication::eraftpb::{Message, Snapshot};
 use proffer_replication::{GroupChange, Member, Outcome, Settings, Status, Write};
 use prost::Message as _;

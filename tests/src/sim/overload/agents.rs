@@ -6,7 +6,7 @@ use proffer_agent::core::{Core, Effect, Input as AgentInput, Settings, Timeouts}
 use proffer_agent::spec::Exit;
 use proffer_agent::storage::checkpoint::state::SavedState;
 use proffer_master_core::{ConnectionId, Input};
-use proffer_proto::link::{AgentMessage, agent_message};
+use proffer_proto::internal::link::{AgentMessage, agent_message};
 use proffer_proto::v1::AgentInfo;
 
 use super::{Event, LIFE_MS, TASKS_PER_AGENT, World};

@@ -1,7 +1,7 @@
 //! Event handling for simulated agents: connections, message delivery and their actions.
 
 use proffer_master_core::{ConnectionId, Input};
-use proffer_proto::link::{AgentMessage, MasterMessage, agent_message, master_message};
+use proffer_proto::internal::link::{AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1::TaskInfo;
 
 use super::links::{LinkEnd, Phase};

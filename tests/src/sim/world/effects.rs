@@ -1,7 +1,7 @@
 //! Performs the effects of a master's core: sends its messages and routes its responses.
 
 use proffer_master_core::{Answer, ConnectionId, Effect, RequestId, StreamId};
-use proffer_proto::link::{MasterMessage, master_message};
+use proffer_proto::internal::link::{MasterMessage, master_message};
 use proffer_proto::v1::scheduler::Event as SchedulerEvent;
 
 use super::links::LinkEnd;

@@ -1,7 +1,7 @@
 //! The event types of the simulator.
 
 use proffer_master_core::{ConnectionId, Input, StreamId};
-use proffer_proto::link::MasterMessage;
+use proffer_proto::internal::link::MasterMessage;
 use proffer_proto::state;
 use proffer_proto::v1::scheduler::{Call, Event as SchedulerEvent};
 

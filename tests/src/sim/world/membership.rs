@@ -1,6 +1,6 @@
 //! Raft membership changes in the simulation: operator actions, joining masters and removed masters.
 
-use proffer_proto::registry;
+use proffer_proto::internal::registry;
 use proffer_replication::GroupChange;
 
 use super::masters::End;

@@ -23,7 +23,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use proffer_master_core::{Config, Master, RequestId, StreamId};
-use proffer_proto::registry::Change;
+use proffer_proto::internal::registry::Change;
 use proffer_proto::v1::scheduler::Call;
 
 use super::agent::{Agent, AgentEvent};

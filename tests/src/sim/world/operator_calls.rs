@@ -1,7 +1,7 @@
 //! Random operator calls: drain, deactivate and reactivate agents, and set quotas.
 
 use proffer_master_core::{Caller, Input};
-use proffer_proto::registry;
+use proffer_proto::internal::registry;
 use proffer_proto::v1::quota::QuotaConfig;
 use proffer_proto::v1::{AgentId, master, value};
 

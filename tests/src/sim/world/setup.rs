@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_master_core::{Config, LEVEL, Master};
-use proffer_proto::registry;
+use proffer_proto::internal::registry;
 use proffer_replication::bootstrap;
 use prost::Message as _;
 

@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, ensure};
 use proffer_identity::Machine;
-use proffer_proto::api::agent_link_client::AgentLinkClient;
-use proffer_proto::link::{AgentMessage, Register, agent_message, master_message};
+use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
+use proffer_proto::internal::link::{AgentMessage, Register, agent_message, master_message};
 use proffer_proto::v1::{AgentInfo, TaskState};
 use proffer_sdk::operator::AccessClient;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};

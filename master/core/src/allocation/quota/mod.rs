@@ -9,7 +9,7 @@ pub(crate) mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::registry as wire;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::resources::Scalar;
 
 use usage::{is_plain, is_within, self_and_ancestors};

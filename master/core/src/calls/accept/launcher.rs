@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use proffer_proto::Rejection;
+use proffer_proto::internal::link;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::offer::operation;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
-use proffer_proto::{Rejection, link};
 
 use super::{executor, health_checks, size_limits, validate};
 use crate::allocation::gangs;

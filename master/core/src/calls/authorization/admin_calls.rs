@@ -11,8 +11,8 @@ use proffer_proto::access::{
     self as wire, AddPrincipal, ApplyGrants, ChangeGrants, Changes, Done, Grants, Principal, RenewToken, SwitchMode,
     Token, UnknownCaller, answer, call,
 };
-use proffer_proto::registry::change::Body;
-use proffer_proto::registry::{SetAccess, SetPrincipals};
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::registry::{SetAccess, SetPrincipals};
 
 use super::permissions::Permissions;
 use super::{call_table, grant_editing, permit, scoped_tokens, task_tokens, unauthenticated};

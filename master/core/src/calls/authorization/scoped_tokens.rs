@@ -4,9 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::Rejection;
 use proffer_proto::access::{PassAnswer, PassRequest, Right};
+use proffer_proto::internal::registry as wire;
 use proffer_proto::v1::{AgentId, FrameworkId};
-use proffer_proto::{Rejection, registry as wire};
 
 use super::forbidden;
 use super::ownership::{Denial, FrameworkAccess};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use proffer_proto::access::UnknownCaller;
-use proffer_proto::registry::Agent;
+use proffer_proto::internal::registry::Agent;
 
 use crate::calls::LeaderState;
 use crate::state::caller::Caller;

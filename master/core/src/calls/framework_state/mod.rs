@@ -11,9 +11,10 @@ mod read;
 mod watch;
 mod write;
 
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::state::call;
-use proffer_proto::{Rejection, registry, state as wire};
+use proffer_proto::{Rejection, state as wire};
 
 pub(crate) use read::{on_read_confirmed, on_read_failed};
 pub(crate) use watch::{on_applied, on_stream_closed, watch};

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::registry::change::Body as Change;
+use proffer_proto::internal::registry as log;
+use proffer_proto::internal::registry::change::Body as Change;
+use proffer_proto::state as wire;
 use proffer_proto::state::event::Body;
-use proffer_proto::{registry as log, state as wire};
 
 use super::read::{self, Read};
 use super::{limits, to_wire};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proffer_proto::registry::WriteState;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry::WriteState;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::state as wire;
 use proffer_proto::state::answer;
 

@@ -16,10 +16,11 @@ mod operator;
 
 use std::collections::BTreeSet;
 
+use proffer_proto::Rejection;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::{self, OperationState};
-use proffer_proto::{Rejection, registry as wire};
 
 pub(crate) use convert::{check_mount, is_conversion};
 pub(crate) use operator::parse_call;

@@ -11,10 +11,11 @@ mod weights;
 
 use std::collections::BTreeSet;
 
-use proffer_proto::registry::change::Body;
+use proffer_proto::Rejection;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::master::response::update_quota::Violation;
 use proffer_proto::v1::master::{Response, response};
-use proffer_proto::{Rejection, registry as wire};
 
 use quota_violations::to_rejection;
 

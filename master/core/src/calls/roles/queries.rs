@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::registry as wire;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::resources::{Resources, Scalar};
 use proffer_proto::v1::master::response::{GetQuota, GetWeights};
 use proffer_proto::v1::quota::{QuotaConfig, QuotaInfo, QuotaStatus, QuotaUsage};

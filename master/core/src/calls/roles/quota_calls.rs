@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::Rejection;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::resources::{Resources, Scalar};
 use proffer_proto::v1::master::call::UpdateQuota;
 use proffer_proto::v1::quota::{QuotaConfig, QuotaRequest};
 use proffer_proto::v1::value;
-use proffer_proto::{Rejection, registry as wire};
 
 use super::{check_role, check_role_once};
 use crate::allocation::quota::usage;

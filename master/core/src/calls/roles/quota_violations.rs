@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::Rejection;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::resources::Scalar;
 use proffer_proto::v1::master::response::update_quota::Violation;
-use proffer_proto::{Rejection, registry as wire};
 
 use super::quota_calls::RequestedQuota;
 use crate::allocation::quota::usage;

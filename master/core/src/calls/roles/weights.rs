@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::Rejection;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::v1::WeightInfo;
-use proffer_proto::{Rejection, registry as wire};
 
 use super::{RoleUpdate, check_role_once};
 

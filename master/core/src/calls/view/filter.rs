@@ -2,11 +2,12 @@
 //! omitted. Resources of hidden roles are included without the role's name.
 
 use proffer_proto::access::Right;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::permissions::is_shared;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{self, explain, get_agents, get_frameworks, get_subjects};
 use proffer_proto::v1::{self, FrameworkId, FrameworkInfo, Resource};
-use proffer_proto::{redact, registry as wire, roles};
+use proffer_proto::{redact, roles};
 
 use super::visibility::{Detail, Visibility};
 use crate::allocation::{Allocation, offer_preferences};

@@ -1,10 +1,11 @@
 //! Builds the operator API messages for agents, frameworks and executors.
 
+use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::resources::Resources;
+use proffer_proto::secrets;
 use proffer_proto::v1::master::response::{get_agents, get_executors, get_frameworks};
 use proffer_proto::v1::resource::AllocationInfo;
 use proffer_proto::v1::{Resource, value};
-use proffer_proto::{link, registry as wire, secrets};
 
 use super::View;
 use super::role_usage::{self, RoleUsage};

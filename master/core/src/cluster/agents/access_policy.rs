@@ -2,8 +2,8 @@
 //! The policy says whether authentication is required (`closed`), and lists the tokens that may read metrics
 //! (`figures`).
 
-use proffer_proto::link::Access;
-use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::Access;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
 
 use crate::cluster::Cluster;
 use crate::state::slots::AgentSlot;

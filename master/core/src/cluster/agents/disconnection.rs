@@ -1,11 +1,11 @@
 //! Agent disconnection and health checks. When an agent disconnects, its offers are rescinded immediately. Its tasks
 //! are affected only when it times out and is marked unreachable.
 
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::task_status::Reason;
-use proffer_proto::{link, registry as wire};
 
 use super::{registration, timeout};
 use crate::allocation;

@@ -18,8 +18,9 @@ mod registration;
 mod removal;
 mod timeout;
 
-use proffer_proto::registry::change::Body;
-use proffer_proto::{Rejection, registry as wire, v1};
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::{Rejection, v1};
 
 use crate::allocation::{self, agent_usage, offers, quota};
 use crate::cluster::deferred::Deferred;

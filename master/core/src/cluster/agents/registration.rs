@@ -1,9 +1,10 @@
 //! Agent registration and reregistration.
 
-use proffer_proto::link::master_message::Body as ToAgent;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::resources::Resources;
-use proffer_proto::{Rejection, ids, link, registry as wire, v1};
+use proffer_proto::{Rejection, ids, v1};
 
 use super::{access_policy, certificates, disconnection, removal, timeout};
 use crate::allocation::{self, agent_usage, evacuation, quota};

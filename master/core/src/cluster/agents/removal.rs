@@ -1,7 +1,7 @@
 //! Permanent removal of agents: marked gone by an operator, or shut down gracefully.
 
-use proffer_proto::registry as wire;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
 

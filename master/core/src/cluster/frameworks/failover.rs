@@ -1,8 +1,8 @@
 //! Framework failover: when a scheduler disconnects, the framework gets a deadline for subscribing again. The deadline
 //! is stored in the registry, and the framework is removed when it passes.
 
-use proffer_proto::registry as wire;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 
 use super::{StreamState, removal};
 use crate::allocation::{self, framework_roles};

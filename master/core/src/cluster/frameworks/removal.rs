@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::registry as wire;
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 
 use super::{Deferred, subscription};
 use crate::allocation::{self, framework_roles, gangs, offers, withheld_resources};

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use proffer_proto::registry::change::Body;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::scheduler::call::Type;
-use proffer_proto::{Rejection, ids, registry as wire, v1};
+use proffer_proto::{Rejection, ids, v1};
 
 use super::{Deferred, StreamState, failover, framework_info};
 use crate::allocation::offer_preferences::SubscriptionOptions;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::link::master_message::Body as ToAgent;
+use proffer_proto::Rejection;
+use proffer_proto::internal::link;
+use proffer_proto::internal::link::master_message::Body as ToAgent;
 use proffer_proto::v1::{self, scheduler};
-use proffer_proto::{Rejection, link};
 
 use super::{Deferred, framework_info, subscription};
 use crate::allocation::offer_preferences::SubscriptionOptions;

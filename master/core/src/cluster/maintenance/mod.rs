@@ -12,7 +12,7 @@
 mod machines;
 mod schedule;
 
-use proffer_proto::registry as wire;
+use proffer_proto::internal::registry as wire;
 
 pub(crate) use machines::display_name;
 pub(crate) use schedule::{MaintenanceRequest, handle_request, on_committed, run_deferred, status};

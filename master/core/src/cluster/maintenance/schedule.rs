@@ -1,10 +1,11 @@
 //! The maintenance schedule: validation, updates and status.
 
-use proffer_proto::registry::change::Body;
+use proffer_proto::Rejection;
+use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::maintenance::cluster_status::DrainingMachine;
 use proffer_proto::v1::maintenance::{ClusterStatus, Schedule, Window};
 use proffer_proto::v1::{self, MachineId};
-use proffer_proto::{Rejection, registry as wire};
 
 use super::{apply_to_all_agents, machines};
 use crate::allocation::{Allocation, inverse_offers};

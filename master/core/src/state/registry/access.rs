@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use proffer_proto::access::{self, Principal, Right, Token};
-use proffer_proto::link::FiguresToken;
+use proffer_proto::internal::link::FiguresToken;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::permissions::ROOT;
-use proffer_proto::registry as wire;
 
 use super::SharedMap;
 use crate::state::caller::Caller;

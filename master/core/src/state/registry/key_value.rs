@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proffer_proto::registry as wire;
+use proffer_proto::internal::registry as wire;
 
 use super::SharedMap;
 

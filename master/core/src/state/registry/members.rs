@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use proffer_proto::registry as wire;
+use proffer_proto::internal::registry as wire;
 
 /// The number of removed masters to retain; the oldest is evicted first. All masters must use the same value, because
 /// the list is replicated.

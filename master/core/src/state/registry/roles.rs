@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proffer_proto::registry as wire;
+use proffer_proto::internal::registry as wire;
 
 use super::SharedMap;
 

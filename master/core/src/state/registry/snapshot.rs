@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use proffer_proto::registry as wire;
+use proffer_proto::internal::registry as wire;
 use proffer_proto::v1;
 
 use super::{Access, KeyValueStore, Members, Roles, SharedMap};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::registry::{Change, WriteState, change};
+use proffer_proto::internal::registry::{Change, WriteState, change};
 use proffer_proto::state::Entry;
 
 type Key = (String, String);

@@ -1,6 +1,6 @@
 //! Linearizable and non-linearizable histories.
 
-use proffer_proto::registry::WriteState;
+use proffer_proto::internal::registry::WriteState;
 use proffer_proto::state::{Conflict, Delete, Done, Entry, Get, Got, List, Listed, Put};
 
 use super::*;
@@ -158,7 +158,7 @@ fn the_state_of_a_removed_framework_is_gone() {
     if let Some(change::Body::WriteState(write)) = &mut log[0].1.body {
         write.namespace = "framework/f".to_owned();
     }
-    let remove = proffer_proto::registry::RemoveFramework {
+    let remove = proffer_proto::internal::registry::RemoveFramework {
         framework_id: "f".to_owned().into(),
         at_ms: 0,
     };
