@@ -1,13 +1,16 @@
-//! Tests of the agent process against a scripted master.
+//! Integration tests of the agent: its process against a fake master, and its containerizer and disk limits in-process.
 
 mod artifacts;
 mod cdi;
 mod checks;
 mod closed;
+mod containerizer;
+mod disk;
 mod executors;
 mod full_disk;
 mod images;
 mod intruder;
+mod kills;
 mod lifecycle;
 mod mesos_http;
 mod modules;
@@ -15,7 +18,6 @@ mod privacy;
 mod recovery;
 mod sessions;
 mod start_and_stop;
-#[path = "../support/mod.rs"]
 mod support;
 mod tasks;
 mod volumes;

@@ -7,29 +7,22 @@ use std::time::SystemTime;
 use anyhow::{Context, ensure};
 use proffer_tests::vm::{self, Machine};
 
-/// The tests to run, by binary. Emulation is slow, so only those that differ on cgroup v2 are included.
-const TESTS: [(&str, &str); 3] = [
-    (
-        "containerizer",
-        "--test-threads=2 confinement::every_isolator devices:: enter::a_program_that_enters_is_confined io:: isolation:: \
-         launch::a_kill launch::what_the_main_process ports::a_port_outside recovery::a_recovered recovery::what_nobody usage:: \
-         --skip tmp_dev_and --skip nobody_has",
-    ),
+/// The arguments of each run of the agent's tests. Emulation is slow, so only tests that differ on cgroup v2 are included.
+const RUNS: [&str; 3] = [
+    "--test-threads=2 containerizer::confinement::every_isolator containerizer::devices:: \
+     containerizer::enter::a_program_that_enters_is_confined containerizer::io:: containerizer::isolation:: \
+     containerizer::launch::a_kill containerizer::launch::what_the_main_process containerizer::ports::a_port_outside \
+     containerizer::recovery::a_recovered containerizer::recovery::what_nobody containerizer::usage:: \
+     --skip tmp_dev_and --skip nobody_has",
     // xfs and ext4 with quotas, and the online resize of ext4, which other test machines lack.
-    (
-        "disk",
-        "--test-threads=1 back_ends::xfs back_ends::ext4 tasks::a_task_cannot volumes::an_open_volume",
-    ),
-    (
-        "agent",
-        "--test-threads=2 the_sum_of grows_and_shrinks images::a_program_sees images::a_container_of images::a_server_in \
-         a_cgroup_with_other_processes",
-    ),
+    "--test-threads=1 disk::back_ends::xfs disk::back_ends::ext4 disk::tasks::a_task_cannot disk::volumes::an_open_volume",
+    "--test-threads=2 the_sum_of grows_and_shrinks images::a_program_sees images::a_container_of images::a_server_in \
+     a_cgroup_with_other_processes",
 ];
 
 /// The hint for building the agent's tests.
-const HOW: &str = "`cargo test -p proffer-agent --no-run` builds it";
-/// The sources that the agent's test binaries depend on.
+const HOW: &str = "`cargo test --workspace --no-run` builds it";
+/// The sources that the agent's test binary depends on.
 const SOURCES: [&str; 7] = [
     "agent/src",
     "agent/images/src",
@@ -46,23 +39,24 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
         proffer_skip::skip!("{reason}");
         return Ok(());
     }
-    let this = std::env::current_exe()?;
-    let profile = this.ancestors().nth(2).context("the test binary has no directory")?;
-    let kernel = match vm::kernel(profile.parent().unwrap_or(profile)) {
+    let build = Build::locate()?;
+    let kernel = match build.kernel() {
         Ok(kernel) => kernel,
         Err(error) => {
             proffer_skip::skip!("{error:#}");
             return Ok(());
         }
     };
-    let agent = profile.join("proffer-agent");
+    let agent = build.profile.join("proffer-agent");
     ensure_fresh(&agent, "agent/src/main.rs")?;
-    let mut files = vec![(agent, "proffer-agent".to_owned())];
+    let files = vec![
+        (agent, "proffer-agent".to_owned()),
+        (build.agent_tests()?, "deps/agent".to_owned()),
+    ];
     let mut script = String::from("export PROFFER_AGENT=/tests/proffer-agent\n");
-    for (name, arguments) in TESTS {
-        files.push((agents(&this, name)?, format!("deps/{name}")));
+    for arguments in RUNS {
         // Show their output, which reveals skipped tests.
-        script += &format!("./deps/{name} --show-output {arguments} || exit 1\n");
+        script += &format!("./deps/agent --show-output {arguments} || exit 1\n");
     }
     let machine = Machine {
         directory: PathBuf::from(format!("/var/tmp/proffer-vm-{}", std::process::id())),
@@ -83,7 +77,7 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
         .filter(|line| line.starts_with("test result: ok"))
         .collect();
     println!("{}", results.join("\n"));
-    ensure!(results.len() == TESTS.len(), "some tests did not run:\n{printed}");
+    ensure!(results.len() == RUNS.len(), "some tests did not run:\n{printed}");
     ensure!(!printed.contains("skipped:"), "a test was skipped:\n{printed}");
     Ok(())
 }
@@ -93,18 +87,17 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
 fn delegation_and_the_example_module_work_on_pure_cgroup_v2() -> anyhow::Result<()> {
     const PYTHON: &str = "/usr/bin/python3";
     assert_eq!(vm::missing(), None);
-    let this = std::env::current_exe()?;
-    let profile = this.ancestors().nth(2).context("the test binary has no directory")?;
+    let build = Build::locate()?;
     let print_stdlib = "import sysconfig; print(sysconfig.get_path('stdlib'))";
     let stdlib = Command::new(PYTHON).args(["-c", print_stdlib]).output()?.stdout;
-    let program = |name: &str| (profile.join(name), name.to_owned());
+    let program = |name: &str| (build.profile.join(name), name.to_owned());
     let machine = Machine {
         directory: PathBuf::from(format!("/var/tmp/proffer-vm-{}-delegation", std::process::id())),
         files: vec![
             program("proffer-agent"),
             program("proffer-under-test"),
-            (agents(&this, "agent")?, "deps/agent".to_owned()),
-            (this.clone(), "deps/scenarios".to_owned()),
+            (build.agent_tests()?, "deps/agent".to_owned()),
+            (build.scenarios.clone(), "deps/scenarios".to_owned()),
         ],
         programs: vec![("bash", "bin/bash"), (PYTHON, "usr/bin/python3")],
         directories: vec![String::from_utf8(stdlib)?.trim().into()],
@@ -114,28 +107,50 @@ fn delegation_and_the_example_module_work_on_pure_cgroup_v2() -> anyhow::Result<
             ./deps/scenarios rootless::a_delegated_cgroup"
             .to_owned(),
     };
-    let printed = machine.run(&vm::kernel(profile.parent().unwrap_or(profile))?)?;
+    let printed = machine.run(&build.kernel()?)?;
     ensure!(printed.matches("test result: ok. 1 passed").count() == 2, "{printed}");
     Ok(())
 }
 
-/// Finds the newest agent test binary with this name next to this one, and checks that it is up to date.
-fn agents(this: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    let directory = this.parent().context("the test binary has no directory")?;
-    let mut found = Vec::new();
-    for entry in directory.read_dir()? {
-        let path = entry?.path();
-        let own = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let hash = own.strip_prefix(name).and_then(|rest| rest.strip_prefix('-'));
-        if hash.is_some_and(|hash| hash.bytes().all(|byte| byte.is_ascii_hexdigit())) {
-            found.push((path.metadata()?.modified()?, path));
-        }
+/// The build directory of this test binary.
+struct Build {
+    /// This test binary.
+    scenarios: PathBuf,
+    /// The directory of the programs, such as `target/debug`.
+    profile: PathBuf,
+}
+
+impl Build {
+    fn locate() -> anyhow::Result<Build> {
+        let scenarios = std::env::current_exe()?;
+        let profile = scenarios
+            .ancestors()
+            .nth(2)
+            .context("the test binary has no directory")?
+            .to_owned();
+        Ok(Build { scenarios, profile })
     }
-    let newest = found.into_iter().max().map(|(_, path)| path);
-    let path = newest.with_context(|| format!("there are no tests {name} of the agent; {HOW}"))?;
-    let own = format!("agent/tests/{name}");
-    ensure_fresh(&path, &own)?;
-    Ok(path)
+
+    fn kernel(&self) -> anyhow::Result<PathBuf> {
+        vm::kernel(self.profile.parent().unwrap_or(&self.profile))
+    }
+
+    /// Finds the newest binary of the agent's integration tests, and checks that it is up to date.
+    fn agent_tests(&self) -> anyhow::Result<PathBuf> {
+        let mut found = Vec::new();
+        for entry in self.profile.join("deps").read_dir()? {
+            let path = entry?.path();
+            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            let hash = name.strip_prefix("agent-");
+            if hash.is_some_and(|hash| hash.bytes().all(|byte| byte.is_ascii_hexdigit())) {
+                found.push((path.metadata()?.modified()?, path));
+            }
+        }
+        let newest = found.into_iter().max().map(|(_, path)| path);
+        let path = newest.with_context(|| format!("the agent's test binary is missing; {HOW}"))?;
+        ensure_fresh(&path, "agent/tests/agent")?;
+        Ok(path)
+    }
 }
 
 /// Fails if a binary is older than the agent's sources or its own.

@@ -1,4 +1,4 @@
-//! Scenarios on local clusters of real processes.
+//! Scenarios on local clusters of real processes, and the tests of the simulator.
 
 // Tests print why they are skipped.
 #![allow(clippy::print_stdout)]
@@ -48,6 +48,7 @@ mod run;
 mod service_proxies;
 mod services;
 mod settings;
+mod simulator;
 mod sleeper;
 mod soak;
 mod state;

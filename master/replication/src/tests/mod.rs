@@ -4,6 +4,7 @@ pub(crate) mod cluster;
 mod disk;
 mod early_election;
 mod elections;
+mod fence;
 mod histories;
 mod invalid_messages;
 mod membership;

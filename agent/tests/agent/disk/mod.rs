@@ -1,0 +1,6 @@
+//! Tests of disk limits for sandboxes and persistent volumes, per back end and under an agent.
+
+mod back_ends;
+mod executors;
+mod tasks;
+mod volumes;

@@ -1,0 +1,223 @@
+//! Jobs whose masters were restored from a backup, and snapshots that are slow to read.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use proffer_streaming::assignment::Ended;
+use proffer_streaming::report::{Exit, Phase};
+use rustix::process::Signal;
+
+use crate::jobs::attempt::Job;
+use crate::jobs::bids::{bids, expected};
+use crate::jobs::bucket::{self, Bucket};
+
+fn kill(job: &mut Job) {
+    job.signal(0, Signal::KILL);
+    job.exits();
+}
+
+/// Bounds the input beyond what the job can have read, and returns the number of rows.
+fn bound(job: &mut Job) -> u64 {
+    let end = bids(&job.rows()) + 40_000;
+    (job.bids.rows, job.bids.rate) = (Some(end), None);
+    end
+}
+
+#[test]
+fn restored_masters_continue_from_the_newest_commit_with_an_unused_attempt() {
+    let mut job = Job::new(None, Some(20_000));
+    job.begin(2);
+    job.wait_for_output();
+    // The store retains this snapshot, and resuming from it would duplicate output.
+    job.savepoint();
+    let backup = job.current();
+    for _ in 0..2 {
+        kill(&mut job);
+        job.begin(2);
+        job.wait_for_output();
+    }
+    let savepoint = job.savepoint();
+    // Manifests that the masters do not commit.
+    job.master.follow(None);
+    job.wait("trouble", |job| !job.status(0).unwrap().troubles.is_empty());
+    kill(&mut job);
+    job.master.lead();
+    let lost = job.current();
+
+    job.restore_backup(&backup);
+    let rows = job.rows();
+    job.begin(2);
+    assert_eq!(
+        job.exits(),
+        [Some(Exit::Fenced), Some(Exit::PeerLost)],
+        "{}",
+        job.logs()
+    );
+    let current = job.current();
+    assert!(
+        current.attempt > lost.attempt && (savepoint.epoch..=lost.epoch).contains(&current.epoch),
+        "{current:?}"
+    );
+    assert_eq!((current.savepoints, job.rows()), (lost.savepoints, rows));
+
+    job.attempt = current.attempt;
+    let end = bound(&mut job);
+    job.begin(3);
+    assert_eq!(job.exits(), [Some(Exit::Ended); 3], "{}", job.logs());
+    assert_eq!(job.rows(), expected(end));
+
+    // A job that has finished since the backup does not run again.
+    job.restore_backup(&backup);
+    job.begin(1);
+    assert_eq!(job.exits(), [Some(Exit::Fenced)], "{}", job.logs());
+    assert_eq!(job.current().ended, Some(Ended::Finished));
+    assert_eq!(job.rows(), expected(end));
+}
+
+#[test]
+fn a_job_without_a_usable_snapshot_fails_for_good_and_names_the_remedies() {
+    let mut job = Job::new(None, Some(20_000));
+    job.begin(1);
+    job.wait_for_output();
+    kill(&mut job);
+    std::fs::remove_dir_all(job.store_directory()).unwrap();
+    job.begin(1);
+    assert!(job.exit(0).is_some_and(Exit::is_fatal), "{}", job.logs());
+    let words = job.worker_error().unwrap().text;
+    assert!(
+        words.contains("`proffer stream restart bids`") && words.contains("`proffer stream run`"),
+        "{words}"
+    );
+    assert_eq!(job.objects(), [""; 0]);
+}
+
+/// A link to a server. While the flag is set, it delivers ranges of objects slowly.
+fn slow_link(server: String, is_slow: Arc<AtomicBool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for near in listener.incoming() {
+            let (near, far) = (near.unwrap(), TcpStream::connect(&*server).unwrap());
+            let (mut from, mut into) = (near.try_clone().unwrap(), far.try_clone().unwrap());
+            thread::spawn(move || std::io::copy(&mut from, &mut into));
+            let is_slow = Arc::clone(&is_slow);
+            thread::spawn(move || {
+                let _ = deliver(&far, &near, &is_slow);
+                near.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    format!("http://{address}")
+}
+
+fn deliver(mut far: &TcpStream, mut near: &TcpStream, is_slow: &AtomicBool) -> std::io::Result<()> {
+    let mut buffer = [0; 64 << 10];
+    while let count @ 1.. = far.read(&mut buffer)? {
+        let mut rest = &buffer[..count];
+        if rest.starts_with(b"HTTP/1.1 206") {
+            let head = rest.windows(4).position(|end| end == b"\r\n\r\n").unwrap() + 4;
+            let mut length = head;
+            // Send one byte at a time, then break the connection.
+            while is_slow.load(Ordering::Relaxed) && length <= rest.len() {
+                near.write_all(&rest[..length])?;
+                (rest, length) = (&rest[length..], 1);
+                thread::sleep(Duration::from_millis(100));
+                if count - rest.len() == head + 30 {
+                    return Ok(());
+                }
+            }
+        }
+        near.write_all(rest)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_restore_that_makes_progress_outlasts_every_timeout() {
+    let mut job = Job::new(None, Some(20_000));
+    let bucket = Bucket::start(&job.runtime);
+    let is_slow = Arc::new(AtomicBool::new(false));
+    let mut environment = bucket::environment(&slow_link(bucket.address.clone(), Arc::clone(&is_slow)));
+    environment.push(("AWS_TIMEOUT".to_owned(), "2s".to_owned()));
+    job.store = Some((bucket::PLACE.to_owned(), environment));
+    job.begin(1);
+    job.wait_for_output();
+    kill(&mut job);
+
+    let end = bound(&mut job);
+    is_slow.store(true, Ordering::Relaxed);
+    job.tuning.connect_ms = 1_000;
+    job.begin(1);
+    job.wait("more than two connections deliver", |job| {
+        let Some(status) = job.status(0) else { return false };
+        assert_eq!(status.phase, Phase::Starting);
+        let received = |text: &str| {
+            text.split_once("being read: ")?
+                .1
+                .split(' ')
+                .next()?
+                .parse::<u64>()
+                .ok()
+        };
+        assert!(
+            status
+                .troubles
+                .iter()
+                .all(|trouble| !trouble.text.contains("no data was sent")),
+            "{status:?}"
+        );
+        status.troubles.iter().any(|trouble| received(&trouble.text) > Some(60))
+    });
+    is_slow.store(false, Ordering::Relaxed);
+    assert_eq!(job.exits(), [Some(Exit::Ended)], "{}", job.logs());
+    assert_eq!(job.rows(), expected(end));
+}
+
+#[test]
+fn an_unresponsive_store_is_reported() {
+    let mut job = Job::new(None, Some(20_000));
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut environment = bucket::environment(&format!("http://{}", silent.local_addr().unwrap()));
+    environment.push(("AWS_TIMEOUT".to_owned(), "200ms".to_owned()));
+    job.store = Some((bucket::PLACE.to_owned(), environment));
+    job.begin(1);
+    job.wait("the timeout", |job| {
+        let troubles = job.status(0).map(|status| status.troubles).unwrap_or_default();
+        troubles
+            .iter()
+            .any(|trouble| trouble.text.contains("no data was sent or received for 200ms"))
+    });
+}
+
+#[test]
+fn a_worker_that_restores_for_long_takes_the_rows_of_its_peers() {
+    let mut job = Job::new(None, None);
+    let script = |rate: u64| {
+        format!(
+            "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', splits = 2, rate = {rate});
+             CREATE SINK o WITH (connector = 'blackhole') AS SELECT DISTINCT REPEAT('x', 1000) || CAST(n AS VARCHAR) AS x FROM s;"
+        )
+    };
+    job.sql = Some(script(10));
+    job.begin(2);
+    job.wait("a snapshot", |job| job.current().epoch > 0);
+    kill(&mut job);
+    let restored = job.current().epoch;
+
+    job.sql = Some(script(4_000));
+    job.stores_apart = true;
+    job.show_store(0);
+    job.begin(2);
+    job.wait("worker 1 to be slow", |job| {
+        let troubles = job.status(0).map(|status| status.troubles).unwrap_or_default();
+        troubles
+            .iter()
+            .any(|trouble| (trouble.worker, &*trouble.place) == (1, "restore"))
+    });
+    job.show_store(1);
+    job.wait("a commit", |job| job.current().epoch > restored);
+}
