@@ -2,7 +2,7 @@
 //!
 //! `tests/fixtures/registry-level-N` comes from the last release with registry level N. `work/` has the files of the
 //! killed master, and `expected.json` its state. The log is preallocated, so files are stored without trailing zeros,
-//! and `sizes.json` has their real sizes. `proffer-record` creates a fixture.
+//! and `sizes.json` has their real sizes. `proffer-harness record` creates a fixture.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -181,7 +181,7 @@ impl fmt::Display for SimFailure {
         )?;
         write!(
             f,
-            "replay it: cargo run -p proffer-tests --bin proffer-sim -- --seed {} --trace",
+            "replay it: cargo run -p proffer-tests --bin proffer-harness -- sim --seed {} --trace",
             self.seed
         )
     }

@@ -218,7 +218,7 @@ async fn a_program_of_ones_own_runs_as_a_service_beside_the_one_whose_log_it_rea
     let [log, clicks, specification] =
         ["access.log", "clicks", "clicks.yaml"].map(|name| jobs.directory.join(name).display().to_string());
     // The program provides its own launch command.
-    let program = cluster::built("proffer-clicks")?;
+    let program = cluster::built("examples/clicks").context("`cargo test --workspace --no-run` builds the examples")?;
     let said = Command::new(program).args([&log, &clicks]).output().await?;
     std::fs::write(&specification, said.stdout)?;
     let run = ["run", &specification, "--workers", "2", "--epoch-ms", "200", "--detach"];

@@ -14,7 +14,10 @@ async fn a_slow_step_is_marked_and_named_until_it_has_more_workers() -> anyhow::
     let mut cluster = Cluster::builder("pages-jobs").start().await?;
     let jobs = Jobs::start(&mut cluster).await?;
     let specification = cluster.local().directory().join("slow.yaml").display().to_string();
-    let said = Command::new(cluster::built("proffer-slow-job")?).output().await?;
+    let said = Command::new(cluster::built("proffer-harness")?)
+        .arg("slow-job")
+        .output()
+        .await?;
     std::fs::write(&specification, said.stdout)?;
     jobs.ask(&["run", &specification, "--workers", "1", "--detach"]).await?;
     let browser = Browser::start().await?;

@@ -1,18 +1,16 @@
 //! Command line of the simulator: runs one seed with a trace, a range of seeds, or seeds without end.
 //!
-//! - `cargo run -p proffer-tests --bin proffer-sim -- --seed 17 --trace`
-//! - `cargo run --release -p proffer-tests --bin proffer-sim -- --from 0 --seeds 100000`
-//! - `cargo run --release -p proffer-tests --bin proffer-sim -- --forever`
+//! - `cargo run -p proffer-tests --bin proffer-harness -- sim --seed 17 --trace`
+//! - `cargo run --release -p proffer-tests --bin proffer-harness -- sim --from 0 --seeds 100000`
+//! - `cargo run --release -p proffer-tests --bin proffer-harness -- sim --forever`
 
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use clap::Parser;
 use proffer_tests::sim::{Campaign, Options, Planted, run};
 
-#[derive(Debug, Parser)]
-#[command(about = "Runs the deterministic simulator of groups of masters")]
-struct Args {
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
     /// Run this seed only.
     #[arg(long)]
     seed: Option<u64>,
@@ -68,8 +66,7 @@ fn planted(name: &str) -> Result<Planted, String> {
         .ok_or_else(|| format!("there are {}", known.join(", ")))
 }
 
-fn main() -> ExitCode {
-    let args = Args::parse();
+pub(crate) fn main(args: &Args) -> ExitCode {
     let options = Options {
         masters: args.masters,
         agents: args.agents,
@@ -85,7 +82,7 @@ fn main() -> ExitCode {
     };
     match args.seed {
         Some(seed) => one(seed, &options),
-        None => many(&args, &options),
+        None => many(args, &options),
     }
 }
 

@@ -1,14 +1,11 @@
 //! Records the work directory of a released master as a fixture for upgrade tests.
 //!
-//! `cargo run -p proffer-tests --bin proffer-record -- --master PATH --into tests/fixtures/registry-level-2`
+//! `cargo run -p proffer-tests --bin proffer-harness -- record --master PATH --into tests/fixtures/registry-level-2`
 
 use std::path::PathBuf;
 
-use clap::Parser;
-
-#[derive(Debug, Parser)]
-#[command(about = "Records the work directory of a released master")]
-struct Args {
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
     /// The `proffer-master` of the release.
     #[arg(long)]
     master: PathBuf,
@@ -18,7 +15,6 @@ struct Args {
 }
 
 #[tokio::main]
-async fn main() -> anyhow::Result<()> {
-    let args = Args::parse();
+pub(crate) async fn main(args: &Args) -> anyhow::Result<()> {
     proffer_tests::registry_fixture::record(&args.master, &args.into).await
 }

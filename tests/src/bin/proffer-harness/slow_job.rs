@@ -15,7 +15,7 @@ struct Number {
     n: i64,
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     proffer_streaming::main(Job::new("slow", |flow| {
         let numbers = Origin::<Number>::connector("generator").with("kind", "sequence");
         flow.source("numbers", numbers.with("rate", ROWS_A_SECOND).with("splits", "6"))
