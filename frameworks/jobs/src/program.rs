@@ -7,12 +7,13 @@ use anyhow::Context as _;
 use proffer_proto::v1::framework_info::capability;
 use proffer_sdk::program::{self, LeadershipTerm, Program};
 use proffer_sdk::restore::WriteCache;
-use proffer_sdk::{Driver, Roles};
+use proffer_sdk::{Driver, Roles, Sender};
 use proffer_units::unix_time;
 use tokio::sync::watch;
 
 use crate::http_api;
 use crate::queue::Queue;
+use crate::request::Request;
 use crate::scheduler::Jobs;
 use crate::store::Store;
 use crate::uploads::{Uploads, replication};
@@ -72,10 +73,10 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
 
 impl Program for JobsProgram {
     type Scheduler = Jobs;
-    type Remote = ();
+    type Remote = Sender<Request>;
     type Error = anyhow::Error;
 
-    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Jobs>, ())> {
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Jobs>, Sender<Request>)> {
         self.is_standby.send_replace(false);
         let opened = Store::open(term.state().clone(), term.fence().clone(), self.cache.clone()).await;
         let (store, entries) = opened.context("failed to load the stored jobs")?;
@@ -85,15 +86,19 @@ impl Program for JobsProgram {
         let framework = term.framework().capability(capability::Type::GpuResources).revocable();
         let roles = Roles::new(&self.default_role, framework, term.masters().clone());
         let driver = Jobs::driver(queue, store, self.uploads.clone(), roles, term.options());
+        let sender = driver.sender();
         term.answer(http_api::router(
-            driver.sender(),
+            sender.clone(),
             self.uploads.clone(),
             term.masters().clone(),
         ));
-        Ok((driver, ()))
+        Ok((driver, sender))
     }
 
     fn stand_by(&mut self, active: Option<&str>) {
         self.is_standby.send_replace(active.is_some());
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -97,7 +97,7 @@ pub struct Services {
     secrets: State,
     /// The subscribed roles that are not suppressed.
     active_roles: BTreeSet<String>,
-    /// Whether offer constraints are sent. They are only hints, so they are dropped if the master rejects an update.
+    /// True if offer constraints are sent. They are only hints, so they are dropped if the master rejects an update.
     sends_constraints: bool,
     check_outputs: CheckOutputs,
     autoscalers: autoscaling::Autoscalers,
@@ -418,8 +418,9 @@ impl Scheduler for Services {
         let is_truncated = decisions.is_truncated;
         self.accept(context, decisions);
         self.step(context, Input::Launched(launches));
-        if is_truncated {
-            self.request_offers(context);
+        match is_truncated {
+            true => self.request_offers(context),
+            false => self.refresh_demand(context),
         }
         self.run_deferred_effects(context).await;
     }

@@ -21,6 +21,8 @@ const REVIVE_INTERVAL_MS: Millis = 1000;
 pub(super) struct Demand {
     /// The number of launchable tasks of each step; `None` if nothing was sent in this subscription.
     counts: Option<BTreeMap<(RunKey, usize), u64>>,
+    /// True if tasks were launched since then. The master has lowered its counts, even if ours are the same again.
+    pub(super) is_stale: bool,
     revived_ms: Millis,
     /// True if offers were declined that the scheduler could have used.
     pub(super) needs_revive: bool,
@@ -44,7 +46,8 @@ impl Jobs {
         let needs_revive = std::mem::take(&mut self.demand.needs_revive)
             || has_new_step
             || combines_offers && now.abs_diff(self.demand.revived_ms) >= REVIVE_INTERVAL_MS as u64;
-        if previous == Some(&counts) && !needs_revive {
+        let is_stale = std::mem::take(&mut self.demand.is_stale);
+        if previous == Some(&counts) && !is_stale && !needs_revive {
             return;
         }
         let active: BTreeSet<String> = steps.iter().map(|step| step.spec.role().to_owned()).collect();

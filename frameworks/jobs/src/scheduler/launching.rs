@@ -47,6 +47,7 @@ impl Jobs {
                 None => round.place_tasks(&step),
             }
         }
+        self.demand.is_stale |= !round.task_ids.is_empty();
         self.demand.needs_revive |= round.is_full() || !round.gangs.is_empty();
         let Round {
             tasks, gangs, task_ids, ..

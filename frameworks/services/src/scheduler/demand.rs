@@ -3,11 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::v1::Request;
 use proffer_proto::v1::scheduler::OfferConstraints;
 use proffer_sdk::Context;
 
 use super::{Message, Services};
 use crate::placement;
+use crate::spec::ServiceSpec;
+
+type MissingByRole<'a> = BTreeMap<&'a str, Vec<(&'a ServiceSpec, u32)>>;
 
 impl Services {
     /// Revives the roles that need offers, declares their demand, and suppresses the others.
@@ -16,16 +20,7 @@ impl Services {
         if active.is_empty() {
             return self.suppress(context);
         }
-        let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        // A role with persistent volumes needs offers from the agents of those volumes, so no constraints or demand are
-        // sent for it.
-        let mut with_volumes: BTreeSet<&str> = self.roles_with_volume_changes().collect();
-        for (service, indices) in self.missing() {
-            let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
-            missing.entry(role).or_default().push((&service.spec, count));
-            with_volumes.extend(service.has_stable_identity().then_some(role));
-        }
-        missing.retain(|role, _| active.contains(*role) && !with_volumes.contains(role));
+        let missing = self.missing_by_role(&active);
         let mut constraints: Option<OfferConstraints> = None;
         for (role, specs) in missing.iter().filter(|_| self.sends_constraints) {
             if let Some(of_role) = placement::constraints(role, specs.iter().map(|(spec, _)| *spec)) {
@@ -33,12 +28,7 @@ impl Services {
                 all.role_constraints.extend(of_role.role_constraints);
             }
         }
-        // Once a framework declares demand, the master makes only offers that match it, and a role without demand would
-        // get none. So demand is declared only if every role that needs offers has some.
-        let demand = match missing.len() == active.len() {
-            true => placement::demand_by_role(missing),
-            false => Vec::new(),
-        };
+        let demand = demand(missing, &active);
         if self.constraints != constraints {
             self.constraints.clone_from(&constraints);
             context.constrain(constraints);
@@ -50,6 +40,29 @@ impl Services {
             context.suppress_roles(idle);
         }
         self.active_roles = active;
+    }
+
+    /// Declares the demand again after launches. The master counts each task of a pod separately, so a pod may have
+    /// lowered the count of another service's smaller shape.
+    pub(super) fn refresh_demand(&self, context: &mut Context<Message>) {
+        let active = self.roles_needing_offers();
+        if !active.is_empty() {
+            context.request(demand(self.missing_by_role(&active), &active));
+        }
+    }
+
+    /// The missing instances of the active roles. A role with persistent volumes is left out: it needs offers from the
+    /// agents of those volumes, so no constraints or demand are sent for it.
+    fn missing_by_role(&self, active: &BTreeSet<String>) -> MissingByRole<'_> {
+        let mut missing = MissingByRole::new();
+        let mut with_volumes: BTreeSet<&str> = self.roles_with_volume_changes().collect();
+        for (service, indices) in self.missing() {
+            let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
+            missing.entry(role).or_default().push((&service.spec, count));
+            with_volumes.extend(service.has_stable_identity().then_some(role));
+        }
+        missing.retain(|role, _| active.contains(*role) && !with_volumes.contains(role));
+        missing
     }
 
     pub(super) fn suppress(&mut self, context: &mut Context<Message>) {
@@ -84,5 +97,14 @@ impl Services {
         let roles: BTreeSet<&str> = roles.chain(self.roles_with_volume_changes()).collect();
         let subscribed = roles.into_iter().filter(|role| self.roles.subscribed().contains(*role));
         subscribed.map(str::to_owned).collect()
+    }
+}
+
+/// Once a framework declares demand, the master makes only offers that match it, and a role without demand would get
+/// none. So demand is declared only if every role that needs offers has some.
+fn demand(missing: MissingByRole<'_>, active: &BTreeSet<String>) -> Vec<Request> {
+    match missing.len() == active.len() {
+        true => placement::demand_by_role(missing),
+        false => Vec::new(),
     }
 }

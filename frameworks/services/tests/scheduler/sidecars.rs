@@ -212,3 +212,19 @@ async fn the_main_task_is_killed_before_its_sidecars() {
     let gone = |catalogue: &proffer_services::Catalogue| catalogue.services.is_empty();
     bench.services.remote().wait_for(gone).await.unwrap();
 }
+
+/// The master counts each task of a group against the demand, here against that of the smaller service.
+#[tokio::test]
+async fn demand_is_declared_again_after_a_group_is_launched() {
+    let mut bench = Bench::start().await;
+    let mut small = ServiceSpec::command("small", "x");
+    small.constraints = vec![Constraint::new("rack", Operator::Like("r1".to_owned()))];
+    bench.put(small).await;
+    bench.master.call(call::Type::Request).await;
+    bench.put(with_sidecars(1)).await;
+    let before = bench.master.call(call::Type::Request).await.request.unwrap();
+    assert_eq!(before.requests.len(), 2);
+    assert_eq!(bench.groups_on(vec![big("o1", "a1")]).await.len(), 1);
+    let after = bench.master.call(call::Type::Request).await.request.unwrap();
+    assert_eq!(after.requests, before.requests[1..]);
+}
