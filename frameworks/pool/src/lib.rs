@@ -18,6 +18,7 @@ mod held_offers;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 mod monitor;
+mod platform;
 mod pool;
 mod recovery;
 mod request;

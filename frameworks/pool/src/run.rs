@@ -9,14 +9,15 @@ use parking_lot::Mutex;
 use proffer_proto::v1::FrameworkInfo;
 use proffer_proto::v1::framework_info::capability;
 use proffer_sdk::{CallError, Driver, Options, RunError, Sender};
+use tokio::sync::oneshot;
 
 use crate::config::Config;
 use crate::event::Event;
 use crate::held_offers::HeldOffers;
 use crate::pool::{Effect, Input, Millis, Pool, Settings};
-use crate::recovery;
 use crate::scheduler::{Message, PoolScheduler};
-use crate::stdio::{self, BACKLOG_BYTES_MAX, Output, REQUEST_BATCH_MAX};
+use crate::stdio::{self, BACKLOG_BYTES_MAX, InputEnd, Output};
+use crate::{platform, recovery};
 
 /// The failover timeout of a pool without `recover`: its workers survive a crash or disconnection this long.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -96,6 +97,7 @@ async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output =
         role: framework.roles.concat(),
         constraints: None,
         held: HeldOffers::default(),
+        in_flight: None,
     };
     let mut options = Options::new(config.masters.clone(), framework).tick(TICK);
     options.suppressed_roles = options.framework.roles.clone();
@@ -138,22 +140,22 @@ fn classify(error: RunError) -> Error {
 
 /// Forwards requests until the client is gone. Returns only if the pool has still not subscribed some time after that.
 async fn forward(sender: &Sender<Message>, pool: &Mutex<Pool>, output: &Output, interrupt: impl Future<Output = ()>) {
-    let read = async {
-        let mut requests = stdio::read_stdin();
-        let mut batch = Vec::new();
-        while requests.recv_many(&mut batch, REQUEST_BATCH_MAX).await > 0 {
-            let input = Input::Requests(std::mem::take(&mut batch));
-            // Sending fails only after the driver has returned.
-            drop(sender.send_bounded(Message::Input(input)).await);
-        }
+    let deliver = async |requests| {
+        let (in_flight, applied) = oneshot::channel();
+        // Sending fails only after the driver has returned.
+        drop(sender.send(Message::Requests(requests, in_flight)));
+        drop(applied.await);
     };
-    tokio::select! {
-        () = read => {}
-        () = interrupt => {}
-        () = output.broken() => {}
-    }
+    let wait_for_hangup = || platform::wait_for_hangup(io::stdin());
+    let has_waited = tokio::select! {
+        end = stdio::forward_requests(io::stdin(), wait_for_hangup, EXIT_TIMEOUT, deliver) => end == InputEnd::TimedOut,
+        () = interrupt => false,
+        () = output.broken() => false,
+    };
     drop(sender.send(Message::Input(Input::Hangup)));
-    tokio::time::sleep(EXIT_TIMEOUT).await;
+    if !has_waited {
+        tokio::time::sleep(EXIT_TIMEOUT).await;
+    }
     let is_ready = pool.lock().is_ready();
     if is_ready {
         std::future::pending().await

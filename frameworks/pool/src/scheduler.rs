@@ -9,10 +9,12 @@ use proffer_proto::v1::{FrameworkId, InverseOffer, OfferId, Task, TaskId, TaskSt
 use proffer_sdk::offer_constraints::{self, Attribute};
 use proffer_sdk::{Context, Offers, Scheduler};
 use proffer_units::unix_time;
+use tokio::sync::oneshot;
 
 use crate::config::Config;
 use crate::held_offers::HeldOffers;
 use crate::pool::{Demand, Effect, Input, Millis, Pool, WorkerTask};
+use crate::request::Request;
 use crate::stdio::Output;
 use crate::{monitor, recovery};
 
@@ -22,6 +24,8 @@ const CONSTRAINT_GROUPS_MAX: usize = 16;
 #[derive(Debug)]
 pub(crate) enum Message {
     Input(Input),
+    /// A batch of the client's requests. The next one is read once the sender is dropped.
+    Requests(Vec<Request>, oneshot::Sender<()>),
     /// The framework's tasks, listed after this process took the framework over from an earlier pool process.
     Tasks(Vec<Task>),
 }
@@ -40,6 +44,8 @@ pub(crate) struct PoolScheduler {
     pub(crate) role: String,
     pub(crate) held: HeldOffers,
     pub(crate) constraints: Option<OfferConstraints>,
+    /// Held while a batch of requests waits for the pool to become ready.
+    pub(crate) in_flight: Option<oneshot::Sender<()>>,
 }
 
 impl PoolScheduler {
@@ -64,6 +70,9 @@ impl PoolScheduler {
             }
         }
         self.held.release(context, self.pool.lock().has_waiting());
+        if self.pool.lock().is_ready() {
+            self.in_flight = None;
+        }
     }
 
     fn update_demand(&mut self, context: &mut Context<Message>, demand: &Demand) {
@@ -171,6 +180,10 @@ impl Scheduler for PoolScheduler {
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
         match message {
             Message::Input(input) => self.step(context, input),
+            Message::Requests(requests, in_flight) => {
+                self.in_flight = Some(in_flight);
+                self.step(context, Input::Requests(requests));
+            }
             Message::Tasks(tasks) => self.adopt_running_tasks(context, &tasks),
         }
     }
