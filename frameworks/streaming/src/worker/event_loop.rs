@@ -13,6 +13,7 @@ use std::sync::mpsc as blocking;
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use proffer_http::HttpError;
 use proffer_sdk::state::State;
 use proffer_stream_engine::dataflow::{End, Event, Graph, WorkerCommand};
 use proffer_stream_engine::job_id;
@@ -27,7 +28,7 @@ use super::control_messages::{self, FromCoordinator, ToCoordinator, WorkerMetric
 use super::coordinator::Effect;
 use super::encryption::Duplex;
 use super::exit;
-use super::http_api::{ControlRequest, HttpError};
+use super::http_api::{ControlRequest, conflict};
 use super::lead::{CommittedSnapshot, Leader};
 use super::rates::{self, RateMeter, now_ms};
 use super::recovery::LostProgress;
@@ -526,18 +527,16 @@ impl EventLoop {
         let lead = self.require_coordinator()?;
         let mode = serde_json::json!(lead.coordinator.stopping());
         let effects = lead.coordinator.stop(stop);
-        effects.ok_or_else(|| HttpError::conflict(format!("the job is already stopping in another mode: {mode}")))
+        effects.ok_or_else(|| conflict(format!("the job is already stopping in another mode: {mode}")))
     }
 
     /// Checks that this worker can accept a control request now.
     fn require_coordinator(&mut self) -> Result<&mut Leader, HttpError> {
         let first = &self.assignment.peers[0];
         match (&mut self.lead, self.phase) {
-            (None, _) => Err(HttpError::conflict(format!(
-                "send this request to worker 0, at {first}"
-            ))),
-            (_, Phase::Starting) => Err(HttpError::conflict("the job is not running yet")),
-            (_, Phase::Finished) => Err(HttpError::conflict("the job has ended")),
+            (None, _) => Err(conflict(format!("send this request to worker 0, at {first}"))),
+            (_, Phase::Starting) => Err(conflict("the job is not running yet")),
+            (_, Phase::Finished) => Err(conflict("the job has ended")),
             (Some(lead), _) => Ok(lead),
         }
     }

@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use proffer_http::HttpError;
 use serde::Serialize;
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -39,24 +40,9 @@ pub(super) enum ControlRequest {
     Stop(Stop, oneshot::Sender<Result<(), HttpError>>),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct HttpError {
-    status: StatusCode,
-    message: String,
-}
-
-impl HttpError {
-    /// The request is valid, but the job's state does not allow it.
-    pub(super) fn conflict(message: impl Into<String>) -> HttpError {
-        HttpError::new(StatusCode::CONFLICT, message)
-    }
-
-    fn new(status: StatusCode, message: impl Into<String>) -> HttpError {
-        HttpError {
-            status,
-            message: message.into(),
-        }
-    }
+/// The request is valid, but the job's state does not allow it.
+pub(super) fn conflict(message: impl Into<String>) -> HttpError {
+    HttpError::new(StatusCode::CONFLICT, message)
 }
 
 #[derive(Debug, Clone)]
@@ -74,7 +60,7 @@ impl HttpApi {
         let service = service_fn(|request| async move {
             let answer = self.handle(request).await;
             Ok::<_, Infallible>(answer.unwrap_or_else(|error| {
-                let mut response = json_response(error.status, &json!({ "error": error.message }));
+                let mut response = json_response(error.status, &json!({ "error": error.text }));
                 if error.status == StatusCode::METHOD_NOT_ALLOWED {
                     response
                         .headers_mut()

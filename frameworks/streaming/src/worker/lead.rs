@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use proffer_http::HttpError;
 use proffer_sdk::state::State;
 use tokio::sync::{mpsc, oneshot};
 
@@ -11,7 +12,6 @@ use super::commit::{CommitRequest, Committer};
 use super::control_messages::{ToCoordinator, WorkerMetrics};
 use super::coordinator::{Coordinator, Effect};
 use super::event_loop::Input;
-use super::http_api::HttpError;
 use super::{problem_reporter, snapshots};
 use crate::assignment::{Assignment, Savepoint};
 use crate::report::Snapshot;
