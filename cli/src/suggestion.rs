@@ -23,7 +23,7 @@ struct Flags {
     cluster: String,
     /// The first word of the command, such as `service`.
     top_command: String,
-    /// `--framework` and `--control` of a command that calls a scheduler.
+    /// `--framework` and `--control`.
     scheduler: String,
     /// Builds the tree of all commands, which is needed only if there is a suggestion to rewrite.
     command_tree: fn() -> clap::Command,
@@ -62,12 +62,9 @@ impl Flags {
             .get()
             .map(|name| format!(" --context {}", shell_word(name)));
         let top_command = matches.subcommand_name().unwrap_or_default();
-        let scheduler = ["framework", "control"].map(flag).into_iter().flatten();
         Self {
             cluster: flag("master").into_iter().chain(flag("context").or(global)).collect(),
-            scheduler: scheduler
-                .filter(|_| matches!(top_command, "service" | "package" | "stream" | "job"))
-                .collect(),
+            scheduler: ["framework", "control"].map(flag).into_iter().flatten().collect(),
             top_command: top_command.to_owned(),
             command_tree,
         }
@@ -88,10 +85,12 @@ impl Flags {
         while let Some(subcommand) = words.next().and_then(|word| command.find_subcommand(word)) {
             command = subcommand;
         }
-        if !command.get_arguments().any(|flag| flag.get_id() == "context") {
+        let has_argument = |id: &str| command.get_arguments().any(|flag| flag.get_id() == id);
+        if !has_argument("context") {
             return line.to_owned();
         }
-        let scheduler = if is_same_top_command && !head.contains(" --framework ") {
+        // In a command without `--control`, `--framework` selects tasks instead of a scheduler.
+        let scheduler = if is_same_top_command && has_argument("control") && !head.contains(" --framework ") {
             &self.scheduler
         } else {
             ""
@@ -143,6 +142,12 @@ mod tests {
             let line = format!("proffer {kind} ls --framework blue");
             assert_eq!(flags(&line).command(&format!("proffer {kind} ls")), line);
         }
+    }
+
+    #[test]
+    fn a_framework_that_selects_tasks_is_not_added() {
+        let flags = flags("proffer tasks --framework blue");
+        assert_eq!(flags.command("proffer tasks --all"), "proffer tasks --all");
     }
 
     #[test]
