@@ -13,7 +13,7 @@ use crate::driver::Handle;
 
 /// The file's name in the work directory.
 pub const FILE: &str = "admin";
-/// How often the token's age is checked. The age is polled because expiry uses wall-clock time, which jumps after a
+/// The interval for checking the token's age. The age is polled because expiry uses wall-clock time, which jumps after a
 /// suspend.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);

@@ -214,7 +214,7 @@ impl Drop for Writer {
 struct PendingWrites {
     writes: Vec<Write>,
     bytes: usize,
-    /// When the oldest pending write was received.
+    /// The arrival time of the oldest pending write.
     since: Option<Instant>,
 }
 

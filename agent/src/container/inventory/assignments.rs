@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::container::edits::ContainerEdits;
 use crate::spec::{ContainerId, DeviceUnit};
 
-/// How long a launch waits for units to become free. A container's exit is reported before its units are released, so
+/// The timeout for units to become free at a launch. A container's exit is reported before its units are released, so
 /// the next task that needs them may arrive before they are free.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 

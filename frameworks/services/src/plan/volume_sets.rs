@@ -25,7 +25,7 @@ use crate::spec::{PortSpec, ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
 
-/// How long the scheduler requests offers in order to destroy obsolete volumes. The period begins when they become
+/// The period in which the scheduler requests offers to destroy obsolete volumes. It begins when they become
 /// obsolete, or when the scheduler starts. Later, volumes are destroyed only if they happen to be offered.
 const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 

@@ -18,7 +18,7 @@ pub(super) struct SplitCheckpoint {
     pub(super) extent: ReadExtent,
 }
 
-/// How much of a split has been read. Snapshots store the discriminants, so they must not change.
+/// The read progress of a split. Snapshots store the discriminants, so they must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadExtent {
     Partial = 0,
@@ -64,7 +64,7 @@ pub(super) struct SplitReader {
     pub(super) start: Option<EventTime>,
     /// True once the split was read to its current end, and had at least one row.
     pub(super) was_read_to_end: bool,
-    /// Whether the split can still grow, which decides if it holds back the watermark.
+    /// A split that can still grow holds back the watermark.
     pub(super) growth: Growth,
     pub(super) ended: bool,
     /// True if the job is draining (reading its existing input before it finishes), and the split has no more of that

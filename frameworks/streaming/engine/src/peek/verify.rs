@@ -23,7 +23,7 @@ const BYTES_MAX: u64 = 64 << 20;
 const TRIAL_READS_MAX: usize = 12;
 /// The polling interval for Kafka brokers and schema registries.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a broker or registry may deliver nothing.
+/// The timeout for a broker or registry that delivers nothing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The findings of one trial read.
