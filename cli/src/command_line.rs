@@ -27,7 +27,7 @@ fn command_for(name: Option<&str>) -> Command {
         return command();
     };
     let command = Command::new("proffer")
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(proffer_settings::version::full())
         .propagate_version(true);
     Daemon::augment_subcommands(command).mut_subcommand(name, proffer_settings::with_config)
 }

@@ -55,7 +55,7 @@ use programs::{Daemon, Program};
 #[derive(Debug, Parser)]
 #[command(
     name = "proffer",
-    version,
+    version = proffer_settings::version::full(),
     about = "A two-level resource manager for Linux clusters",
     propagate_version = true
 )]

@@ -8,13 +8,14 @@ use clap::Parser;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Debug, Parser)]
-#[command(name = "proffer-master", version, about = "Runs a Proffer master")]
+#[command(name = "proffer-master", version = proffer_settings::version::full(), about = "Runs a Proffer master")]
 struct Command {
     #[command(flatten)]
     args: proffer_master::Args,
 }
 
 fn main() -> anyhow::Result<()> {
+    proffer_settings::record_commit!();
     let (command, origins) = proffer_settings::parse::<Command>();
     proffer_master::main_with(proffer_master::Args {
         origins,

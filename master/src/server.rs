@@ -22,6 +22,7 @@ use proffer_proto::internal::raft::Founding as InitialConfig;
 use proffer_proto::internal::registry::Member;
 use proffer_proto::v1::{self, Flag};
 use proffer_settings::Effective;
+use proffer_settings::version;
 use proffer_units::unix_time;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -41,7 +42,6 @@ use crate::work_directory::{
     requires_authentication_at,
 };
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The capacity of the queue of peer calls during formation.
 const PEER_CALL_QUEUE_LENGTH: usize = 64;
 
@@ -570,13 +570,13 @@ impl Startup {
             id,
             address: self.advertise.clone(),
             level: self.level(),
-            version: VERSION.to_owned(),
+            version: version::full().to_owned(),
         }
     }
 
     fn description(&self) -> transport::MasterDescription {
         transport::MasterDescription {
-            version: VERSION,
+            version: version::full(),
             cluster: self.config.cluster.clone(),
             advertise: self.advertise.clone(),
             settings: self.config.settings.iter().map(flag).collect(),
@@ -632,7 +632,7 @@ fn start(
     settings: Settings,
 ) -> Result<driver::Running, driver::Error> {
     let core = proffer_master_core::Config {
-        version: VERSION.to_owned(),
+        version: version::full().to_owned(),
         master_info: Some(master_info(&storage, config, address, &settings.advertise)),
         ..config.core.clone()
     };
@@ -699,7 +699,7 @@ fn master_info(storage: &Storage, config: &Config, address: SocketAddr, advertis
         port: u32::from(port),
         pid: Some(format!("master@{advertise}")),
         hostname: Some(host.to_owned()),
-        version: Some(VERSION.to_owned()),
+        version: Some(version::NUMBER.to_owned()),
         address: Some(v1::Address {
             hostname: Some(host.to_owned()),
             ip: Some(address.ip().to_string()),

@@ -389,3 +389,18 @@ tests:
             exp_annotations:
               summary: 'Batch job nightly has no running task'
               description: '`proffer why nightly` shows the reason.'
+  - name: 'mixed-versions'
+    interval: 5m
+    input_series:
+      - {series: 'proffer_master_build_info{instance="n1:5050",job="proffer-master",version="0.1.3+0a1b2c3d"}', values: 1x300}
+      - {series: 'proffer_agent_build_info{instance="n2:5051",job="proffer-agent",version="0.1.3+0a1b2c3d"}', values: 1x300}
+      - {series: 'proffer_agent_build_info{instance="n3:5051",job="proffer-agent",version="0.1.0"}', values: _x4 1x296}
+    alert_rule_test:
+      - {eval_time: 24h, alertname: mixed-versions, exp_alerts: []}
+      - eval_time: 25h
+        alertname: mixed-versions
+        exp_alerts:
+          - exp_labels: {severity: info}
+            exp_annotations:
+              summary: 'Masters and agents run 2 versions'
+              description: 'An upgrade is unfinished. `proffer status` lists the versions.'

@@ -47,6 +47,15 @@ groups:
           summary: Requests wait too long in the {{ $labels.queue }} queue of {{ $labels.instance }}
           description: Running tasks continue, and new ones start later. Give the master more CPU, or launch fewer tasks.
 
+      - alert: mixed-versions
+        expr: count(count by (version) (proffer_master_build_info or proffer_agent_build_info)) > 1
+        for: 1d
+        labels:
+          severity: info
+        annotations:
+          summary: Masters and agents run {{ $value }} versions
+          description: An upgrade is unfinished. `proffer status` lists the versions.
+
       - alert: agents-returning
         expr: proffer_master_agents{state="recovered"} > 0
         for: 1m

@@ -140,12 +140,10 @@ impl Builder {
         self
     }
 
-    /// Runs the released program that `PROFFER_RELEASED` names. If it is unset, this build stands in.
+    /// Runs the released program that `PROFFER_RELEASED` names, without credentials and at registry level 3. If the
+    /// variable is unset, this build stands in.
     pub fn released(self) -> Self {
-        match released() {
-            Some(program) => self.without_key().program(Some(program)),
-            None => self.without_key().master_arg(AS_RELEASED),
-        }
+        self.without_key().master_arg(AS_RELEASED).program(released())
     }
 
     /// Leaves `--offer-patience` at its default. Other test clusters wait a minute for an answer to an offer.

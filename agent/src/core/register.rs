@@ -43,7 +43,7 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
     let mut register = Register {
         protocol: PROTOCOL,
         agent: core.agent_info(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: proffer_settings::version::full().to_owned(),
         capabilities: CAPABILITIES
             .map(|kind| Capability {
                 r#type: Some(kind.into()),

@@ -83,6 +83,7 @@ columns!(row: AgentRow {
     "TOTAL" => row.total,
     "ALLOCATED" => row.allocated,
     "OFFERED" => row.offered,
+    "VERSION" => row.version,
     "ATTRIBUTES" => Vec::from_iter(row.attributes.iter().map(|(name, value)| format!("{name}:{value}"))).join(";"),
 });
 

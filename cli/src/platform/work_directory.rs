@@ -10,10 +10,10 @@ use proffer_master::access::keys;
 use proffer_master::backup::{self, Backup};
 use proffer_proto::internal::registry::Registry;
 use proffer_proto::masters::BackupHead;
+use proffer_settings::version;
 
 use crate::exit::{Failure, FailureKind};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Parent of the state directories of systemd units.
 const SYSTEMD_STATE_ROOT: &str = "/var/lib";
 
@@ -23,7 +23,7 @@ pub(crate) fn back_up(directory: &Path) -> Result<Vec<u8>, Failure> {
         let text = format!("{} is not the work directory of a master", directory.display());
         return Err(Failure::not_found(text));
     }
-    backup::from_work_directory(directory, VERSION).map_err(failed)
+    backup::from_work_directory(directory, version::full()).map_err(failed)
 }
 
 /// Creates a work directory from the backup at `path`, and returns the result of `describe` for that backup.
@@ -39,7 +39,7 @@ pub(crate) fn restore<T>(
     // of its nearest existing parent.
     let owner = directory.ancestors().find_map(|path| path.metadata().ok());
     let is_new = !directory.exists();
-    backup.restore(&directory, "", VERSION).map_err(failed)?;
+    backup.restore(&directory, "", version::full()).map_err(failed)?;
     let owner = owner.filter(|_| rustix::process::geteuid().is_root());
     protect_work_directory(&directory, owner.as_ref()).map_err(|error| {
         let text = format!("cannot set the owner and mode of {}: {error}", directory.display());

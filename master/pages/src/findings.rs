@@ -11,6 +11,7 @@ mod masters;
 mod roles;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod workloads;
 
 use serde::{Deserialize, Deserializer, Serialize};
@@ -30,11 +31,12 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 22] = [
+pub const KINDS: [(&str, Severity); 23] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
     ("master-overloaded", Severity::Warn),
+    ("mixed-versions", Severity::Note),
     ("agents-returning", Severity::Warn),
     ("agent-away", Severity::Bad),
     ("agent-disk-full", Severity::Bad),
@@ -174,6 +176,7 @@ pub fn evaluate(model: &Model, now: Millis, rules: &[IgnoreRule]) -> Findings {
     masters::check(model, now, &mut filter, &mut list);
     if model.leader.is_some() {
         agents::check(model, now, &mut filter, &mut list);
+        list.extend(versions::check(model, &mut filter));
         frameworks::check(model, now, &mut filter, &mut list);
         roles::check(model, now, &mut filter, &mut list);
         workloads::check(model, now, &mut filter, &mut list);

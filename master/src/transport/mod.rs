@@ -83,6 +83,7 @@ const ENVELOPE_BYTES_MAX: usize = 64 << 20;
 /// Static information about this master.
 #[derive(Debug, Clone)]
 pub struct MasterDescription {
+    /// The version with the commit.
     pub version: &'static str,
     pub cluster: String,
     /// The advertised address.
@@ -95,14 +96,6 @@ pub struct MasterDescription {
     pub page_links: Arc<[PageLink]>,
     /// The start time, in seconds since the Unix epoch.
     pub started: f64,
-}
-
-impl MasterDescription {
-    /// Returns the version without its suffix, because Mesos clients compare dotted numbers.
-    pub fn plain_version(&self) -> &'static str {
-        let is_other = |c: char| !c.is_ascii_digit() && c != '.';
-        self.version.split(is_other).next().unwrap_or_default()
-    }
 }
 
 /// The authentication and audit configuration.

@@ -13,6 +13,7 @@
 //! | `file_format` | parser for TOML and for plain `name = value` lines |
 //! | `flags` | mapping of settings to flags |
 //! | `program` | parsing of a command line together with its file |
+//! | [`version`] | the version and commit of the program |
 //!
 //! The value parsers are re-exported from `proffer_parsers`, which the SDK also uses.
 
@@ -23,6 +24,7 @@ mod flags;
 mod imports;
 mod log_level;
 mod program;
+pub mod version;
 
 pub use flags::settings;
 pub use log_level::log_level;

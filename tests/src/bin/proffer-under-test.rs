@@ -14,6 +14,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    proffer_settings::record_commit!();
     let faults = std::env::var("PROFFER_FAULTS").ok();
     let file = std::env::var("PROFFER_FAULTS_FILE").ok();
     let file = file.map(|file| PathBuf::from(format!("{file}.{}", std::process::id())));

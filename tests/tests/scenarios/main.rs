@@ -62,6 +62,7 @@ mod systemd;
 mod teams;
 mod two_versions;
 mod upgrade;
+mod versions;
 mod volumes;
 
 use std::process::Output;

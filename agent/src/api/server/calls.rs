@@ -108,7 +108,8 @@ impl Api {
             }
             Type::GetVersion => {
                 let version_info = v1::VersionInfo {
-                    version: health::numeric_version().into(),
+                    version: proffer_settings::version::NUMBER.into(),
+                    git_sha: proffer_settings::version::commit().map(str::to_owned),
                     ..Default::default()
                 };
                 reply.get_version = Some(response::GetVersion { version_info });

@@ -42,11 +42,5 @@ fn probe_failure(probe: &str, reason: &str) -> Response {
 }
 
 pub(super) async fn version() -> Response {
-    Json(json!({ "version": numeric_version() })).into_response()
-}
-
-/// Returns the version without a pre-release or build suffix, because Mesos clients parse it as numbers.
-pub(super) fn numeric_version() -> &'static str {
-    let version = env!("CARGO_PKG_VERSION");
-    version.split(['-', '+']).next().unwrap_or(version)
+    Json(json!({ "version": proffer_settings::version::NUMBER })).into_response()
 }

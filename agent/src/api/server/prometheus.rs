@@ -59,7 +59,7 @@ impl Api {
 impl MetricsSnapshot {
     fn write(&self, page: &mut Page, launches: &LaunchMetrics) {
         let core = &self.core;
-        let version = env!("CARGO_PKG_VERSION");
+        let version = proffer_settings::version::full();
         page.gauge(
             "proffer_agent_build_info",
             "Always 1; the label is the version of the program",

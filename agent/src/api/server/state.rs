@@ -16,7 +16,6 @@ use serde_json::{Map, Value, json};
 use super::authorization::CallerPermissions;
 use super::containers::as_json;
 use super::files::Sandbox;
-use super::health::numeric_version;
 use super::{Api, Reply, error_response};
 use crate::core::{CAPABILITIES, Core, Task, TaskName};
 use crate::launch::task_spec::allocation_role;
@@ -110,7 +109,7 @@ impl StateSnapshot {
         let full_json = |list: &[&v1::Resource]| list.iter().map(|resource| as_json(*resource)).collect::<Vec<_>>();
         let reserved_full: BTreeMap<_, _> = reserved.iter().map(|(role, list)| (role, full_json(list))).collect();
         json!({
-            "version": numeric_version(),
+            "version": proffer_settings::version::NUMBER,
             "start_time": api.start_time,
             "id": agent.id.as_ref().map(|id| &id.value),
             "pid": format!("slave(1)@{}", api.launcher.endpoint.address),

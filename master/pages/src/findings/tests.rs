@@ -37,6 +37,33 @@ fn a_healthy_cluster_has_nothing_to_look_at() {
 }
 
 #[test]
+fn mixed_versions_are_a_note_that_counts_each_version() {
+    let mut model = healthy(3, 10);
+    model.agents[0].version = String::new();
+    assert_eq!(kinds(&model), [""; 0]);
+    model.agents[1].version = "0.1.4+0a1b2c3d".to_owned();
+    let found = evaluate(&model, NOW, &[]);
+    assert_eq!(headline(&model, &found).title, "The cluster is healthy");
+    let finding = &found.list[0];
+    assert_eq!(
+        (
+            finding.sentence.as_str(),
+            finding.reason.as_str(),
+            finding.command.as_str()
+        ),
+        (
+            "The cluster runs 2 versions.",
+            "0.1.0 on 3 masters and 1 agent; 0.1.4+0a1b2c3d on 1 agent.",
+            "proffer agents"
+        )
+    );
+    let canary = "mixed-versions=0.1.4+0a1b2c3d".parse().unwrap();
+    assert_eq!(evaluate(&model, NOW, &[canary]).list, []);
+    model.masters[1].version = "0.1.4+0a1b2c3d".to_owned();
+    assert_eq!(findings(&model, NOW)[0].command, "proffer masters ls");
+}
+
+#[test]
 fn the_worst_comes_first_and_similar_things_share_a_line() {
     let model = troubled(400, 4000);
     assert_eq!(

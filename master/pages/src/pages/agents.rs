@@ -95,6 +95,11 @@ type Col<'a> = Column<'a, &'a Agent>;
 pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) -> Table {
     let now = view.now;
     let has_racks = rows.iter().any(|agent| !agent.rack().is_empty());
+    let versions = rows
+        .iter()
+        .map(|agent| &agent.version)
+        .filter(|version| !version.is_empty());
+    let has_mixed_versions = versions.clone().min() != versions.max();
     let mut columns = vec![
         Col::state(|agent| agent.state as i64, |agent| state_labels::agent(agent.state)),
         Col::link("agent", "Agent", |agent| &agent.host, |agent| links::agent(&agent.id)),
@@ -110,6 +115,9 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
         Col::amount("tasks", "Tasks", count, |agent| agent.tasks),
         Col::time("since", "Since", now, |agent| agent.since.or(agent.registered)),
     ]);
+    if has_mixed_versions {
+        columns.push(Col::name("version", "Version", |agent| &agent.version));
+    }
     let list = List {
         columns,
         id: |agent| (&agent.id, ""),

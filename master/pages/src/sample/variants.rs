@@ -16,6 +16,8 @@ pub fn with_every_finding() -> Vec<Model> {
     let mut clusters = vec![
         troubled(400, 4000),
         with(|model| model.leader = None),
+        with(|model| model.masters[1].version = "0.1.4+0a1b2c3d".to_owned()),
+        with(|model| model.agents[3].version = "0.1.4+0a1b2c3d".to_owned()),
         with(|model| model.masters[1].is_reachable = Some(false)),
         with(|model| model.agents[3].state = AgentState::Recovered),
         with(|model| {

@@ -161,7 +161,8 @@ pub(super) fn write_registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> R
     if let Some(time) = &agent.estimated_drain_start_time {
         map.serialize_entry("estimated_drain_start_time_seconds", &seconds(Some(time)))?;
     }
-    map.serialize_entry("version", &agent.version)?;
+    // Mesos clients parse the version as numbers, so the commit is left out.
+    map.serialize_entry("version", &agent.version.split('+').next())?;
     let capabilities = agent.capabilities.iter();
     let capabilities: Vec<&str> = capabilities
         .map(|capability| capability.r#type().as_str_name())

@@ -86,7 +86,7 @@ pub(super) async fn version(context: Context) -> Response {
 
 /// Returns the version response, in the dotted form that Mesos clients compare.
 pub(in crate::transport) fn version_of(description: &MasterDescription) -> Response {
-    Json(json!({ "version": description.plain_version(), "cluster": description.cluster })).into_response()
+    Json(json!({ "version": proffer_settings::version::NUMBER, "cluster": description.cluster })).into_response()
 }
 
 /// Redirects to the leader.

@@ -71,7 +71,7 @@ impl<'a> Page<'a> {
         let registered = agent_encoder(|agent: &Agent, out| json::append(&AgentJson(agent), out));
         let flag = |flag: &'a Flag| (flag.name.as_str(), flag.value());
         Page {
-            version: description.plain_version(),
+            version: proffer_settings::version::NUMBER,
             start_time: description.started,
             elected_time: Some(view.elected().as_secs_f64()),
             id: &master.id,

@@ -155,8 +155,10 @@ impl View {
         match kind {
             Type::GetHealth => out.get_health = Some(response::GetHealth { healthy: true }),
             Type::GetVersion => {
+                let mut parts = self.version.split('+').map(str::to_owned);
                 let version_info = v1::VersionInfo {
-                    version: self.version.clone(),
+                    version: parts.next().unwrap_or_default(),
+                    git_sha: parts.next(),
                     ..v1::VersionInfo::default()
                 };
                 out.get_version = Some(response::GetVersion { version_info });
