@@ -6,14 +6,9 @@ use super::check;
 fn the_rest_of_an_offer_is_declined() {
     check(
         "> wakes
-         > 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+         > given 0ms f1 subscribes
            wake 15000ms
-         > 0ms a1 registers cpus:4;mem:1024;ports:[31000-31005]
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024;ports:[31000-31005]
            f1 <- offers o1 a1 cpus:4;mem:1024;ports:[31000-31005]
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32;ports,[31002-31002]
            answer accepted
@@ -28,13 +23,8 @@ fn the_rest_of_an_offer_is_declined() {
 #[test]
 fn offers_of_one_agent_are_combined() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,2;mem,512 refuse=0
            answer accepted
@@ -54,17 +44,10 @@ fn offers_of_one_agent_are_combined() {
 #[test]
 fn offers_of_two_agents_or_roles_are_not_combined() {
     check(
-        "> 0ms f1 subscribes roles=a,b
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a,b
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1ms f1 accepts o1 o2 launch=t1:cpus,2
            answer pointless: `accept.offer_ids[1]` is for a different agent or role than the first offer; accepted: offers of one agent to one role
@@ -80,17 +63,9 @@ fn offers_of_two_agents_or_roles_are_not_combined() {
 #[test]
 fn an_offer_is_used_once() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=PARTITION_AWARE
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms f2 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 o1 launch=t1:cpus,2
            answer pointless: `accept.offer_ids[1]` is a duplicate of \"m1-O1\"; accepted: each offer once
@@ -120,13 +95,8 @@ fn an_offer_is_used_once() {
 #[test]
 fn a_stale_offer_among_others_uses_them_up() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 declines o1
            answer accepted
@@ -144,13 +114,8 @@ fn a_stale_offer_among_others_uses_them_up() {
 #[test]
 fn an_invalid_task_does_not_keep_the_others_from_running() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32+t1:cpus,1+a/b:cpus,1+t3:cpus,4+t4:disk,1+t5:cpus,1 refuse=0
            answer accepted
@@ -172,13 +137,8 @@ fn an_invalid_task_does_not_keep_the_others_from_running() {
 #[test]
 fn a_task_id_is_not_used_again_after_its_task_ended() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32 refuse=0
            answer accepted
@@ -199,13 +159,8 @@ fn a_task_id_is_not_used_again_after_its_task_ended() {
 #[test]
 fn a_task_names_the_agent_of_its_offers() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32 on=a2
            answer accepted

@@ -33,10 +33,7 @@ fn an_agent_that_comes_back_keeps_its_id_and_its_old_stream_is_closed() {
         "> 0ms a1 registers cpus:4;mem:1024
            propose admit a1
            a1 <- registered as m1-A0001
-         > 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+         > given 0ms f1 subscribes
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 5ms a1 registers
            f1 <- rescind o1
@@ -51,10 +48,7 @@ fn an_agent_that_comes_back_keeps_its_id_and_its_old_stream_is_closed() {
 #[test]
 fn an_agent_that_comes_back_with_other_resources_is_updated_first() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes
          > 0ms a1 registers cpus:4;mem:1024
            propose admit a1
            a1 <- registered as m1-A0001
@@ -77,15 +71,9 @@ fn a_broken_stream_rescinds_at_once_and_is_unreachable_only_after_the_timeout() 
     check(
         "> config offer_patience=0
          > wakes
-         > 0ms f1 subscribes can=PARTITION_AWARE timeout=1000
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+         > given 0ms f1 subscribes can=PARTITION_AWARE timeout=1000
            wake 15000ms
-         > 0ms f2 subscribes timeout=1000
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
+         > given 0ms f2 subscribes timeout=1000
          > 0ms a1 registers cpus:4;mem:1024
            propose admit a1
            a1 <- registered as m1-A0001
@@ -189,14 +177,8 @@ fn an_agent_that_comes_back_while_it_is_being_marked_waits_for_the_mark() {
 #[test]
 fn a_gone_agent_is_told_so_and_never_comes_back() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms f2 subscribes
          > 0ms a1 registers cpus:4;mem:1024
            propose admit a1
            a1 <- registered as m1-A0001
@@ -236,10 +218,7 @@ fn a_gone_agent_is_told_so_and_never_comes_back() {
 #[test]
 fn an_agent_that_leaves_takes_its_tasks_along() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
          > 0ms a1 registers cpus:4;mem:1024
            propose admit a1
            a1 <- registered as m1-A0001
@@ -266,10 +245,7 @@ fn an_agent_that_leaves_takes_its_tasks_along() {
 #[test]
 fn what_a_returning_agent_does_not_list_is_lost() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
          > 0ms a1 registers cpus:4;mem:1024
            propose admit a1
            a1 <- registered as m1-A0001
@@ -300,9 +276,7 @@ fn what_a_returning_agent_does_not_list_is_lost() {
 #[test]
 fn a_task_of_a_framework_that_is_not_known_is_shut_down() {
     check(
-        "> 0ms a1 registers cpus:4;mem:1024 tasks=fx/t1:RUNNING:cpus,1+fx/t2:RUNNING:cpus,1
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms a1 registers cpus:4;mem:1024 tasks=fx/t1:RUNNING:cpus,1+fx/t2:RUNNING:cpus,1
            a1 <- shut down fx",
     );
 }
@@ -324,10 +298,7 @@ fn after_an_election_agents_have_their_time_to_come_back() {
     check(
         "> config offer_timeout=0
          > wakes
-         > 0ms f1 subscribes can=PARTITION_AWARE timeout=100000
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+         > given 0ms f1 subscribes can=PARTITION_AWARE timeout=100000
            wake 15000ms
          > 0ms a1 registers cpus:4;mem:1024
            propose admit a1
@@ -446,13 +417,8 @@ fn an_agent_keeps_its_id_when_it_gets_a_certificate() {
 #[test]
 fn an_agent_is_not_offered_while_its_disk_is_full() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:64
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:64
            f1 <- offers o1 a1 cpus:4;mem:64
          > 1ms a1 disk full
            f1 <- rescind o1

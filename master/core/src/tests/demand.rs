@@ -5,10 +5,7 @@ use super::check;
 #[test]
 fn only_agents_are_offered_on_which_what_was_asked_for_fits() {
     check(
-        "> 0ms f1 subscribes roles=a
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes roles=a
          > 0ms f1 requests cpus,4 count=2
            answer accepted
          > 1ms a1 registers cpus:2;mem:1024
@@ -40,10 +37,7 @@ fn only_agents_are_offered_on_which_what_was_asked_for_fits() {
 #[test]
 fn demand_may_be_for_one_agent_or_role_and_is_checked() {
     check(
-        "> 0ms f1 subscribes roles=a,b
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes roles=a,b
          > 0ms f1 requests cpus,1 role=b
            answer accepted
          > 1ms a1 registers cpus:2;mem:1024
@@ -84,13 +78,9 @@ fn constraints_name_roles_of_the_framework_and_what_is_wrong_with_them() {
            propose put f3
            answer accepted
            f3 <- subscribed as m1-F0001
-         > 1ms a1 registers cpus:1;mem:1024 attributes=rack:r2
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 1ms a1 registers cpus:1;mem:1024 attributes=rack:r2
            f3 <- offers o1 a1 cpus{allocated to a}:1;mem{allocated to a}:1024
-         > 1ms a2 registers cpus:2;mem:1024 attributes=rack:r3
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 1ms a2 registers cpus:2;mem:1024 attributes=rack:r3
          > 2ms f3 updates roles=a
            answer accepted
            f3 <- offers o2 a2 cpus{allocated to a}:2;mem{allocated to a}:1024

@@ -8,13 +8,8 @@ use super::malformed::{accept, operation, scalar, task, world};
 use super::{check, command};
 use crate::{Effect, Input};
 
-const TWO: &str = "> 0ms f1 subscribes
-       propose put f1
-       answer accepted
-       f1 <- subscribed as m1-F0001
-     > 0ms a1 registers cpus:4;mem:1024
-       propose admit a1
-       a1 <- registered as m1-A0001
+const TWO: &str = "> given 0ms f1 subscribes
+     > given 0ms a1 registers cpus:4;mem:1024
        f1 <- offers o1 a1 cpus:4;mem:1024
     ";
 

@@ -5,21 +5,11 @@ use super::check;
 #[test]
 fn what_a_framework_does_itself() {
     check(
-        "> 0ms f1 subscribes roles=a,b timeout=1000
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes roles=c suppressed=c
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a,b timeout=1000
+         > given 0ms f2 subscribes roles=c suppressed=c
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
-         > 0ms a2 registers cpus:2;mem:512
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:2;mem:512
            f1 <- offers o2 a2 cpus{allocated to b}:2;mem{allocated to b}:512
          > 1ms operator explains f1
            answer EXPLAIN; f1 a: OFFERED 1, HELD 1 a2 [cpus:2;mem:512] by f1 b 1 [cpus:2;mem:512] since 0ms until 1000ms; f1 b: OFFERED 1, HELD 1 a1 [cpus:4;mem:1024] by f1 a 1 [cpus:4;mem:1024] since 0ms until 1000ms
@@ -62,13 +52,8 @@ fn what_a_framework_does_itself() {
 #[test]
 fn who_does_not_keep_up_with_its_events() {
     check(
-        "> 0ms f1 subscribes roles=a
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
          > 1ms f1 is-behind
          > 2ms a2 registers cpus:2;mem:512
@@ -87,22 +72,12 @@ fn who_does_not_keep_up_with_its_events() {
 #[test]
 fn who_holds_it_and_what_uses_it() {
     check(
-        "> 0ms f1 subscribes roles=a
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
-         > 0ms a2 registers cpus:2;mem:512
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:2;mem:512
            f1 <- offers o2 a2 cpus{allocated to a}:2;mem{allocated to a}:512
-         > 1ms f2 subscribes roles=b
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
+         > given 1ms f2 subscribes roles=b
          > 1ms operator explains f2
            answer EXPLAIN; f2 b: HELD 2 a1 [cpus:4;mem:1024] by f1 a 2 [cpus:6;mem:1536] since 0ms until 1000ms
          > 1ms operator explains f1
@@ -164,25 +139,12 @@ fn quota_and_guarantees() {
 fn what_it_wishes() {
     check(
         "> config domain=eu/a
-         > 0ms f1 subscribes roles=a only=a:rack~r1 min=cpus,2
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024 attributes=rack:r2
-           propose admit a1
-           a1 <- registered as m1-A0001
-         > 0ms a2 registers cpus:1;mem:1024 attributes=rack:r1
-           propose admit a2
-           a2 <- registered as m1-A0002
-         > 0ms a3 registers cpus:9;mem:1024 attributes=rack:r1 domain=us/a
-           propose admit a3
-           a3 <- registered as m1-A0003
-         > 0ms a4 registers cpus:9;mem:1024;gpus:1 attributes=rack:r1 domain=eu/b
-           propose admit a4
-           a4 <- registered as m1-A0004
-         > 0ms a5 registers cpus(b):9;mem(b):1024 attributes=rack:r1
-           propose admit a5
-           a5 <- registered as m1-A0005
+         > given 0ms f1 subscribes roles=a only=a:rack~r1 min=cpus,2
+         > given 0ms a1 registers cpus:4;mem:1024 attributes=rack:r2
+         > given 0ms a2 registers cpus:1;mem:1024 attributes=rack:r1
+         > given 0ms a3 registers cpus:9;mem:1024 attributes=rack:r1 domain=us/a
+         > given 0ms a4 registers cpus:9;mem:1024;gpus:1 attributes=rack:r1 domain=eu/b
+         > given 0ms a5 registers cpus(b):9;mem(b):1024 attributes=rack:r1
          > 1ms operator explains f1
            answer EXPLAIN; f1 a: CONSTRAINTS 1 a1 [cpus:4;mem:1024], REGION 1 a3 [cpus:9;mem:1024], GPUS 1 a4 [cpus:9;gpus:1;mem:1024], RESERVED 1, TOO_SMALL 1 a2 [cpus:1;mem:1024]
          > 2ms f1 updates roles=a can=REGION_AWARE,GPU_RESOURCES

@@ -6,17 +6,10 @@ use super::check;
 #[test]
 fn what_comes_back_needs_no_write_and_is_offered_at_once() {
     check(
-        "> 0ms f1 subscribes timeout=100
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes timeout=100
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
@@ -41,12 +34,8 @@ fn what_comes_back_needs_no_write_and_is_offered_at_once() {
 #[test]
 fn an_agent_that_is_missing_at_the_election_has_longer_than_one_that_leaves() {
     check(
-        "> 0ms a1 registers cpus:4
-           propose admit a1
-           a1 <- registered as m1-A0001
-         > 0ms a2 registers cpus:4
-           propose admit a2
-           a2 <- registered as m1-A0002
+        "> given 0ms a1 registers cpus:4
+         > given 0ms a2 registers cpus:4
          > 1ms a2 disconnects
          > 100ms restarts as m2
          > 101ms a1 registers
@@ -64,13 +53,8 @@ fn an_agent_that_is_missing_at_the_election_has_longer_than_one_that_leaves() {
 #[test]
 fn an_agent_that_was_unreachable_before_the_election_still_is() {
     check(
-        "> 0ms f1 subscribes timeout=100 can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:64
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes timeout=100 can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:64
            f1 <- offers o1 a1 cpus:4;mem:64
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
@@ -101,13 +85,8 @@ fn an_agent_that_was_unreachable_before_the_election_still_is() {
 #[test]
 fn calls_that_the_old_leader_took_are_the_frameworks_to_repeat() {
     check(
-        "> 0ms f1 subscribes timeout=100
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes timeout=100
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
@@ -175,13 +154,8 @@ fn offers_of_the_old_leader_launch_nothing() {
 #[test]
 fn an_update_that_was_not_acknowledged_is_told_by_the_new_leader() {
     check(
-        "> 0ms f1 subscribes timeout=100
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes timeout=100
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
@@ -209,13 +183,8 @@ fn an_update_that_was_not_acknowledged_is_told_by_the_new_leader() {
 #[test]
 fn an_agent_that_was_unreachable_is_back_even_if_its_first_stream_breaks() {
     check(
-        "> 0ms f1 subscribes timeout=100 can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:64
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes timeout=100 can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:64
            f1 <- offers o1 a1 cpus:4;mem:64
          > 2ms a1 disconnects
            f1 <- rescind o1
@@ -244,12 +213,8 @@ fn an_agent_that_was_unreachable_is_back_even_if_its_first_stream_breaks() {
 #[test]
 fn answers_say_that_agents_are_missing_until_they_are_back() {
     check(
-        "> 0ms a1 registers cpus:4
-           propose admit a1
-           a1 <- registered as m1-A0001
-         > 0ms a2 registers cpus:4
-           propose admit a2
-           a2 <- registered as m1-A0002
+        "> given 0ms a1 registers cpus:4
+         > given 0ms a2 registers cpus:4
          > 1ms operator gets GET_TASKS
            answer GET_TASKS
          > 2ms restarts as m2
@@ -348,10 +313,7 @@ fn an_absence_that_has_ended_is_not_held_against_an_agent() {
 #[test]
 fn a_failover_timeout_that_ends_while_no_master_leads_begins_again() {
     check(
-        "> 0ms f1 subscribes timeout=100
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes timeout=100
          > 0ms f1 disconnects
            propose away f1 until 100000ms
          > 99000ms restarts as m2
@@ -364,9 +326,7 @@ fn a_failover_timeout_that_ends_while_no_master_leads_begins_again() {
 #[test]
 fn nobody_times_out_right_after_a_pause_of_the_master() {
     check(
-        "> 0ms a1 registers cpus:4
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms a1 registers cpus:4
          > 0ms a1 disconnects
          > 0ms f1 subscribes timeout=20
            propose put f1

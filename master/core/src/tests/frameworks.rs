@@ -40,9 +40,7 @@ fn a_second_scheduler_takes_over() {
            propose put f1
            answer accepted
            f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32 refuse=0
            answer accepted
@@ -77,9 +75,7 @@ fn a_scheduler_that_comes_back_in_time_finds_its_tasks() {
            answer accepted
            f1 <- subscribed as m1-F0001
            wake 15000ms
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32 refuse=0
            answer accepted
@@ -110,9 +106,7 @@ fn a_framework_that_does_not_come_back_is_removed_with_its_tasks() {
            propose put f1
            answer accepted
            f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32 refuse=0
            answer accepted
@@ -157,9 +151,7 @@ fn teardown_kills_everything_and_the_id_never_comes_back() {
            propose put f1
            answer accepted
            f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32 refuse=0
            answer accepted
@@ -208,10 +200,7 @@ fn what_waits_behind_a_teardown_hears_of_it() {
 #[test]
 fn an_operator_tears_a_framework_down() {
     check(
-        "> 0ms f1 subscribes timeout=10
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes timeout=10
          > 1ms operator teardown f1
            propose remove f1
            answer accepted
@@ -246,13 +235,8 @@ fn the_description_may_change_but_not_who_it_is() {
 #[test]
 fn a_framework_changes_its_roles_and_loses_the_offers_of_those_it_left() {
     check(
-        "> 0ms f1 subscribes roles=a timeout=10
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a timeout=10
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32 refuse=0
            answer accepted
@@ -280,10 +264,7 @@ fn a_framework_changes_its_roles_and_loses_the_offers_of_those_it_left() {
 fn schedulers_get_heartbeats() {
     check(
         "> wakes
-         > 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+         > given 0ms f1 subscribes
            wake 15000ms
          > 15000ms tick
            f1 <- heartbeat
@@ -298,21 +279,13 @@ fn schedulers_get_heartbeats() {
 fn an_election_does_not_restart_the_failover_timeout() {
     check(
         "> config offer_timeout=0
-         > 0ms f1 subscribes timeout=100
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes timeout=1000
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
+         > given 0ms f1 subscribes timeout=100
+         > given 0ms f2 subscribes timeout=1000
          > 0ms f3 subscribes
            propose put f3
            answer accepted
            f3 <- subscribed as m1-F0003
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 disconnects
            propose away f1 until 100001ms

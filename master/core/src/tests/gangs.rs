@@ -61,17 +61,10 @@ impl World {
 #[test]
 fn a_gang_is_launched_in_one_step_over_the_offers_of_several_agents() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 offers=o1,o2 refuse=0
            answer accepted
@@ -86,17 +79,10 @@ fn a_gang_is_launched_in_one_step_over_the_offers_of_several_agents() {
 #[test]
 fn without_room_for_all_none_is_launched() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 t3:cpus,3;mem,32 offers=o1,o2 refuse=0
            answer accepted
@@ -117,21 +103,11 @@ fn without_room_for_all_none_is_launched() {
 #[test]
 fn a_gang_that_waits_has_what_becomes_free_before_anybody_else() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms f2 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f2 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=x1:cpus,4;mem,32
            answer accepted
@@ -169,17 +145,9 @@ fn a_gang_that_waits_has_what_becomes_free_before_anybody_else() {
 #[test]
 fn at_the_deadline_each_member_is_told_and_all_is_free_again() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms f2 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 declines o1 refuse=100
            answer accepted
@@ -206,13 +174,8 @@ fn at_the_deadline_each_member_is_told_and_all_is_free_again() {
 #[test]
 fn enough_members_are_launched_and_the_others_are_told() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,1;mem,32 t2:cpus,2;mem,32 t3:cpus,2;mem,32 min=2 wait=10000 offers=o1
            answer accepted
@@ -224,21 +187,11 @@ fn enough_members_are_launched_and_the_others_are_told() {
 #[test]
 fn of_two_gangs_the_older_gets_what_the_younger_brings() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms f2 subscribes can=PARTITION_AWARE
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms f2 subscribes can=PARTITION_AWARE
+         > given 0ms a2 registers cpus:4;mem:1024
            f2 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 offers=o1 wait=60000
            answer accepted
@@ -261,21 +214,11 @@ fn of_two_gangs_the_older_gets_what_the_younger_brings() {
 #[test]
 fn a_gang_that_fits_into_its_own_offers_waits_for_nobody() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms f2 subscribes
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms f2 subscribes
+         > given 0ms a2 registers cpus:4;mem:1024
            f2 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 offers=o1 wait=60000
            answer accepted
@@ -290,17 +233,10 @@ fn a_gang_that_fits_into_its_own_offers_waits_for_nobody() {
 #[test]
 fn a_place_on_an_agent_that_is_lost_is_sought_elsewhere() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 t3:cpus,3;mem,32 wait=60000 offers=o1,o2
            answer accepted
@@ -320,13 +256,8 @@ fn a_place_on_an_agent_that_is_lost_is_sought_elsewhere() {
 #[test]
 fn what_an_agent_that_is_drained_or_deactivated_has_is_no_place() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=60000 offers=o1
            answer accepted
@@ -349,13 +280,8 @@ fn what_an_agent_that_is_drained_or_deactivated_has_is_no_place() {
 #[test]
 fn a_gang_ends_with_its_scheduler() {
     check(
-        "> 0ms f1 subscribes timeout=10 can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes timeout=10 can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=60000 offers=o1
            answer accepted
@@ -389,13 +315,8 @@ fn a_gang_ends_with_its_scheduler() {
 #[test]
 fn a_new_leader_knows_no_gangs() {
     check(
-        "> 0ms f1 subscribes timeout=10 can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes timeout=10 can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=60000 offers=o1
            answer accepted
@@ -422,13 +343,8 @@ fn a_new_leader_knows_no_gangs() {
 #[test]
 fn a_member_that_is_killed_is_not_launched() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 t3:cpus,3;mem,32 min=2 wait=60000 offers=o1
            answer accepted
@@ -448,17 +364,10 @@ fn a_member_that_is_killed_is_not_launched() {
 #[test]
 fn an_id_that_waits_in_a_gang_is_used() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=60000 offers=o1
            answer accepted
@@ -478,13 +387,8 @@ fn an_id_that_waits_in_a_gang_is_used() {
 #[test]
 fn what_a_gang_holds_in_vain_is_not_held_again_for_as_long() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=5000 offers=o1 refuse=100
            answer accepted
@@ -512,10 +416,7 @@ fn what_a_gang_holds_in_vain_is_not_held_again_for_as_long() {
 #[test]
 fn a_gang_has_no_more_than_the_limit_of_its_role() {
     check(
-        "> 0ms f1 subscribes roles=a
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes roles=a
          > 0ms level 3
          > 0ms operator quotas a=/cpus,4
            propose quotas a [] to [cpus:4]
@@ -548,10 +449,7 @@ fn a_gang_has_no_more_than_the_limit_of_its_role() {
 #[test]
 fn a_gang_takes_nothing_that_is_kept_free_for_a_guarantee() {
     check(
-        "> 0ms f1 subscribes roles=a
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes roles=a
          > 0ms level 3
          > 0ms operator quotas b=cpus,2;mem,512/ force=yes
            propose quotas b [cpus:2;mem:512] to []
@@ -575,17 +473,10 @@ fn a_gang_takes_nothing_that_is_kept_free_for_a_guarantee() {
 #[test]
 fn ports_that_are_left_open_are_chosen() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024;ports:[100-103]
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024;ports:[100-103]
            f1 <- offers o1 a1 cpus:4;mem:1024;ports:[100-103]
-         > 0ms a2 registers cpus:4;mem:1024;ports:[200-200]
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024;ports:[200-200]
            f1 <- offers o2 a2 cpus:4;mem:1024;ports:[200-200]
          > 1ms f1 gangs g1 t1:cpus,1;ports,2 t2:cpus,1;ports,2 t3:cpus,1;ports,1;ports,[200-200] wait=10 offers=o1,o2 min=2
            answer accepted
@@ -600,13 +491,8 @@ fn ports_that_are_left_open_are_chosen() {
 #[test]
 fn well_known_ports_are_the_last_choice() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024;ports:[80-80,31000-31000]
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024;ports:[80-80,31000-31000]
            f1 <- offers o1 a1 cpus:4;mem:1024;ports:[80-80,31000-31000]
          > 1ms f1 gangs g1 t1:cpus,1;ports,1 t2:cpus,1;ports,1 offers=o1
            answer accepted
@@ -617,17 +503,10 @@ fn well_known_ports_are_the_last_choice() {
 #[test]
 fn a_member_may_name_its_agent() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,1;mem,32@a2 t2:cpus,2;mem,32@a2 t3:cpus,2;mem,32 offers=o1,o2
            answer accepted
@@ -639,13 +518,8 @@ fn a_member_may_name_its_agent() {
 #[test]
 fn what_a_gang_holds_is_lent_and_rescinded_when_it_is_whole() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,4;mem,32 t2:cpus,4;mem,32 wait=60000 offers=o1 refuse=100
            answer accepted
@@ -693,13 +567,8 @@ fn what_a_gang_holds_is_lent_and_rescinded_when_it_is_whole() {
 #[test]
 fn a_task_on_what_is_lent_is_killed_when_the_gang_is_whole() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,4;mem,32 t2:cpus,4;mem,32 wait=60000 offers=o1 refuse=100
            answer accepted
@@ -734,17 +603,9 @@ fn a_task_on_what_is_lent_is_killed_when_the_gang_is_whole() {
 #[test]
 fn nothing_is_lent_shortly_before_the_deadline() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=BACKFILL
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms f2 subscribes can=BACKFILL
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,4;mem,32 t2:cpus,4;mem,32 wait=9000 offers=o1 refuse=100
            answer accepted
@@ -760,17 +621,10 @@ fn nothing_is_lent_shortly_before_the_deadline() {
 #[test]
 fn the_members_of_a_gang_start_together_or_end() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 offers=o1,o2 together=yes
            answer accepted
@@ -801,17 +655,10 @@ fn the_members_of_a_gang_start_together_or_end() {
 #[test]
 fn the_loss_of_an_agent_ends_a_gang_that_is_to_start_together() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 offers=o1,o2 together=yes
            answer accepted
@@ -839,13 +686,9 @@ fn offers_that_nobody_answers_are_taken_back_for_a_gang() {
            propose put f2
            answer accepted
            f2 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024
            f2 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f2 <- offers o2 a2 cpus:4;mem:1024
          > 0ms f1 subscribes
            propose put f1
@@ -869,9 +712,7 @@ fn offers_are_taken_back_for_a_gang_that_has_gathered_the_rest() {
            propose put f2
            answer accepted
            f2 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms a1 registers cpus:4;mem:1024
            f2 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f2 accepts o1 launch=b1:cpus,4;mem,100 refuse=0
            answer accepted
@@ -903,17 +744,10 @@ fn offers_are_taken_back_for_a_gang_that_has_gathered_the_rest() {
 #[test]
 fn what_is_wrong_with_a_gang_is_said() {
     check(
-        "> 0ms f1 subscribes roles=a,b
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a,b
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1ms f1 gangs g1 t1:cpus,1
            answer rejected: `accept.gang.role` is missing; accepted: one of the framework's roles; it has several, and the call names no outstanding offer
@@ -955,13 +789,8 @@ fn what_is_wrong_with_a_gang_is_said() {
 #[test]
 fn a_framework_with_other_roles_has_no_gang_in_the_former() {
     check(
-        "> 0ms f1 subscribes roles=a can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
          > 1ms f1 gangs g1 t1:cpus,4;mem,32 t2:cpus,4;mem,32 wait=60000 offers=o1
            answer accepted

@@ -81,10 +81,7 @@ fn who_came_and_went_and_why_is_told_with_its_time() {
 #[test]
 fn frameworks_report_events_of_their_own() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes
          > 1ms f1 reports deployed web version-2
            answer accepted
            propose note deployed web
@@ -98,13 +95,8 @@ fn frameworks_report_events_of_their_own() {
 #[test]
 fn a_clock_that_was_set_back_lets_everyone_come_anew() {
     check(
-        "> 900000000ms f1 subscribes timeout=100
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 900000000ms a1 registers cpus:4;mem:64
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 900000000ms f1 subscribes timeout=100
+         > given 900000000ms a1 registers cpus:4;mem:64
            f1 <- offers o1 a1 cpus:4;mem:64
          > 5ms clock
            close a1

@@ -99,18 +99,10 @@ fn two_that_sit_do_not_play_ping_pong() {
 #[test]
 fn who_lets_an_offer_be_rescinded_is_served_last_and_then_tried() {
     check(
-        "> 0ms f1 subscribes roles=a
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
-         > 500ms f2 subscribes roles=b
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
+         > given 500ms f2 subscribes roles=b
          > 999ms tick
          > 1000ms tick
            f1 <- rescind o1
@@ -248,17 +240,9 @@ fn a_guarantee_that_is_not_used_is_kept_all_the_same() {
 #[test]
 fn what_refused_parts_make_together_is_waited_for() {
     check(
-        "> 0ms f1 subscribes roles=a
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes roles=b min=cpus,4
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a
+         > given 0ms f2 subscribes roles=b min=cpus,4
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
          > 1ms f1 declines o1 refuse=100
            answer accepted

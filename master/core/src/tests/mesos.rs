@@ -2,13 +2,8 @@
 
 use super::check;
 
-const ONE: &str = "> 0ms f1 subscribes rules=mesos
-       propose put f1
-       answer accepted
-       f1 <- subscribed as m1-F0001
-     > 0ms a1 registers cpus:4;mem:1024
-       propose admit a1
-       a1 <- registered as m1-A0001
+const ONE: &str = "> given 0ms f1 subscribes rules=mesos
+     > given 0ms a1 registers cpus:4;mem:1024
        f1 <- offers o1 a1 cpus:4;mem:1024
     ";
 
@@ -65,10 +60,7 @@ fn two_schedulers_with_one_id_of_their_own_are_one_framework() {
 #[test]
 fn user_and_checkpoint_stay_as_they_were() {
     check(
-        "> 0ms f1 subscribes user=web timeout=60
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes user=web timeout=60
          > 1ms f1 disconnects
            propose away f1 until 60001ms
          > 2ms f1 subscribes user=root
@@ -103,9 +95,7 @@ fn calls_without_effect_are_told_apart_from_malformed_ones() {
 
 #[test]
 fn tasks_on_offers_that_do_not_go_together_are_dropped_and_the_offers_are_free() {
-    go("> 0ms a2 registers cpus:4;mem:1024
-          propose admit a2
-          a2 <- registered as m1-A0002
+    go("> given 0ms a2 registers cpus:4;mem:1024
           f1 <- offers o2 a2 cpus:4;mem:1024
         > 1ms f1 accepts o1 o2 launch=t1:cpus,1 refuse=60
           answer accepted

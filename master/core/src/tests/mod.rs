@@ -5,6 +5,9 @@
 //! have short names (`a1`, `f1`, `t1`), and offers have numbers (`o1`). Registry changes are committed and reads
 //! confirmed immediately, unless a script begins with `> manual`. Timer wake-ups are shown after `> wakes`.
 //! The inputs between `> batch` and `> finish` share one allocation cycle.
+//!
+//! `> given 0ms f1 subscribes` and `> given 0ms a1 registers ...` set up a new framework or agent. They assert the usual
+//! replies, and omit them from the transcript. Further effects, such as offers, are shown.
 
 mod accept;
 mod admission;
@@ -258,6 +261,9 @@ impl World {
             }
             _ => {}
         }
+        if let Some(input) = line.strip_prefix("given ") {
+            return self.given(input);
+        }
         if let Some(who) = line.strip_prefix("as ") {
             self.caller = authorization::caller(who);
             return;
@@ -270,6 +276,23 @@ impl World {
         if let Some(input) = self.input(rest) {
             self.step(input);
         }
+    }
+
+    /// Runs a first `subscribes` or `registers`, and removes its usual replies from the transcript.
+    fn given(&mut self, line: &str) {
+        let start = self.out.len();
+        self.line(line);
+        let name = line.split(' ').nth(1).expect("a framework or an agent");
+        let replies = match name.split_at(1) {
+            ("f", number) => {
+                format!("propose put {name}\n  answer accepted\n  {name} <- subscribed as m1-F{number:0>4}")
+            }
+            (_, number) => format!("propose admit {name}\n  {name} <- registered as m1-A{number:0>4}"),
+        };
+        let expected = format!("> {line}\n  {replies}\n");
+        let actual = &self.out[start..];
+        assert!(actual.starts_with(&expected), "expected:\n{expected}found:\n{actual}");
+        self.out.replace_range(start..start + expected.len(), "");
     }
 
     /// Runs these lines, and returns the transcript of the last one's effects.

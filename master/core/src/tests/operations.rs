@@ -520,13 +520,8 @@ fn a_framework_that_is_removed_leaves_its_reservations() {
 #[test]
 fn old_agents_and_old_registries_have_no_reservations() {
     check(
-        "> 0ms f1 subscribes roles=web
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=web
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to web}:4;mem{allocated to web}:1024
          > 1ms f1 accepts o1 do=reserve@op1:cpus(web!),1 refuse=0
            answer accepted

@@ -5,17 +5,10 @@ use super::check;
 #[test]
 fn the_state_holds_everything() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:1;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:1;mem:1024
            f1 <- offers o2 a2 cpus:1;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32+t2:cpus,1;mem,32 refuse=0
            answer accepted

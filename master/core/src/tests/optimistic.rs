@@ -6,21 +6,10 @@ use super::workload_simulation::{City, Habit};
 #[test]
 fn who_accepts_first_has_it_and_who_lost_is_told_so() {
     check(
-        "> 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS,PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS,PARTITION_AWARE
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms f3 subscribes roles=c
-           propose put f3
-           answer accepted
-           f3 <- subscribed as m1-F0003
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS,PARTITION_AWARE
+         > given 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS,PARTITION_AWARE
+         > given 0ms f3 subscribes roles=c
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
            f2 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1ms operator explains f2
@@ -48,25 +37,11 @@ fn who_accepts_first_has_it_and_who_lost_is_told_so() {
 #[test]
 fn what_is_not_accepted_goes_on_to_the_others() {
     check(
-        "> 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms f3 subscribes roles=c can=OPTIMISTIC_OFFERS
-           propose put f3
-           answer accepted
-           f3 <- subscribed as m1-F0003
-         > 0ms f4 subscribes roles=d
-           propose put f4
-           answer accepted
-           f4 <- subscribed as m1-F0004
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS
+         > given 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS
+         > given 0ms f3 subscribes roles=c can=OPTIMISTIC_OFFERS
+         > given 0ms f4 subscribes roles=d
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
            f2 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024
            f3 <- offers o3 a1 cpus{allocated to c}:4;mem{allocated to c}:1024
@@ -138,17 +113,9 @@ fn nobody_commits_more_than_its_limit() {
 #[test]
 fn an_accept_that_is_rejected_leaves_what_it_took_to_be_offered_anew() {
     check(
-        "> 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS
+         > given 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
            f2 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1ms f2 accepts o2 o2 launch=t1:cpus,1;mem,32
@@ -165,17 +132,9 @@ fn an_accept_that_is_rejected_leaves_what_it_took_to_be_offered_anew() {
 #[test]
 fn who_holds_an_optimistic_offer_too_long_lets_those_wait_that_have_no_copy() {
     check(
-        "> 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=a can=OPTIMISTIC_OFFERS
+         > given 0ms f2 subscribes roles=b can=OPTIMISTIC_OFFERS
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
            f2 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 2000ms tick

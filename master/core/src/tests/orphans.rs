@@ -5,13 +5,8 @@ use super::check;
 #[test]
 fn what_a_task_of_a_removed_framework_holds_is_free_when_the_task_has_ended() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024;ports:[1-9]
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024;ports:[1-9]
            f1 <- offers o1 a1 cpus:4;mem:1024;ports:[1-9]
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32;ports,[1-2]+t2:cpus,1;mem,32 refuse=0
            answer accepted
@@ -47,17 +42,9 @@ fn what_a_task_of_a_removed_framework_holds_is_free_when_the_task_has_ended() {
 #[test]
 fn an_agent_that_is_back_tells_what_is_left_of_removed_frameworks() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes suppressed=*
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms f2 subscribes suppressed=*
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
@@ -94,13 +81,8 @@ fn an_agent_that_is_back_tells_what_is_left_of_removed_frameworks() {
 #[test]
 fn what_is_left_on_an_agent_goes_with_it() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024 tasks=fx/t1:KILLING:cpus,1;mem,32
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024 tasks=fx/t1:KILLING:cpus,1;mem,32
            a1 <- shut down fx
            f1 <- offers o1 a1 cpus:3;mem:992
          > 1ms a1 disconnects
@@ -126,17 +108,10 @@ fn what_is_left_on_an_agent_goes_with_it() {
 #[test]
 fn a_task_that_is_known_on_another_agent_is_killed_and_holds_what_it_has_until_then() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024 tasks=f1/t1:RUNNING:cpus,1;mem,32
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024 tasks=f1/t1:RUNNING:cpus,1;mem,32
            f1 <- offers o1 a1 cpus:3;mem:992
-         > 1ms a2 registers cpus:4;mem:1024 tasks=f1/t1:RUNNING:cpus,1;mem,32:#1
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 1ms a2 registers cpus:4;mem:1024 tasks=f1/t1:RUNNING:cpus,1;mem,32:#1
            a2 <- kill f1/t1
            f1 <- offers o2 a2 cpus:3;mem:992
          > 2ms a2 updates f1/t1 RUNNING #1
@@ -154,13 +129,8 @@ fn a_task_that_is_known_on_another_agent_is_killed_and_holds_what_it_has_until_t
 #[test]
 fn a_task_of_the_agents_former_id_is_nobodys() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024 tasks=f1/t1:KILLING:cpus,1;mem,32:@m0-A0001
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024 tasks=f1/t1:KILLING:cpus,1;mem,32:@m0-A0001
            a1 <- kill f1/t1
            f1 <- offers o1 a1 cpus:3;mem:992
          > 1ms f1 reconciles

@@ -6,25 +6,13 @@ use super::check;
 fn explicit_reconciliation_follows_the_table() {
     check(
         "> config offer_patience=0
-         > 0ms f1 subscribes can=PARTITION_AWARE timeout=100000
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes timeout=100000
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms f1 subscribes can=PARTITION_AWARE timeout=100000
+         > given 0ms f2 subscribes timeout=100000
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f2 <- offers o2 a2 cpus:4;mem:1024
-         > 0ms a3 registers cpus:4;mem:1024
-           propose admit a3
-           a3 <- registered as m1-A0003
+         > given 0ms a3 registers cpus:4;mem:1024
            f1 <- offers o3 a3 cpus:4;mem:1024
          > 1ms operator gone a3
            propose gone a3
@@ -82,13 +70,8 @@ fn explicit_reconciliation_follows_the_table() {
 #[test]
 fn implicit_reconciliation_tells_of_all_that_have_not_ended() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32+t2:cpus,1;mem,32+t3:cpus,1;mem,32
            answer accepted
@@ -112,13 +95,8 @@ fn implicit_reconciliation_tells_of_all_that_have_not_ended() {
 
 /// Five tasks, with two statuses per batch.
 const FIVE: &str = "> config told_at_once=2
-         > 0ms f1 subscribes can=PARTITION_AWARE timeout=100
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:5;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms f1 subscribes can=PARTITION_AWARE timeout=100
+         > given 0ms a1 registers cpus:5;mem:1024
            f1 <- offers o1 a1 cpus:5;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1+t2:cpus,1+t3:cpus,1+t4:cpus,1+t5:cpus,1
            answer accepted

@@ -5,10 +5,7 @@ use super::check;
 #[test]
 fn a_request_goes_to_the_scheduler_and_its_answer_comes_back() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes
          > 1ms f1 publishes asks=yes
            answer accepted
          > 2ms operator requests f1 GET /v1/services
@@ -31,10 +28,7 @@ fn a_request_goes_to_the_scheduler_and_its_answer_comes_back() {
 #[test]
 fn who_asks_is_told_when_there_will_be_no_answer() {
     check(
-        r#"> 0ms f1 subscribes timeout=10
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        r#"> given 0ms f1 subscribes timeout=10
          > 1ms operator requests f1 GET /health
            answer refused: the scheduler of f1 does not accept requests forwarded by the masters
          > 2ms f1 publishes asks=yes
@@ -68,10 +62,7 @@ fn who_asks_is_told_when_there_will_be_no_answer() {
 #[test]
 fn what_is_published_ends_with_its_hour_and_with_the_subscription() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
+        "> given 0ms f1 subscribes
          > 1ms f1 publishes web db
            answer accepted
          > 2ms operator gets GET_SUBJECTS

@@ -84,17 +84,9 @@ fn what_is_kept_for_a_guarantee_stays_free_while_more_is_taken_back_for_it() {
 #[test]
 fn an_idle_reservation_is_lent_and_an_offer_of_it_is_rescinded_when_it_is_wanted() {
     check(
-        "> 0ms f1 subscribes roles=ads
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):2;mem(ads):512;ports(ads):[31000-31009]
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES
+         > given 0ms a1 registers cpus(ads):2;mem(ads):512;ports(ads):[31000-31009]
            f1 <- offers o1 a1 cpus(ads){allocated to ads}:2;mem(ads){allocated to ads}:512;ports(ads){allocated to ads}:[31000-31009]
          > 1ms f1 declines o1 refuse=61
            answer accepted
@@ -119,17 +111,9 @@ fn an_idle_reservation_is_lent_and_an_offer_of_it_is_rescinded_when_it_is_wanted
 #[test]
 fn what_somebody_may_want_soon_is_not_lent() {
     check(
-        "> 0ms f1 subscribes roles=ads timeout=1000
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):2;mem(ads):512
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads timeout=1000
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES
+         > given 0ms a1 registers cpus(ads):2;mem(ads):512
            f1 <- offers o1 a1 cpus(ads){allocated to ads}:2;mem(ads){allocated to ads}:512
          > 1ms f1 declines o1 refuse=59
            answer accepted
@@ -154,17 +138,9 @@ fn what_somebody_may_want_soon_is_not_lent() {
 #[test]
 fn a_task_that_its_framework_ends_in_time_is_counted_as_returned() {
     check(
-        "> 0ms f1 subscribes roles=ads suppressed=ads
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):2;mem(ads):512
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads suppressed=ads
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES
+         > given 0ms a1 registers cpus(ads):2;mem(ads):512
            f2 <- offers o1 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1ms f2 accepts o1 launch=t1:cpus~,1;mem~,100+t2:cpus~,1;mem~,400 refuse=1000
            answer accepted
@@ -197,17 +173,9 @@ fn a_task_that_its_framework_ends_in_time_is_counted_as_returned() {
 #[test]
 fn a_recall_ends_when_nobody_wants_it_any_more() {
     check(
-        "> 0ms f1 subscribes roles=ads suppressed=ads
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):2;mem(ads):512
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads suppressed=ads
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES
+         > given 0ms a1 registers cpus(ads):2;mem(ads):512
            f2 <- offers o1 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1ms f2 accepts o1 launch=t1:cpus~,2;mem~,500 refuse=1000
            answer accepted
@@ -231,17 +199,9 @@ fn a_recall_ends_when_nobody_wants_it_any_more() {
 #[test]
 fn a_new_leader_knows_what_is_lent_from_what_agents_tell() {
     check(
-        "> 0ms f1 subscribes roles=ads suppressed=ads timeout=1000
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES timeout=1000
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):2;mem(ads):512
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads suppressed=ads timeout=1000
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES timeout=1000
+         > given 0ms a1 registers cpus(ads):2;mem(ads):512
            f2 <- offers o1 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1ms f2 accepts o1 launch=t1:cpus~,2;mem~,512 refuse=1000
            answer accepted
@@ -278,17 +238,9 @@ fn a_new_leader_knows_what_is_lent_from_what_agents_tell() {
 #[test]
 fn a_framework_that_comes_back_is_asked_again() {
     check(
-        "> 0ms f1 subscribes roles=ads suppressed=ads
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES timeout=1000
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):2;mem(ads):512
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads suppressed=ads
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES timeout=1000
+         > given 0ms a1 registers cpus(ads):2;mem(ads):512
            f2 <- offers o1 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1ms f2 accepts o1 launch=t1:cpus~,2;mem~,512 refuse=1000
            answer accepted
@@ -322,29 +274,15 @@ fn a_framework_that_comes_back_is_asked_again() {
 #[test]
 fn who_says_not_what_it_needs_is_given_back_more_and_more_while_it_uses_it() {
     check(
-        "> 0ms f1 subscribes roles=ads suppressed=ads
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):1;mem(ads):64
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads suppressed=ads
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES
+         > given 0ms a1 registers cpus(ads):1;mem(ads):64
            f2 <- offers o1 a1 cpus{revocable, allocated to *}:1;mem{revocable, allocated to *}:64
-         > 0ms a2 registers cpus(ads):1;mem(ads):64
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus(ads):1;mem(ads):64
            f2 <- offers o2 a2 cpus{revocable, allocated to *}:1;mem{revocable, allocated to *}:64
-         > 0ms a3 registers cpus(ads):1;mem(ads):64
-           propose admit a3
-           a3 <- registered as m1-A0003
+         > given 0ms a3 registers cpus(ads):1;mem(ads):64
            f2 <- offers o3 a3 cpus{revocable, allocated to *}:1;mem{revocable, allocated to *}:64
-         > 0ms a4 registers cpus(ads):1;mem(ads):64
-           propose admit a4
-           a4 <- registered as m1-A0004
+         > given 0ms a4 registers cpus(ads):1;mem(ads):64
            f2 <- offers o4 a4 cpus{revocable, allocated to *}:1;mem{revocable, allocated to *}:64
          > 1ms f2 accepts o1 launch=t1:cpus~,1;mem~,64
            answer accepted
@@ -414,17 +352,9 @@ fn who_says_not_what_it_needs_is_given_back_more_and_more_while_it_uses_it() {
 #[test]
 fn what_revocable_resources_are_not_for() {
     check(
-        "> 0ms f1 subscribes roles=ads suppressed=ads
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES,PARTITION_AWARE
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus:1;mem:64;cpus(ads):2;mem(ads):512
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads suppressed=ads
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES,PARTITION_AWARE
+         > given 0ms a1 registers cpus:1;mem:64;cpus(ads):2;mem(ads):512
            f2 <- offers o1 a1 cpus:1;mem:64, o2 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1ms f2 accepts o1 o2 launch=t1:cpus,1;cpus~,1;mem,32 refuse=0
            answer accepted
@@ -440,17 +370,9 @@ fn what_revocable_resources_are_not_for() {
 #[test]
 fn nobody_is_asked_for_what_was_on_an_agent_that_is_gone() {
     check(
-        "> 0ms f1 subscribes roles=ads suppressed=ads
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms f2 subscribes can=REVOCABLE_RESOURCES
-           propose put f2
-           answer accepted
-           f2 <- subscribed as m1-F0002
-         > 0ms a1 registers cpus(ads):2;mem(ads):512
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes roles=ads suppressed=ads
+         > given 0ms f2 subscribes can=REVOCABLE_RESOURCES
+         > given 0ms a1 registers cpus(ads):2;mem(ads):512
            f2 <- offers o1 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1ms f2 accepts o1 launch=t1:cpus~,2;mem~,512 refuse=1000
            answer accepted

@@ -5,13 +5,8 @@ use super::check;
 #[test]
 fn updates_are_passed_on_and_acknowledged() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -50,13 +45,8 @@ fn updates_are_passed_on_and_acknowledged() {
 #[test]
 fn what_a_task_held_is_offered_as_soon_as_its_container_is_gone() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -84,13 +74,8 @@ fn what_a_task_held_is_offered_as_soon_as_its_container_is_gone() {
 #[test]
 fn only_the_agent_that_has_a_task_frees_it() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -106,13 +91,8 @@ fn only_the_agent_that_has_a_task_frees_it() {
 #[test]
 fn the_first_terminal_state_that_is_heard_of_frees_the_resources() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -139,17 +119,10 @@ fn the_first_terminal_state_that_is_heard_of_frees_the_resources() {
 #[test]
 fn a_wrong_acknowledgement_is_rejected() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
-         > 0ms a2 registers cpus:4;mem:1024
-           propose admit a2
-           a2 <- registered as m1-A0002
+         > given 0ms a2 registers cpus:4;mem:1024
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -171,13 +144,8 @@ fn a_wrong_acknowledgement_is_rejected() {
 #[test]
 fn an_acknowledgement_for_an_agent_that_is_away_is_asked_for_again() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -203,9 +171,7 @@ fn an_acknowledgement_for_an_agent_that_is_away_is_asked_for_again() {
 #[test]
 fn an_update_of_a_framework_that_is_not_known_shuts_it_down() {
     check(
-        "> 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms a1 registers cpus:4;mem:1024
          > 1ms a1 updates fx/t1 RUNNING #1
            a1 <- shut down fx",
     );
@@ -214,13 +180,8 @@ fn an_update_of_a_framework_that_is_not_known_shuts_it_down() {
 #[test]
 fn an_update_of_a_task_that_is_not_known_is_the_frameworks_to_judge() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms a1 updates f1/t1 RUNNING #1
            f1 <- update t1 RUNNING on a1 #1
@@ -234,13 +195,8 @@ fn an_update_of_a_task_that_is_not_known_is_the_frameworks_to_judge() {
 fn ended_tasks_are_remembered_up_to_a_bound() {
     check(
         "> config completed_tasks_max=1
-         > 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+         > given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32+t2:cpus,1;mem,32
            answer accepted
@@ -264,13 +220,8 @@ fn ended_tasks_are_remembered_up_to_a_bound() {
 #[test]
 fn kill_reaches_the_agent_now_or_when_it_is_back() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32+t2:cpus,1;mem,32
            answer accepted
@@ -315,13 +266,8 @@ fn kill_reaches_the_agent_now_or_when_it_is_back() {
 #[test]
 fn messages_reach_the_other_side() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 says a1 e1 hello
            answer accepted
@@ -346,13 +292,8 @@ fn messages_reach_the_other_side() {
 #[test]
 fn an_acknowledgement_that_was_lost_on_the_way_is_sent_again() {
     check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -380,13 +321,8 @@ fn an_acknowledgement_that_was_lost_on_the_way_is_sent_again() {
 #[test]
 fn what_the_master_says_of_a_task_has_what_the_agent_said() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 accepts o1 launch=t1:cpus,4;mem,1024
            answer accepted
@@ -435,13 +371,8 @@ fn what_the_master_says_of_a_task_has_what_the_agent_said() {
 #[test]
 fn a_new_leader_says_what_the_agent_listed() {
     check(
-        "> 0ms f1 subscribes can=PARTITION_AWARE timeout=1000
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:4;mem:1024
-           propose admit a1
-           a1 <- registered as m1-A0001
+        "> given 0ms f1 subscribes can=PARTITION_AWARE timeout=1000
+         > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms a1 disconnects
            f1 <- rescind o1

@@ -7,7 +7,7 @@ use prost::Message;
 
 use super::World;
 use crate::view::{List, View, Visibility};
-use crate::{Caller, Config, Master};
+use crate::{Caller, Config, Master, Timestamp};
 
 /// One view in this many is kept.
 const KEPT_EVERY: usize = 32;
@@ -123,6 +123,9 @@ fn a_view_shows_agents_frameworks_tasks_and_offers_of_one_moment() {
     let task = after.tasks().next().expect("the same task");
     assert_eq!(task.state().as_str_name(), "TASK_RUNNING");
     assert!(!task.framework().message().connected);
+    let leader = world.master.leader.as_ref().expect("it leads");
+    let (_, framework) = leader.frameworks.iter().next().expect("the framework");
+    assert_eq!(framework.disconnected_at, Timestamp(2));
     assert_eq!((offers(&before).len(), offers(&after).len()), (1, 0));
 }
 
