@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use proffer_skip::wait::Wait;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::plan::Plan;
 use proffer_stream_engine::sql;
@@ -50,12 +51,9 @@ pub(crate) fn follow(run: impl FnOnce(&Handle) -> Outcome + Send, meanwhile: imp
     });
 }
 
-pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !done() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        thread::sleep(Duration::from_millis(2));
-    }
+#[track_caller]
+pub(crate) fn until(what: &str, done: impl FnMut() -> bool) {
+    Wait::up_to(DEADLINE).every_ms(2).blocking(what, done);
 }
 
 /// Returns the sorted lines of all committed files in a directory.

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use proffer_master::config::Bootstrap;
 use proffer_master::work_directory::{BootstrapMethod, Membership, WorkDirectory};
@@ -14,12 +14,15 @@ use proffer_proto::internal::link::AgentMessage;
 use proffer_proto::internal::registry::Member;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{AddMaster, ListMasters, Master, MastersList, TransferLeadership};
+use proffer_skip::wait::Wait;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tonic::Code;
 
 use crate::common::{Line, PATIENCE, basic, config, connect_to, framework, subscribe, subscribed};
+
+const WAIT: Wait = Wait::up_to(PATIENCE).every_ms(10);
 
 /// The address and directory of one master, which may be running or stopped.
 pub(crate) struct Place {
@@ -87,28 +90,22 @@ impl Place {
 
     /// Waits until this master's view of the group satisfies `is`.
     pub(crate) async fn wait_for(&self, what: &str, is: impl Fn(&MastersList) -> bool) -> anyhow::Result<MastersList> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let list = self.list().await;
-            match list {
-                Ok(list) if is(&list) => return Ok(list),
-                list if Instant::now() > deadline => anyhow::bail!("not {what} in time: {list:?}"),
-                _ => tokio::time::sleep(Duration::from_millis(10)).await,
-            }
-        }
+        let poll = async || match self.list().await {
+            Ok(list) if is(&list) => Ok(Ok(list)),
+            list => Ok(Err(format!("{list:?}"))),
+        };
+        WAIT.until(what, poll).await
     }
 
     /// Waits until this master is the leader and has applied all earlier commits.
     pub(crate) async fn leads(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        let poll = async || {
             let (_, _, health) = self.get("/health").await?;
-            if health["leading"] == true {
-                return Ok(());
-            }
-            anyhow::ensure!(Instant::now() < deadline, "{health}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+            Ok((health["leading"] == true)
+                .then_some(())
+                .ok_or_else(|| health.to_string()))
+        };
+        WAIT.until("leadership", poll).await
     }
 
     /// Transfers leadership to `other`, and waits until it leads. Retries, because a transfer can time out on a busy
@@ -146,15 +143,12 @@ impl Place {
 
     /// Waits until the master reports a waiting reason that contains `text`.
     async fn waits_for(&self, text: &str) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        let poll = async || {
             let (status, _, health) = self.get("/health").await?;
-            if status == 503 && health["waits_for"].to_string().contains(text) {
-                return Ok(());
-            }
-            anyhow::ensure!(Instant::now() < deadline, "{status} {health}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+            let waits = status == 503 && health["waits_for"].to_string().contains(text);
+            Ok(waits.then_some(()).ok_or_else(|| format!("{status} {health}")))
+        };
+        WAIT.until(text, poll).await
     }
 }
 
@@ -201,8 +195,7 @@ impl Group {
 
     /// Returns the leader's index once all running masters agree on it.
     pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        let poll = async || {
             let mut leaders = Vec::new();
             for place in self.0.iter().filter(|place| place.server.is_some()) {
                 leaders.push(place.list().await.ok().and_then(|list| leader(&list)));
@@ -213,12 +206,13 @@ impl Group {
                 && self.0[place].server.is_some()
                 && leaders.iter().all(|leader| *leader == first)
             {
-                self.0[place].leads().await?;
-                return Ok(place);
+                return Ok(Ok(place));
             }
-            anyhow::ensure!(Instant::now() < deadline, "they do not agree on a leader: {leaders:?}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+            Ok(Err(format!("{leaders:?}")))
+        };
+        let place = WAIT.until("agreement on a leader", poll).await?;
+        self.0[place].leads().await?;
+        Ok(place)
     }
 
     /// Waits until every running master's registry has this master's address.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use proffer_proto::api::operator_client::OperatorClient;
 use proffer_proto::api::scheduler_client::SchedulerClient;
 use proffer_proto::v1::master::{Call, call};
+use proffer_skip::wait::Wait;
 
 use crate::common::{PATIENCE, connect_to, framework, give_key, subscribed};
 
@@ -53,14 +54,8 @@ impl Program {
     async fn signalled(mut self, signal: rustix::process::Signal) -> anyhow::Result<ExitStatus> {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, signal)?;
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                return Ok(status);
-            }
-            anyhow::ensure!(Instant::now() < deadline, "the master does not end");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let exited = async || Ok(self.child.try_wait()?);
+        Wait::up_to(PATIENCE).until("the master's exit", exited).await
     }
 }
 

@@ -11,8 +11,9 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use proffer_skip::wait::Wait;
 use tempfile::TempDir;
 
 use self::clients::Clients;
@@ -22,7 +23,7 @@ pub use self::java::Process;
 
 /// The timeout for a condition. A JVM starts slowly on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const WAIT: Wait = Wait::up_to(TIMEOUT).every_ms(200);
 /// Ports lie below the ephemeral range, so that no connection takes one while its broker is down.
 const FIRST_PORT: usize = 19_000;
 const PORTS_PER_BROKER: usize = 100;
@@ -245,15 +246,9 @@ impl Drop for Kafka {
 }
 
 /// Polls until `poll` returns a value.
-pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        thread::sleep(POLL_INTERVAL);
-    }
+#[track_caller]
+pub fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    WAIT.blocking(what, poll)
 }
 
 fn join(parts: impl Iterator<Item = String>) -> String {

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use proffer_network::{Network, NetworkRequest, Networks, PortMapping, Protocol, Request, Settings};
+use proffer_skip::wait::Wait;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
@@ -192,12 +193,9 @@ impl Host {
 }
 
 /// Waits for a condition, with a timeout generous enough for slow machines.
-pub(crate) fn wait_until(mut holds: impl FnMut() -> Result<(), String>) {
-    let until = std::time::Instant::now() + 3 * TIMEOUT;
-    while let Err(problem) = holds() {
-        assert!(std::time::Instant::now() < until, "{problem}");
-        thread::sleep(Duration::from_millis(5));
-    }
+#[track_caller]
+pub(crate) fn wait_until(holds: impl FnMut() -> Result<(), String>) {
+    Wait::up_to(3 * TIMEOUT).blocking("a condition", holds);
 }
 
 /// A request for the default network.

@@ -5,12 +5,13 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proffer_sdk::proto::secrets;
 use proffer_sdk::proto::v1::scheduler::call;
 use proffer_sdk::proto::v1::{TaskId, TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
+use proffer_skip::wait::Wait;
 use proffer_streaming::scheduler::{self, Change, Config, Handle, JobPhase, JobSpec, JobStatus, Outcome};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -200,22 +201,19 @@ impl Scene {
     }
 
     async fn until(&mut self, what: &str, holds: impl Fn(&JobStatus) -> bool) -> JobStatus {
-        let deadline = Instant::now() + DEADLINE;
-        loop {
+        let poll = async || {
             self.agent.step();
             let status = self.status();
             if let Some(status) = status.as_ref().filter(|status| holds(status)) {
-                return status.clone();
+                return Ok(Ok(status.clone()));
             }
             let failed = status
                 .as_ref()
                 .is_some_and(|status| matches!(status.outcome, Some(Outcome::Failed(_))));
-            assert!(
-                !failed && Instant::now() < deadline,
-                "waited in vain for {what}: {status:#?}"
-            );
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+            assert!(!failed, "the job failed before {what}: {status:#?}");
+            Ok(Err(format!("{status:#?}")))
+        };
+        Wait::up_to(DEADLINE).every_ms(2).until(what, poll).await.unwrap()
     }
 
     /// Waits until a later attempt runs and has committed.

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 
+use proffer_skip::wait::Wait;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::sql;
 
@@ -119,11 +120,11 @@ fn record(n: u32) -> String {
 }
 
 fn wait(what: &str, job: &thread::JoinHandle<Outcome>, is_done: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_done() {
-        assert!(!job.is_finished() && Instant::now() < deadline, "no {what}");
-        thread::park_timeout(Duration::from_millis(1));
-    }
+    Wait::up_to(Duration::from_secs(60)).every_ms(1).blocking(what, || {
+        let is_done = is_done();
+        assert!(is_done || !job.is_finished(), "the job ended before {what}");
+        is_done
+    });
 }
 
 #[test]

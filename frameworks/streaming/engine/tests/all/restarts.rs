@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use proffer_skip::bids::{bid, totals};
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
 use proffer_stream_engine::dataflow::{Body, Edge, Graph, Vertex};
 use proffer_stream_engine::key::mix;
@@ -131,26 +132,13 @@ fn graph(plan: &Plan, last: &str, memory: &Memory) -> Graph {
 /// The same bids, computed from their definition.
 pub(crate) fn all_bids(keys: u64, rows: u64) -> impl Iterator<Item = (u64, u64, u64)> {
     const SPLITS: u64 = 5;
-    (0..rows).map(move |n| {
-        let hash = mix(n.wrapping_add(0x9e37_79b9_7f4a_7c15));
-        let time = n / SPLITS * SPLITS / 100;
-        (hash % keys, 1 + ((hash >> 40) & 0xf_ffff), time)
-    })
+    (0..rows).map(move |number| bid(keys, SPLITS, number))
 }
 
 fn expected(rows: u64) -> Vec<String> {
-    let mut windows: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
-    for (auction, price, time) in all_bids(37, rows) {
-        let (count, sum) = windows.entry((auction, time / 100 * 100)).or_default();
-        *count += 1;
-        *sum += price;
-    }
-    let row = |((auction, start), (count, sum)): ((u64, u64), (u64, u64))| {
+    totals(all_bids(37, rows), 100, |auction, start, count, sum| {
         format!("{auction} {start} {} {count} {sum}", start + 100)
-    };
-    let mut rows: Vec<_> = windows.into_iter().map(row).collect();
-    rows.sort();
-    rows
+    })
 }
 
 fn local(workers: usize, through_bytes: bool) -> Local {

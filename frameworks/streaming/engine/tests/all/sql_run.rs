@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
+use proffer_skip::wait::Wait;
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef};
 use proffer_stream_engine::changes;
 use proffer_stream_engine::connect::{self, Progress, ReadResult, SourceContext, Waker};
@@ -57,16 +58,13 @@ pub(crate) struct Running {
 impl Running {
     /// Waits until a condition holds.
     pub(crate) fn wait(&self, what: &str, mut is_true: impl FnMut(&Handle) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !is_true(&self.handle) {
+        Wait::up_to(Duration::from_secs(60)).every_ms(1).blocking(what, || {
+            if is_true(&self.handle) {
+                return Ok(());
+            }
             assert!(!self.job.is_finished(), "it ended before {what}");
-            assert!(
-                Instant::now() < deadline,
-                "{what} did not come: {:?}",
-                self.handle.metrics()
-            );
-            thread::park_timeout(Duration::from_millis(1));
-        }
+            Err(format!("{:?}", self.handle.metrics()))
+        });
     }
 
     /// Waits until a step has emitted this many rows.

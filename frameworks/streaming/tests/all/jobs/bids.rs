@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
+use proffer_skip::bids::{bid, totals};
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef};
 use proffer_stream_engine::connect::{ConnectError, Sink, SinkContext};
 use proffer_stream_engine::dataflow::{Body, Edge, Graph, Vertex};
-use proffer_stream_engine::key::mix;
 use proffer_stream_engine::plan::{Aggregate, Function, Kind, Node, Plan, SourceSpec, Watermark, Window};
 use serde::{Deserialize, Serialize};
 
@@ -128,19 +128,10 @@ pub(crate) fn expected(rows: u64) -> Vec<String> {
 
 /// Like [`expected`], with another window size in milliseconds.
 pub(crate) fn expected_by(size: u64, rows: u64) -> Vec<String> {
-    let mut windows: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
-    for n in 0..rows {
-        let hash = mix(n.wrapping_add(0x9e37_79b9_7f4a_7c15));
-        let (auction, price) = (hash % KEYS, 1 + ((hash >> 40) & 0xf_ffff));
-        let time = n / SPLITS * SPLITS / 100;
-        let (count, sum) = windows.entry((auction, time / size * size)).or_default();
-        *count += 1;
-        *sum += price;
-    }
-    let row = |((auction, start), (count, sum))| format!("{auction} {start} {count} {sum}");
-    let mut rows: Vec<String> = windows.into_iter().map(row).collect();
-    rows.sort();
-    rows
+    let bids = (0..rows).map(|number| bid(KEYS, SPLITS, number));
+    totals(bids, size, |auction, start, count, sum| {
+        format!("{auction} {start} {count} {sum}")
+    })
 }
 
 /// The committed rows, sorted.

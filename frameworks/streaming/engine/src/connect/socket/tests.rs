@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
 use arrow_array::{ArrayRef, Int64Array};
+use proffer_skip::wait::Wait;
 
 use crate::batch::{DataType, Field, RecordBatch, Schema, SchemaRef};
 use crate::connect::{
@@ -117,14 +118,8 @@ fn batch(n: i64) -> RecordBatch {
 
 /// Retries a busy sink, as a worker does.
 fn until_done<T>(mut what: impl FnMut() -> Result<T, ConnectError>) -> T {
-    let begun = Instant::now();
-    loop {
-        match what() {
-            Ok(done) => return done,
-            Err(error) => assert!(begun.elapsed() < DEADLINE, "{error}"),
-        }
-        std::thread::yield_now();
-    }
+    let poll = || what().map_err(|error| error.to_string());
+    Wait::up_to(DEADLINE).every_ms(0).blocking("the sink", poll)
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
 use arrow_array::{Int64Array, StringArray};
+use proffer_skip::wait::Wait;
 use proffer_stream_engine::batch::{DataType, Field, RecordBatch, Schema, SchemaRef};
 use proffer_stream_engine::connect::{
     self, ConnectError, Progress, ReadResult, Rejected, Sink, SinkContext, Source, SourceContext, Split, Waker,
@@ -44,15 +44,9 @@ pub(crate) fn batch(rows: Range<i64>) -> RecordBatch {
 }
 
 /// Polls until `poll` returns a value.
-pub(crate) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(value) = poll() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        thread::park_timeout(Duration::from_millis(1));
-    }
+#[track_caller]
+pub(crate) fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    Wait::up_to(Duration::from_secs(60)).every_ms(1).blocking(what, poll)
 }
 
 /// Repeats a call while it is busy.

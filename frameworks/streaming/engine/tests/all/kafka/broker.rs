@@ -1,11 +1,11 @@
 //! An in-process broker with test helpers.
 
 use std::collections::BTreeMap;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use krafka::testing::FakeBroker;
 use krafka::{ConsumerRecord, Record};
+use proffer_skip::wait::Wait;
 use tokio::runtime::Runtime;
 
 /// A single-broker cluster.
@@ -72,14 +72,7 @@ pub(super) fn options_at(brokers: String, others: &[(&str, &str)]) -> BTreeMap<S
 }
 
 /// Polls until `look` returns a value.
-pub(super) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "{what} did not come");
-        thread::yield_now();
-        thread::park_timeout(Duration::from_millis(1));
-    }
+#[track_caller]
+pub(super) fn wait_for<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
+    Wait::up_to(Duration::from_secs(120)).every_ms(1).blocking(what, look)
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use krafka::Record;
 use krafka::testing::{ApiKey, Control};
+use proffer_skip::bids;
 use proffer_stream_engine::batch::{DataType, EVENT_TIME};
-use proffer_stream_engine::key::mix;
 use proffer_stream_engine::local::{Handle, Local};
 use proffer_stream_engine::plan::{Aggregate, Function, Kind, Node, Plan, SinkSpec, SourceSpec, Watermark, Window};
 
@@ -21,8 +21,8 @@ const KEYS: u64 = 37;
 
 /// A bid: auction, price, and event time in milliseconds.
 fn bid(number: u64) -> (u64, u64, u64) {
-    let hash = mix(number.wrapping_add(0x9e37_79b9_7f4a_7c15));
-    (hash % KEYS, 1 + ((hash >> 40) & 0xf_ffff), number / 10)
+    let (auction, price, _) = bids::bid(KEYS, 1, number);
+    (auction, price, number / 10)
 }
 
 fn record(number: u64, (auction, price, time): (u64, u64, u64)) -> Record {
@@ -104,19 +104,10 @@ fn plan(kafka: &Kafka) -> Plan {
 
 /// The reference result for all closed windows.
 fn expected(count: u64) -> Vec<String> {
-    let mut windows: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
-    for (auction, price, time) in (0..count).map(bid) {
-        let (bids, sum) = windows.entry((auction, time / 100 * 100)).or_default();
-        *bids += 1;
-        *sum += price;
-    }
-    let row = |((auction, start), (bids, sum)): ((u64, u64), (u64, u64))| {
+    bids::totals((0..count).map(bid), 100, |auction, start, bids, sum| {
         let end = start + 100;
         format!(r#"{{"auction":{auction},"window_start":{start},"window_end":{end},"bids":{bids},"sum":{sum}}}"#)
-    };
-    let mut rows: Vec<_> = windows.into_iter().map(row).collect();
-    rows.sort();
-    rows
+    })
 }
 
 /// Injects a fault, and clears it after a while.

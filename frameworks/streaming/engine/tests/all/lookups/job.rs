@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use proffer_skip::wait::Wait;
 use proffer_stream_engine::dataflow::OperatorMetrics;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::plan::{Kind, Plan};
@@ -98,20 +99,15 @@ impl Job {
     }
 
     pub(super) fn wait(&self, what: &str, is_true: impl Fn(&Job) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(90);
-        loop {
+        Wait::up_to(Duration::from_secs(90)).every_ms(10).blocking(what, || {
             let has_ended = self.has_ended();
             if is_true(self) {
-                return;
+                return Ok(());
             }
-            assert!(
-                !has_ended && Instant::now() < deadline,
-                "no sign of {what}: {:?} {:?}",
-                self.handle.problems(),
-                self.handle.metrics()
-            );
-            thread::park_timeout(Duration::from_millis(10));
-        }
+            let state = format!("{:?} {:?}", self.handle.problems(), self.handle.metrics());
+            assert!(!has_ended, "the job ended before {what}: {state}");
+            Err(state)
+        });
     }
 
     /// Waits until the latest report is a problem that contains `text`, and returns it.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use proffer_skip::wait::Wait;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::sql;
 use tempfile::TempDir;
@@ -18,12 +19,10 @@ pub(super) fn large(seed: &str) -> String {
 }
 
 /// Polls until `pending` returns `None`. Its text explains a timeout.
+#[track_caller]
 pub(super) fn wait(mut pending: impl FnMut() -> Option<String>) {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    while let Some(state) = pending() {
-        assert!(Instant::now() < deadline, "timed out: {state}");
-        thread::park_timeout(Duration::from_millis(50));
-    }
+    let wait = Wait::up_to(Duration::from_secs(90)).every_ms(50);
+    wait.blocking("a condition", || pending().map_or(Ok(()), Err));
 }
 
 /// Waits until a query returns true.
