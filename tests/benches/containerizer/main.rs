@@ -8,6 +8,8 @@
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 mod agent;
+#[path = "../../../agent/tests/agent/support/fake_master.rs"]
+mod fake_master;
 mod many;
 mod master;
 mod runc;
@@ -91,7 +93,7 @@ async fn one_by_one(directory: &std::path::Path, stamp: &mut Stamp, rounds: usiz
 /// Measures one launch, and returns after the task's terminal update.
 async fn single(agent: &mut Agent, stamp: &mut Stamp, id: &str) -> anyhow::Result<f64> {
     let sent = bench::monotonic_nanos();
-    agent.link.launch(stamp, id, 0).await?;
+    agent.link.launch(stamp, id, 0)?;
     let (_, first, _) = stamp.receive().await?;
     agent.link.ended(1).await?;
     Ok(first.saturating_sub(sent) as f64 / 1e6)

@@ -26,7 +26,7 @@ pub(crate) async fn many(agent: &mut Agent, stamp: &mut Stamp, tasks: usize) -> 
     let resident = bench::resident_mib(agent.pid())?;
     let began = monotonic_nanos();
     for index in 0..tasks {
-        agent.link.kill(&format!("many-{index}")).await?;
+        agent.link.kill(&format!("many-{index}"))?;
     }
     agent.link.ended(tasks).await?;
     let ended = seconds_since(began);
@@ -49,10 +49,7 @@ pub(crate) async fn many(agent: &mut Agent, stamp: &mut Stamp, tasks: usize) -> 
 async fn launch(agent: &Agent, stamp: &mut Stamp, name: &str, tasks: usize, stay_seconds: u64) -> anyhow::Result<f64> {
     let began = monotonic_nanos();
     for index in 0..tasks {
-        agent
-            .link
-            .launch(stamp, &format!("{name}-{index}"), stay_seconds)
-            .await?;
+        agent.link.launch(stamp, &format!("{name}-{index}"), stay_seconds)?;
     }
     let mut last = began;
     for _ in 0..tasks {

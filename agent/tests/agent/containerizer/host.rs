@@ -5,7 +5,7 @@ use std::future::Future;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proffer_agent::container::cgroups;
 use proffer_agent::container::containerizer::{
@@ -274,15 +274,10 @@ impl Drop for Host {
 }
 
 /// Polls until there is a result.
-pub(crate) async fn until<T>(mut ask: impl FnMut() -> Option<T>, what: &str) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+pub(crate) async fn until<T>(ask: impl FnMut() -> Option<T>, what: &str) -> T {
+    crate::support::until(what, ask)
+        .await
+        .unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// Runs a test, unless the host cannot run containers.

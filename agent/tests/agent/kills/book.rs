@@ -5,12 +5,12 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::ensure;
-use proffer_proto::internal::link::{self, MasterMessage, master_message};
+use proffer_proto::internal::link::{self, agent_message, master_message};
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::{self, *};
 
 use crate::kills::Random;
-use crate::kills::master::Stream;
+use crate::support::fake_master::{Handler, Stream};
 use crate::support::shell;
 
 const FRAMEWORK: &str = "framework-1";
@@ -49,8 +49,6 @@ enum End {
 pub(crate) struct Book {
     random: Random,
     stream: Option<Stream>,
-    /// The number of streams so far.
-    session: u64,
     tasks: BTreeMap<String, Task>,
     faults: Vec<String>,
     acknowledgements_lost: u64,
@@ -61,7 +59,6 @@ impl Book {
         Self {
             random: Random(seed),
             stream: None,
-            session: 0,
             tasks: BTreeMap::new(),
             faults: Vec::new(),
             acknowledgements_lost: 0,
@@ -84,7 +81,7 @@ impl Book {
 
     /// Returns true if an agent is believed to be registered.
     pub(crate) fn is_attended(&self) -> bool {
-        self.stream.as_ref().is_some_and(|stream| !stream.is_closed())
+        self.stream.as_ref().is_some_and(|stream| !stream.0.is_closed())
     }
 
     /// Records that the agent was killed.
@@ -140,68 +137,6 @@ impl Book {
             .iter()
             .filter(move |(_, task)| lasts(task))
             .map(|(id, _)| id.clone())
-    }
-
-    /// Handles a registration, which lists all of the agent's tasks.
-    pub(crate) fn registered(&mut self, register: &link::Register, stream: Stream) -> u64 {
-        self.session += 1;
-        self.stream = Some(stream);
-        let mut kills = Vec::new();
-        for (id, task) in self.tasks.iter_mut().filter(|(_, task)| task.end.is_none()) {
-            let listed = register.tasks.iter().any(|listed| listed.task_id.value == *id);
-            if !listed && task.ran {
-                self.faults.push(format!("{id} is lost: {task:?}"));
-                task.end = Some(End::NeverHad);
-            } else if !listed {
-                task.end = Some(End::NeverHad);
-            } else if task.kill_sent {
-                kills.push(id.clone());
-            }
-        }
-        for listed in &register.tasks {
-            if !self.tasks.contains_key(&listed.task_id.value) {
-                self.faults.push(format!("{} is not known", listed.task_id.value));
-            }
-        }
-        for id in kills {
-            self.kill(&id);
-        }
-        self.session
-    }
-
-    pub(crate) fn heard(&mut self, session: u64, update: link::StatusUpdate) {
-        let id = update.status.task_id.value.clone();
-        let state = update.status.state();
-        let Some(task) = self.tasks.get_mut(&id) else {
-            self.faults.push(format!("an update of {id}, which is not known"));
-            return;
-        };
-        match state {
-            TaskRunning => task.ran = true,
-            TaskFinished | TaskFailed | TaskKilled | TaskLost | TaskDropped | TaskGone | TaskError => {
-                let end = End::Said(state, update.status.message().to_owned());
-                match &task.end {
-                    None => task.end = Some(end),
-                    Some(before) if *before == end => {}
-                    Some(before) => self
-                        .faults
-                        .push(format!("{id} has ended twice: {before:?}, then {end:?}")),
-                }
-            }
-            other => self.faults.push(format!("{id} is {other:?}")),
-        }
-        // Drops some acknowledgements, so that the agent must retry.
-        if self.random.below(8) == 0 {
-            self.acknowledgements_lost += 1;
-            return;
-        }
-        if session == self.session {
-            self.send(master_message::Body::Acknowledge(link::Acknowledge {
-                framework_id: update.framework_id,
-                task_id: update.status.task_id,
-                uuid: update.status.uuid.unwrap_or_default(),
-            }));
-        }
     }
 
     /// Checks all tasks after they have terminated. Each writes a line whenever it starts.
@@ -300,7 +235,72 @@ impl Book {
     fn send(&self, body: master_message::Body) {
         if let Some(stream) = &self.stream {
             // The agent may be dead.
-            let _ = stream.send(Ok(MasterMessage { body: Some(body) }));
+            let _ = stream.send(body);
+        }
+    }
+}
+
+impl Handler for Book {
+    /// Handles a registration, which lists all of the agent's tasks.
+    fn registered(&mut self, register: link::Register, stream: Stream) {
+        self.stream = Some(stream);
+        let mut kills = Vec::new();
+        for (id, task) in self.tasks.iter_mut().filter(|(_, task)| task.end.is_none()) {
+            let listed = register.tasks.iter().any(|listed| listed.task_id.value == *id);
+            if !listed && task.ran {
+                self.faults.push(format!("{id} is lost: {task:?}"));
+                task.end = Some(End::NeverHad);
+            } else if !listed {
+                task.end = Some(End::NeverHad);
+            } else if task.kill_sent {
+                kills.push(id.clone());
+            }
+        }
+        for listed in &register.tasks {
+            if !self.tasks.contains_key(&listed.task_id.value) {
+                self.faults.push(format!("{} is not known", listed.task_id.value));
+            }
+        }
+        for id in kills {
+            self.kill(&id);
+        }
+    }
+
+    fn received(&mut self, message: agent_message::Body, stream: &Stream) {
+        let agent_message::Body::StatusUpdate(update) = message else {
+            return;
+        };
+        let id = update.status.task_id.value.clone();
+        let state = update.status.state();
+        let Some(task) = self.tasks.get_mut(&id) else {
+            self.faults.push(format!("an update of {id}, which is not known"));
+            return;
+        };
+        match state {
+            TaskRunning => task.ran = true,
+            TaskFinished | TaskFailed | TaskKilled | TaskLost | TaskDropped | TaskGone | TaskError => {
+                let end = End::Said(state, update.status.message().to_owned());
+                match &task.end {
+                    None => task.end = Some(end),
+                    Some(before) if *before == end => {}
+                    Some(before) => self
+                        .faults
+                        .push(format!("{id} has ended twice: {before:?}, then {end:?}")),
+                }
+            }
+            other => self.faults.push(format!("{id} is {other:?}")),
+        }
+        // Drops some acknowledgements, so that the agent must retry.
+        if self.random.below(8) == 0 {
+            self.acknowledgements_lost += 1;
+            return;
+        }
+        if self
+            .stream
+            .as_ref()
+            .is_some_and(|current| current.0.same_channel(&stream.0))
+        {
+            stream.acknowledge(&update);
         }
     }
 }

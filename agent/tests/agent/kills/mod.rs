@@ -6,17 +6,16 @@
 #![allow(clippy::print_stdout, reason = "a campaign tells its seed and its figures")]
 
 mod book;
-mod master;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{AgentProcess, can_contain, until};
 use anyhow::{Context, ensure};
 
+use crate::support::fake_master::FakeMaster;
+use crate::support::{AgentProcess, can_contain, until};
 use book::Book;
-use master::Master;
 
 /// The number of concurrent tasks.
 const TASKS_MAX: usize = 8;
@@ -53,8 +52,8 @@ async fn campaign(kills: u64) -> anyhow::Result<()> {
     };
     println!("seed {seed}, {kills} kills");
     let mounts = mounts()?;
-    let master = Master::start(Book::new(seed)).await?;
-    let mut agent = AgentProcess::start_with(master.address())?;
+    let master = FakeMaster::serve(Book::new(seed)).await?;
+    let mut agent = AgentProcess::start_with(&master.address)?;
     let began = Instant::now();
     let loading = AtomicBool::new(true);
     let killed = async {

@@ -2,24 +2,22 @@
 
 #![allow(unreachable_pub, reason = "a test crate exports nothing")]
 
+pub mod fake_master;
+
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
-use proffer_proto::internal::api::agent_link_server::{AgentLink, AgentLinkServer};
-use proffer_proto::internal::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
+use proffer_proto::internal::link::{self, agent_message, master_message};
 use proffer_proto::lifecycle;
 use proffer_proto::v1;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Status, Streaming};
+use proffer_skip::wait::Wait;
+
+use fake_master::{AGENT, Handler, Stream, scalar};
 
 /// The timeout of every wait, generous for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -44,49 +42,25 @@ pub struct State {
     replies: VecDeque<lifecycle::Reply>,
     /// When each task was first reported in each state.
     pub seen: HashMap<(String, i32), Instant>,
-    stream: Option<mpsc::Sender<Result<MasterMessage, Status>>>,
+    stream: Option<Stream>,
     /// Whether updates are acknowledged as they come.
     pub acknowledges: bool,
 }
 
-/// A master that implements `AgentLink` and admits every agent.
-#[derive(Clone)]
-pub struct FakeMaster {
-    pub address: String,
-    state: Arc<Mutex<State>>,
-}
+/// A fake master that a test scripts, and that records the agent's messages.
+pub type FakeMaster = fake_master::FakeMaster<State>;
 
 impl FakeMaster {
     pub async fn start() -> anyhow::Result<Self> {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?.to_string();
         let state = State {
             acknowledges: true,
             ..State::default()
         };
-        let master = Self {
-            address,
-            state: Arc::new(Mutex::new(state)),
-        };
-        let service = AgentLinkServer::new(master.clone());
-        tokio::spawn(
-            tonic::transport::Server::builder()
-                .add_service(service)
-                .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true))),
-        );
-        Ok(master)
-    }
-
-    pub fn look<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
-        look(&mut self.state.lock().expect("no test panics while it looks"))
+        Self::serve(state).await
     }
 
     pub async fn send(&self, body: master_message::Body) -> anyhow::Result<()> {
-        let stream = self
-            .look(|state| state.stream.clone())
-            .context("no agent is attached")?;
-        stream.send(Ok(MasterMessage { body: Some(body) })).await?;
-        Ok(())
+        self.look(|state| state.stream.as_ref().context("no agent is attached")?.send(body))
     }
 
     pub async fn registered(&self, times: usize) -> anyhow::Result<link::Register> {
@@ -244,73 +218,32 @@ impl FakeMaster {
     }
 }
 
-#[tonic::async_trait]
-impl AgentLink for FakeMaster {
-    type AttachStream = Pin<Box<dyn tokio_stream::Stream<Item = Result<MasterMessage, Status>> + Send>>;
-
-    async fn attach(&self, request: Request<Streaming<AgentMessage>>) -> Result<Response<Self::AttachStream>, Status> {
-        let mut messages = request.into_inner();
-        let (sender, receiver) = mpsc::channel(64);
-        let Some(agent_message::Body::Register(register)) = messages.message().await?.and_then(|m| m.body) else {
-            return Err(Status::invalid_argument("register: must be the first message"));
-        };
-        let agent_id = register.agent.id.clone().unwrap_or(v1::AgentId {
-            value: "agent-1".into(),
-        });
-        self.look(|state| {
-            state.resources.clone_from(&register.agent.resources);
-            state.registers.push(register);
-            state.stream = Some(sender.clone());
-        });
-        let registered = link::Registered {
-            agent_id,
-            ping_interval_seconds: 60.0,
-        };
-        let body = Some(master_message::Body::Registered(registered));
-        let _ = sender.send(Ok(MasterMessage { body })).await;
-        let master = self.clone();
-        tokio::spawn(async move {
-            while let Ok(Some(message)) = messages.message().await {
-                match message.body {
-                    Some(agent_message::Body::StatusUpdate(update)) => master.hear(update, &sender).await,
-                    Some(agent_message::Body::ExecutorExited(exited)) => {
-                        master.look(|state| state.exited.push(exited));
-                    }
-                    Some(agent_message::Body::LayoutApplied(applied)) => {
-                        master.look(|state| state.applied.push(applied));
-                    }
-                    Some(agent_message::Body::ExecutorMessage(message)) => {
-                        master.look(|state| state.replies.extend(lifecycle::Reply::decode(&message.data)));
-                    }
-                    Some(agent_message::Body::Resources(resources)) => {
-                        master.look(|state| state.resources = resources.total);
-                    }
-                    Some(agent_message::Body::Pong(pong)) => master.look(|state| state.pongs.push(pong.sequence)),
-                    Some(agent_message::Body::Unregister(_)) => master.look(|state| state.unregistered = true),
-                    _ => {}
-                }
-            }
-        });
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+impl Handler for State {
+    fn registered(&mut self, register: link::Register, stream: Stream) {
+        self.resources.clone_from(&register.agent.resources);
+        self.registers.push(register);
+        self.stream = Some(stream);
     }
-}
 
-impl FakeMaster {
-    async fn hear(&self, update: link::StatusUpdate, sender: &mpsc::Sender<Result<MasterMessage, Status>>) {
-        let acknowledge = link::Acknowledge {
-            framework_id: update.framework_id.clone(),
-            task_id: update.status.task_id.clone(),
-            uuid: update.status.uuid.clone().unwrap_or_default(),
-        };
-        let acknowledges = self.look(|state| {
-            let key = (update.status.task_id.value.clone(), update.status.state);
-            state.seen.entry(key).or_insert_with(Instant::now);
-            state.updates.push_back(update);
-            state.acknowledges
-        });
-        if acknowledges {
-            let body = Some(master_message::Body::Acknowledge(acknowledge));
-            let _ = sender.send(Ok(MasterMessage { body })).await;
+    fn received(&mut self, message: agent_message::Body, stream: &Stream) {
+        match message {
+            agent_message::Body::StatusUpdate(update) => {
+                let key = (update.status.task_id.value.clone(), update.status.state);
+                self.seen.entry(key).or_insert_with(Instant::now);
+                if self.acknowledges {
+                    stream.acknowledge(&update);
+                }
+                self.updates.push_back(update);
+            }
+            agent_message::Body::ExecutorExited(exited) => self.exited.push(exited),
+            agent_message::Body::LayoutApplied(applied) => self.applied.push(applied),
+            agent_message::Body::ExecutorMessage(message) => {
+                self.replies.extend(lifecycle::Reply::decode(&message.data))
+            }
+            agent_message::Body::Resources(resources) => self.resources = resources.total,
+            agent_message::Body::Pong(pong) => self.pongs.push(pong.sequence),
+            agent_message::Body::Unregister(_) => self.unregistered = true,
+            _ => {}
         }
     }
 }
@@ -470,14 +403,13 @@ impl AgentProcess {
 
     /// Waits until a task has printed this text.
     pub async fn printed(&self, task: &str, text: &str) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if self.output(task).await?.contains(text) {
-                return Ok(());
-            }
-            anyhow::ensure!(Instant::now() < deadline, "{task} does not print {text:?}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let printed = async || {
+            let output = self.output(task).await?;
+            Ok(if output.contains(text) { Ok(()) } else { Err(output) })
+        };
+        Wait::up_to(PATIENCE)
+            .until(&format!("{task} prints {text:?}"), printed)
+            .await
     }
 
     /// Returns the remaining container cgroups. Process names would not identify leftovers.
@@ -550,15 +482,6 @@ fn program() -> PathBuf {
     elsewhere.map_or_else(|| env!("CARGO_BIN_EXE_proffer-agent").into(), PathBuf::from)
 }
 
-fn scalar(name: &str, value: f64) -> v1::Resource {
-    v1::Resource {
-        name: name.into(),
-        r#type: v1::value::Type::Scalar.into(),
-        scalar: Some(v1::value::Scalar { value }),
-        ..Default::default()
-    }
-}
-
 /// Adds a scalar resource to a task.
 pub fn requesting(mut task: v1::TaskInfo, name: &str, amount: f64) -> v1::TaskInfo {
     task.resources.push(scalar(name, amount));
@@ -579,9 +502,7 @@ pub fn shell(id: &str, command: &str) -> v1::TaskInfo {
     v1::TaskInfo {
         name: id.into(),
         task_id: v1::TaskId { value: id.into() },
-        agent_id: v1::AgentId {
-            value: "agent-1".into(),
-        },
+        agent_id: v1::AgentId { value: AGENT.into() },
         resources: vec![scalar("cpus", 0.5), scalar("mem", 64.0)],
         command: Some(v1::CommandInfo {
             value: Some(command.into()),
@@ -630,16 +551,7 @@ pub async fn close(master: &FakeMaster, agent: &AgentProcess) -> anyhow::Result<
 
 /// Waits for a condition.
 pub async fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(value) = check() {
-            return Ok(value);
-        }
-        if Instant::now() > deadline {
-            bail!("waited in vain until {what}");
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    Wait::up_to(PATIENCE).until(what, async || Ok(check())).await
 }
 
 /// Returns true if this host can run containers, or else prints why not.
