@@ -9,9 +9,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use proffer::local::{LocalProcess, ProcessSpec};
+use proffer::local::LocalProcess;
 use proffer_tests::http::ask;
-use proffer_tests::{Cluster, DEADLINE, bench, cluster};
+use proffer_tests::{Cluster, DEADLINE, bench, scheduler};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -111,15 +111,8 @@ impl Bench {
         let builder = Cluster::builder(BENCH).masters(masters).agents(agents);
         let mut cluster = builder.cpus(64.0).mem(128_000).start().await?;
         let addresses = cluster.masters().to_string();
-        let args = ["services", "--control", "127.0.0.1:0", "--master", &addresses];
-        let mut services = LocalProcess::start(ProcessSpec {
-            name: "services".to_owned(),
-            program: cluster::built("proffer-under-test")?,
-            args: args.map(str::to_owned).into(),
-            environment: proffer_tests::credential::environment(&addresses),
-            directory: cluster.local().directory().join("services"),
-        })?;
-        let control = services.address(DEADLINE).await?;
+        let (services, control) =
+            scheduler::start(scheduler::spec(&mut cluster, &addresses, "services", &["services"])).await?;
         Ok(Self {
             cluster,
             services,

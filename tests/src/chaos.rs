@@ -7,15 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
-use proffer::local::{LocalProcess, ProcessSpec};
+use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use crate::http::ask;
-use crate::{Cluster, DEADLINE, cluster};
-
-/// How long the service may take to converge after the last kill.
-const SETTLE_DEADLINE: Duration = Duration::from_secs(180);
+use crate::Cluster;
+use crate::scheduler::{SETTLE, SETTLE_DEADLINE, Schedulers};
 
 /// Parameters of a chaos run.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +45,7 @@ pub struct Outcome {
 /// The processes that may be killed.
 struct ChaosRun {
     cluster: Cluster,
-    schedulers: Vec<LocalProcess>,
-    controls: Vec<String>,
+    schedulers: Schedulers,
     masters: usize,
     campaign: Campaign,
     chance: SplitMix,
@@ -60,20 +55,17 @@ struct ChaosRun {
 }
 
 /// Runs a chaos campaign.
-pub async fn run(cluster: Cluster, masters: usize, campaign: Campaign) -> anyhow::Result<(Cluster, Outcome)> {
+pub async fn run(mut cluster: Cluster, masters: usize, campaign: Campaign) -> anyhow::Result<(Cluster, Outcome)> {
+    let schedulers = Schedulers::start(&mut cluster, 2, &["services"]).await?;
     let mut world = ChaosRun {
         cluster,
-        schedulers: Vec::new(),
-        controls: Vec::new(),
+        schedulers,
         masters,
         campaign,
         chance: SplitMix(campaign.seed),
         version: 0,
         outcome: Outcome::default(),
     };
-    for number in 0..2 {
-        world.start_scheduler(number).await?;
-    }
     world.update().await?;
     world.look().await?;
     let mut killed = 0;
@@ -97,41 +89,6 @@ pub async fn run(cluster: Cluster, masters: usize, campaign: Campaign) -> anyhow
 }
 
 impl ChaosRun {
-    async fn start_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
-        let masters = self.cluster.masters().to_string();
-        let args = ["services", "--control", "127.0.0.1:0", "--master", &masters];
-        let name = format!("services-{number}");
-        let mut process = LocalProcess::start(ProcessSpec {
-            name: name.clone(),
-            program: cluster::built("proffer-under-test")?,
-            args: args.map(str::to_owned).into(),
-            environment: crate::credential::environment(&masters),
-            directory: self.cluster.local().directory().join(name),
-        })?;
-        self.controls.push(process.address(DEADLINE).await?);
-        self.schedulers.push(process);
-        Ok(())
-    }
-
-    /// Sends a request to the active scheduler, and retries until one responds.
-    async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
-        let (began, masters) = (Instant::now(), self.cluster.addresses());
-        loop {
-            for control in &self.controls {
-                let asked = ask(&masters, control, method, path, body);
-                let answer = tokio::time::timeout(Duration::from_secs(20), asked).await;
-                if let Ok(Ok((200..300, answer))) = answer {
-                    return Ok(answer);
-                }
-            }
-            ensure!(
-                began.elapsed() < SETTLE_DEADLINE,
-                "no scheduler answers {method} {path}"
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
     /// Requests a new version, with a random update strategy.
     async fn update(&mut self) -> anyhow::Result<()> {
         self.version += 1;
@@ -153,7 +110,9 @@ impl ChaosRun {
             "sidecars": (0..self.campaign.sidecars).map(sidecar).collect::<Vec<_>>(), "mem": 32, "cpus": 0.05, "kill_grace_seconds": 1, "update": policy,
             "backoff": {"initial_ms": 20, "max_ms": 200},
         });
-        self.ask("PUT", "/v1/services/web", &spec.to_string()).await?;
+        self.schedulers
+            .retry("PUT", "/v1/services/web", &spec.to_string())
+            .await?;
         self.outcome.updates += 1;
         Ok(())
     }
@@ -171,10 +130,7 @@ impl ChaosRun {
         match kind {
             "scheduler" => {
                 let number = self.chance.below(2) as usize;
-                let process = &mut self.schedulers[number];
-                process.kill();
-                process.restart()?;
-                self.controls[number] = process.address(DEADLINE).await?;
+                self.schedulers.restart(number).await?;
             }
             "master" => {
                 let number = self.chance.below(self.masters as u64) as usize;
@@ -192,17 +148,18 @@ impl ChaosRun {
     /// Waits for the update to finish, and checks every container.
     async fn look(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
-        let mut service;
-        loop {
-            service = self.ask("GET", "/v1/services/web", "").await?;
+        let updated = async || {
+            let service = self.schedulers.retry("GET", "/v1/services/web", "").await?;
             let instances = service["instances"].as_array().map_or(0, Vec::len);
             let whole = instances == self.campaign.instances && service["ready"] == self.campaign.instances;
-            if whole && service["update"]["state"] == "done" {
-                break;
-            }
-            ensure!(began.elapsed() < SETTLE_DEADLINE, "not as wanted: {service:#}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            let is_done = whole && service["update"]["state"] == "done";
+            Ok(if is_done {
+                Ok(service)
+            } else {
+                Err(format!("{service:#}"))
+            })
+        };
+        let service = SETTLE.until("the update", updated).await?;
         let known: BTreeSet<String> = service["instances"]
             .as_array()
             .into_iter()
@@ -252,15 +209,10 @@ impl ChaosRun {
     }
 
     async fn end(mut self) -> anyhow::Result<(Cluster, Outcome)> {
-        self.ask("DELETE", "/v1/services/web", "").await?;
-        let began = Instant::now();
-        while !self.containers().await?.is_empty() {
-            ensure!(began.elapsed() < SETTLE_DEADLINE, "containers are left");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        for mut process in self.schedulers {
-            process.kill();
-        }
+        self.schedulers.retry("DELETE", "/v1/services/web", "").await?;
+        let no_containers = async || Ok(self.containers().await?.is_empty());
+        SETTLE.until("the removal of all containers", no_containers).await?;
+        self.schedulers.kill();
         Ok((self.cluster, self.outcome))
     }
 }

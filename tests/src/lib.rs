@@ -21,6 +21,7 @@ mod power_cut;
 #[cfg(feature = "frameworks")]
 pub mod proxies;
 pub mod registry_fixture;
+pub mod scheduler;
 pub mod sim;
 pub mod site;
 #[cfg(feature = "streaming")]
@@ -34,6 +35,8 @@ pub mod vm;
 
 use std::time::Duration;
 
+use proffer_skip::wait::Wait;
+
 pub use caller::Caller;
 pub use cluster::Cluster;
 pub use framework::{TestFramework, place};
@@ -41,15 +44,9 @@ pub use teams::Teams;
 
 /// The timeout for waiting on a condition. It is long because test machines are busy.
 pub const DEADLINE: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::up_to(DEADLINE).every_ms(20);
 
 /// Polls until a condition holds, or fails after [`DEADLINE`].
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let looking = async {
-        while !holds().await? {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        anyhow::Ok(())
-    };
-    let looked = tokio::time::timeout(DEADLINE, looking).await;
-    looked.map_err(|_| anyhow::anyhow!("waited for {what} in vain"))?
+pub async fn until(what: &str, holds: impl AsyncFnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    WAIT.until(what, holds).await
 }

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::cluster::{built, free_port};
 use crate::http::ask;
-use crate::{Cluster, DEADLINE};
+use crate::{Cluster, DEADLINE, scheduler, until};
 
 /// How often it is looked whether a condition holds.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -97,15 +97,8 @@ impl ProxiedCluster {
     pub async fn start(mut cluster: Cluster, more: &[&str]) -> anyhow::Result<Self> {
         let directory = cluster.local().directory().to_owned();
         let master = cluster.local().master_address().to_owned();
-        let args = ["services", "--control", "127.0.0.1:0", "--master", &master];
-        let mut services = LocalProcess::start(ProcessSpec {
-            name: "services".to_owned(),
-            program: cluster.program(),
-            args: args.iter().chain(more).map(|arg| (*arg).to_owned()).collect(),
-            environment: crate::credential::environment(&master),
-            directory: directory.join("services"),
-        })?;
-        let control = services.address(DEADLINE).await?;
+        let args = [&["services"], more].concat();
+        let (services, control) = scheduler::start(scheduler::spec(&mut cluster, &master, "services", &args)).await?;
         Ok(Self {
             cluster: Some(cluster),
             services,
@@ -137,14 +130,10 @@ impl ProxiedCluster {
 
     /// Starts a standby scheduler.
     pub async fn standby(&mut self, more: &[&str]) -> anyhow::Result<()> {
-        let mut spec = self.services.spec().clone();
-        spec.name = "standby".to_owned();
-        spec.directory = self.directory.join("standby");
-        spec.args.truncate(5);
-        spec.args.extend(more.iter().map(|arg| (*arg).to_owned()));
-        let mut standby = LocalProcess::start(spec)?;
-        standby.address(DEADLINE).await?;
-        self.processes.push(standby);
+        let master = self.cluster().local().master_address().to_owned();
+        let mut spec = scheduler::spec(self.cluster(), &master, "standby", &[&["services"], more].concat());
+        spec.environment.clone_from(&self.services.spec().environment);
+        self.processes.push(scheduler::start(spec).await?.0);
         Ok(())
     }
 
@@ -209,14 +198,17 @@ impl ProxiedCluster {
             format!("--set http={shared} --watch --interval 0.5"),
         ];
         self.shell(&format!("{}-render", proxy.name()), &render.join(" "))?;
-        wait_for(&format!("{} to be made", out.display()), || out.is_file()).await?;
+        until(&format!("{} to be made", out.display()), async || Ok(out.is_file())).await?;
         self.shell(proxy.name(), &run)?;
         let (process, mut ended) = (&mut self.processes[0], false);
-        let connects = || {
+        let mut connects = || {
             ended = !process.is_running();
             ended || std::net::TcpStream::connect(&shared).is_ok()
         };
-        wait_for(&format!("{} to listen at {shared}", proxy.name()), connects).await?;
+        until(&format!("{} to listen at {shared}", proxy.name()), async || {
+            Ok(connects())
+        })
+        .await?;
         ensure!(!ended, "{} ended: {}", proxy.name(), process.log_tail());
         Ok(shared)
     }
@@ -312,15 +304,6 @@ impl Outcome {
             resent: u64::try_from(report.ambiguous.len()).unwrap_or(u64::MAX) - comparison.ambiguous_logged,
         }
     }
-}
-
-async fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> anyhow::Result<()> {
-    let began = Instant::now();
-    while !holds() {
-        ensure!(began.elapsed() < DEADLINE, "waited too long for {what}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
 }
 
 fn files_named(root: &Path, name: &str) -> Vec<PathBuf> {

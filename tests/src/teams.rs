@@ -5,12 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use proffer::local::{LocalProcess, ProcessSpec};
+use proffer::local::LocalProcess;
 use proffer_sdk::CREDENTIAL_VARIABLE;
 
 use crate::caller::Caller;
 use crate::cluster::Builder;
-use crate::{Cluster, DEADLINE};
+use crate::{Cluster, scheduler};
 
 /// The cluster and its callers.
 #[derive(Debug)]
@@ -100,24 +100,14 @@ impl Teams {
     pub async fn start_scheduler(&mut self, principal: &Caller, args: &[&str]) -> anyhow::Result<String> {
         let name = format!("scheduler-{}", principal.name);
         let masters = self.cluster.addresses();
-        let args = [args, &["--control=127.0.0.1:0", "--master", &masters]].concat();
         let token = principal.token().context("a scheduler needs a token")?;
-        let directory = self.cluster.local().directory().join(&name);
-        let mut process = LocalProcess::start(ProcessSpec {
-            program: self.cluster.program(),
-            args: args
-                .into_iter()
-                .map(str::to_owned)
-                .chain(self.scheduler_flags.clone())
-                .collect(),
-            environment: vec![
-                (CREDENTIAL_VARIABLE.to_owned(), token.to_owned()),
-                ("PROFFER_JOBS_WORK_DIR".to_owned(), directory.display().to_string()),
-            ],
-            directory,
-            name,
-        })?;
-        let control = process.address(DEADLINE).await?;
+        let mut spec = scheduler::spec(&mut self.cluster, &masters, &name, args);
+        spec.args.extend(self.scheduler_flags.clone());
+        spec.environment = vec![
+            (CREDENTIAL_VARIABLE.to_owned(), token.to_owned()),
+            ("PROFFER_JOBS_WORK_DIR".to_owned(), spec.directory.display().to_string()),
+        ];
+        let (process, control) = scheduler::start(spec).await?;
         self.schedulers.push(process);
         Ok(control)
     }

@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use proffer::local::{LocalProcess, ProcessSpec, copy_for_all};
+use proffer::local::{LocalProcess, copy_for_all};
 use tempfile::TempDir;
 
-use crate::{Caller, Cluster, DEADLINE, bench, cluster, credential};
+use crate::{Caller, Cluster, bench, cluster, credential, scheduler};
 use growth::Growth;
 use usage::{Monitored, RESOURCES};
 use workload::Workload;
@@ -138,15 +138,11 @@ impl Soak {
 }
 
 async fn start_scheduler(cluster: &mut Cluster, name: &str, option: Option<String>) -> anyhow::Result<LocalProcess> {
-    let mut process = LocalProcess::start(ProcessSpec {
-        name: name.to_owned(),
-        program: cluster.program(),
-        args: [name.to_owned()].into_iter().chain(option).collect(),
-        environment: credential::environment(&cluster.addresses()),
-        directory: cluster.local().directory().join(name),
-    })?;
-    process.address(DEADLINE).await?;
-    Ok(process)
+    let args: Vec<&str> = [name].into_iter().chain(option.as_deref()).collect();
+    let masters = cluster.addresses();
+    Ok(scheduler::start(scheduler::spec(cluster, &masters, name, &args))
+        .await?
+        .0)
 }
 
 fn print_header(monitored: &[Monitored]) {

@@ -6,21 +6,14 @@ mod updating;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
-use proffer::local::{LocalProcess, ProcessSpec};
+use anyhow::{Context as _, ensure};
+use proffer_skip::bids;
 use proffer_streaming::scheduler::{JobPhase, JobStatus};
 use serde_json::Value;
 
-use crate::chaos::SplitMix;
-use crate::http::ask;
-use crate::{Cluster, DEADLINE, cluster};
-
-/// The timeout for a job that restarts repeatedly.
-const SETTLE_DEADLINE: Duration = Duration::from_secs(180);
-/// The timeout of one request.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(20);
+use crate::Cluster;
+use crate::scheduler::{SETTLE, SETTLE_DEADLINE, Schedulers};
 
 /// The number of splits of the `generator` source.
 const SPLITS: u64 = 5;
@@ -31,102 +24,57 @@ const AUCTIONS: u64 = 37;
 pub struct Streams {
     pub cluster: Cluster,
     agents: usize,
-    schedulers: Vec<LocalProcess>,
-    controls: Vec<String>,
-    store: String,
+    schedulers: Schedulers,
 }
 
 impl Streams {
     /// Starts the schedulers. Jobs store their snapshots under `store`.
-    pub async fn start(cluster: Cluster, agents: usize, schedulers: usize, store: &Path) -> anyhow::Result<Streams> {
-        let mut streams = Streams {
+    pub async fn start(
+        mut cluster: Cluster,
+        agents: usize,
+        schedulers: usize,
+        store: &Path,
+    ) -> anyhow::Result<Streams> {
+        let args = ["streaming", "--store", &store.display().to_string()];
+        let schedulers = Schedulers::start(&mut cluster, schedulers, &args).await?;
+        Ok(Streams {
             cluster,
             agents,
-            schedulers: Vec::new(),
-            controls: Vec::new(),
-            store: store.display().to_string(),
-        };
-        for number in 0..schedulers {
-            streams.start_scheduler(number).await?;
-        }
-        Ok(streams)
-    }
-
-    async fn start_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
-        let masters = self.cluster.masters().to_string();
-        let args = [
-            "streaming",
-            "--control=127.0.0.1:0",
-            "--master",
-            &masters,
-            "--store",
-            &self.store,
-        ];
-        let name = format!("streaming-{number}");
-        let mut process = LocalProcess::start(ProcessSpec {
-            name: name.clone(),
-            program: self.cluster.program(),
-            args: args.map(str::to_owned).into(),
-            environment: crate::credential::environment(&masters),
-            directory: self.cluster.local().directory().join(name),
-        })?;
-        self.controls.push(process.address(DEADLINE).await?);
-        self.schedulers.push(process);
-        Ok(())
+            schedulers,
+        })
     }
 
     /// Kills a scheduler with SIGKILL and restarts it.
     pub async fn restart_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
-        let process = &mut self.schedulers[number];
-        process.kill();
-        process.restart()?;
-        self.controls[number] = process.address(DEADLINE).await?;
-        Ok(())
+        self.schedulers.restart(number).await
     }
 
     /// Stops a scheduler and starts this build instead.
     pub async fn upgrade_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
-        self.controls[number] = cluster::upgrade(&mut self.schedulers[number]).await?;
-        Ok(())
+        self.schedulers.upgrade(number).await
     }
 
     /// Returns a job's web page, as the administrator sees it.
     async fn page(&mut self, name: &str) -> anyhow::Result<String> {
         let (administrator, masters) = (self.cluster.administrator()?, self.cluster.addresses());
         let suffix = format!("/{name}");
-        let began = Instant::now();
-        loop {
+        let poll = async || {
             for master in masters.split(',') {
                 if let Ok((200, list)) = administrator.http("GET", master, "/ui/streaming", "").await
                     && let Some(link) = list.split('"').find(|text| text.ends_with(&suffix))
                     && let Ok((200, page)) = administrator.http("GET", master, link, "").await
                 {
-                    return Ok(page);
+                    return Ok(Some(page));
                 }
             }
-            ensure!(began.elapsed() < SETTLE_DEADLINE, "job {name} has no page");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            Ok(None)
+        };
+        SETTLE.until(&format!("the page of job {name}"), poll).await
     }
 
     /// Sends a request to the active scheduler, and retries until one responds.
     pub async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
-        let (began, masters) = (Instant::now(), self.cluster.addresses());
-        loop {
-            for control in &self.controls {
-                let asked = ask(&masters, control, method, path, body);
-                match tokio::time::timeout(ANSWER_DEADLINE, asked).await {
-                    Ok(Ok((200..300, answer))) => return Ok(answer),
-                    Ok(Ok((status @ 400..500, answer))) => bail!("{method} {path}: status {status}: {answer}"),
-                    _ => {}
-                }
-            }
-            ensure!(
-                began.elapsed() < SETTLE_DEADLINE,
-                "no scheduler answers {method} {path}"
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        self.schedulers.ask(method, path, body).await
     }
 
     /// The status of a job.
@@ -142,16 +90,15 @@ impl Streams {
         what: &str,
         mut holds: impl FnMut(&JobStatus) -> bool,
     ) -> anyhow::Result<JobStatus> {
-        let began = Instant::now();
-        loop {
+        let poll = async || {
             let job = self.job(name).await?;
             if holds(&job) {
-                return Ok(job);
+                return Ok(Ok(job));
             }
-            let waits = began.elapsed() < SETTLE_DEADLINE && job.outcome.is_none();
-            ensure!(waits, "waited for {what} in vain: {job:#?}");
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+            ensure!(job.outcome.is_none(), "the job terminated before {what}: {job:#?}");
+            Ok(Err(format!("{job:#?}")))
+        };
+        SETTLE.every_ms(2).until(what, poll).await
     }
 
     /// Waits until an attempt after `attempt` is running, and returns the job's status.
@@ -181,9 +128,7 @@ impl Streams {
 
     /// Stops the schedulers and returns the cluster. All jobs should have finished.
     pub fn end(self) -> Cluster {
-        for mut process in self.schedulers {
-            process.kill();
-        }
+        self.schedulers.kill();
         self.cluster
     }
 }
@@ -209,26 +154,14 @@ pub fn generator(rows: Option<u64>, rate: u64) -> String {
 
 /// The auction, price and time of a bid, as the generator defines them.
 pub fn bid(number: u64) -> (u64, u64, u64) {
-    let hash = SplitMix(number).number();
-    (
-        hash % AUCTIONS,
-        1 + ((hash >> 40) & 0xf_ffff),
-        number / SPLITS * SPLITS / 100,
-    )
+    bids::bid(AUCTIONS, SPLITS, number)
 }
 
 /// The sorted output that [`totals`] must produce for the first `rows` bids.
 pub fn expected(rows: u64) -> Vec<String> {
-    let mut windows: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
-    for (auction, price, time) in (0..rows).map(bid) {
-        let (count, sum) = windows.entry((auction, time / 100 * 100)).or_default();
-        *count += 1;
-        *sum += price;
-    }
-    let row = |((auction, start), (count, sum))| format!("{auction},{start},{count},{sum}");
-    let mut rows: Vec<String> = windows.into_iter().map(row).collect();
-    rows.sort();
-    rows
+    bids::totals((0..rows).map(bid), 100, |auction, start, count, sum| {
+        format!("{auction},{start},{count},{sum}")
+    })
 }
 
 /// The sorted lines of the committed files in a directory.

@@ -4,9 +4,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::ensure;
-use proffer::local::{LocalProcess, ProcessSpec};
 use proffer_proto::v1::TaskState;
-use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
+use proffer_tests::{Cluster, DEADLINE, require_isolation, scheduler};
 
 use crate::masters::command;
 use crate::{proffer, shell, succeed, until};
@@ -132,16 +131,9 @@ async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() ->
     let store = directory.join("streams").display().to_string();
     let mut schedulers = Vec::new();
     for (name, more) in [("services", &[][..]), ("streaming", &["--store", &store])] {
-        let args = [&[name, "--master", &masters, "--control", "127.0.0.1:0"], more].concat();
-        let mut process = LocalProcess::start(ProcessSpec {
-            name: name.to_owned(),
-            program: cluster::built("proffer-under-test")?,
-            args: args.into_iter().map(str::to_owned).collect(),
-            environment: Vec::new(),
-            directory: directory.join(name),
-        })?;
-        process.address(DEADLINE).await?;
-        schedulers.push(process);
+        let mut spec = scheduler::spec(&mut cluster, &masters, name, &[&[name], more].concat());
+        spec.environment.clear();
+        schedulers.push(scheduler::start(spec).await?.0);
     }
     let run = async |args: &[&str]| {
         until("a scheduler that answers", async || {

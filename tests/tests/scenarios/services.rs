@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use proffer::local::{LocalProcess, ProcessSpec};
+use proffer::local::LocalProcess;
 use proffer_tests::credential::environment;
 use proffer_tests::http::{ask, request};
-use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
+use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation, scheduler};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -269,18 +269,9 @@ impl Services {
 
     /// Starts it with extra arguments.
     pub(crate) async fn start_with(cluster: &mut Cluster, name: &str, more: &[&str]) -> anyhow::Result<Self> {
-        let directory = cluster.local().directory().join(name);
         let master = cluster.local().master_address().to_owned();
-        let args = ["services", "--control", "127.0.0.1:0", "--master", &master];
-        let args = args.iter().chain(more).map(|arg| (*arg).to_owned());
-        let mut process = LocalProcess::start(ProcessSpec {
-            name: name.to_owned(),
-            program: cluster::built("proffer-under-test")?,
-            args: args.collect(),
-            environment: environment(&master),
-            directory,
-        })?;
-        let control = process.address(DEADLINE).await?;
+        let args = [&["services"], more].concat();
+        let (process, control) = scheduler::start(scheduler::spec(cluster, &master, name, &args)).await?;
         Ok(Services {
             process,
             control,

@@ -8,9 +8,9 @@ use std::process::Output;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use proffer::local::{LocalProcess, ProcessSpec};
+use proffer::local::LocalProcess;
 use proffer_examples::web::access_log::{AccessLog, Entry};
-use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
+use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation, scheduler};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::process::Command;
@@ -32,23 +32,8 @@ impl Jobs {
         let directory = cluster.local().directory().to_owned();
         let master = cluster.local().master_address().to_owned();
         let store = directory.join("streams").display().to_string();
-        let args = [
-            "streaming",
-            "--master",
-            &master,
-            "--store",
-            &store,
-            "--control",
-            "127.0.0.1:0",
-        ];
-        let mut process = LocalProcess::start(ProcessSpec {
-            name: "streaming".to_owned(),
-            program: cluster::built("proffer-under-test")?,
-            args: args.map(str::to_owned).into(),
-            environment: proffer_tests::credential::environment(&master),
-            directory: directory.join("streaming"),
-        })?;
-        process.address(DEADLINE).await?;
+        let args = ["streaming", "--store", &store];
+        let (process, _) = scheduler::start(scheduler::spec(cluster, &master, "streaming", &args)).await?;
         let jobs = Jobs {
             process,
             master,

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
-use proffer::local::{AgentOptions, LocalProcess, ProcessSpec};
+use proffer::local::AgentOptions;
 use proffer_sdk::CREDENTIAL_VARIABLE;
-use proffer_tests::{Cluster, DEADLINE, require_isolation};
+use proffer_tests::{Cluster, require_isolation, scheduler};
 use serde_json::{Value, json};
 
 use super::Services;
@@ -126,15 +126,9 @@ async fn services_scale_by_cpu_use_and_by_a_reported_number_across_a_failover() 
 async fn start_scheduler(cluster: &mut Cluster) -> anyhow::Result<Services> {
     let master = cluster.local().master_address().to_owned();
     let (token, _) = administer(&master, &["access", "add", "services", "--scheduler"]).await?;
-    let args = ["services", "--control", "127.0.0.1:0", "--master", &master];
-    let mut process = LocalProcess::start(ProcessSpec {
-        name: "services".to_owned(),
-        program: cluster.program(),
-        args: args.map(str::to_owned).into(),
-        environment: vec![(CREDENTIAL_VARIABLE.to_owned(), token.trim().to_owned())],
-        directory: cluster.local().directory().join("services"),
-    })?;
-    let control = process.address(DEADLINE).await?;
+    let mut spec = scheduler::spec(cluster, &master, "services", &["services"]);
+    spec.environment = vec![(CREDENTIAL_VARIABLE.to_owned(), token.trim().to_owned())];
+    let (process, control) = scheduler::start(spec).await?;
     let services = Services {
         process,
         control,
