@@ -23,7 +23,9 @@ fn read(directory: &Path, prefix: &str, module: Option<&str>, imports: &mut Impo
         }
         let text = std::fs::read_to_string(&path).unwrap();
         let found = imports.entry(module.to_owned()).or_default();
-        found.extend(imported(&text, prefix).into_iter().filter(|name| name != module));
+        // A module re-exports its former names from `deprecated`, which imports their replacements.
+        let is_dependency = |name: &String| name != module && name != "deprecated";
+        found.extend(imported(&text, prefix).into_iter().filter(is_dependency));
     }
 }
 

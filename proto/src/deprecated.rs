@@ -1,4 +1,30 @@
-//! Deprecated aliases for items that earlier releases exported from this crate, and that have moved to other crates.
+//! Deprecated aliases of released items. The modules that released them re-export them.
+
+#![allow(missing_docs, reason = "the deprecation note names the replacement")]
+
+use crate::access::Grants;
+use crate::resources::{Entry, Resources};
+
+impl Grants {
+    #[deprecated(note = "renamed to `user_rejection`")]
+    pub fn user_refusal(&self, caller: &str, field: &str, user: &str) -> crate::Rejection {
+        self.user_rejection(caller, field, user)
+    }
+}
+
+impl Entry {
+    #[deprecated(note = "renamed to `is_indivisible`")]
+    pub fn is_whole(&self) -> bool {
+        self.is_indivisible()
+    }
+}
+
+impl Resources {
+    #[deprecated(note = "renamed to `to_non_revocable`")]
+    pub fn to_firm(self) -> Self {
+        self.to_non_revocable()
+    }
+}
 
 /// Defines deprecated functions that call their successors.
 macro_rules! forward {

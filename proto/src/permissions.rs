@@ -143,12 +143,6 @@ impl Grants {
         crate::Rejection::new(field, format!("is {user:?}"), accepted)
     }
 
-    /// The former name of [`user_rejection`](Self::user_rejection).
-    #[deprecated(note = "renamed to `user_rejection`")]
-    pub fn user_refusal(&self, caller: &str, field: &str, user: &str) -> crate::Rejection {
-        self.user_rejection(caller, field, user)
-    }
-
     /// Returns true if a permission on the services and jobs of a role is granted. Here `run` implies `list` and
     /// `read`, because a caller who can change a workload can see it.
     pub fn may_on_workload(&self, right: Right, role: &str) -> bool {

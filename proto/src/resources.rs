@@ -144,12 +144,6 @@ impl Entry {
         self.key.indivisible_size().is_some()
     }
 
-    /// The former name of [`is_indivisible`](Self::is_indivisible).
-    #[deprecated(note = "renamed to `is_indivisible`")]
-    pub fn is_whole(&self) -> bool {
-        self.is_indivisible()
-    }
-
     /// Returns the size in thousandths, at most 2^51. One number of a range or one string of a set counts as 1000.
     pub fn thousandths(&self) -> u64 {
         let count = match &self.quantity {
@@ -497,12 +491,6 @@ impl Resources {
     #[must_use]
     pub fn to_non_revocable(self) -> Self {
         self.map_properties(|properties| properties.revocable = false)
-    }
-
-    /// The former name of [`to_non_revocable`](Self::to_non_revocable).
-    #[deprecated(note = "renamed to `to_non_revocable`")]
-    pub fn to_firm(self) -> Self {
-        self.to_non_revocable()
     }
 
     /// Subtracts as much of `other` as is contained.

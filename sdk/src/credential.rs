@@ -124,12 +124,6 @@ impl Credential {
         found.clone()
     }
 
-    /// The former name of [`from_environment`](Self::from_environment).
-    #[deprecated(note = "renamed to `from_environment`")]
-    pub fn of_environment() -> Result<Option<Self>, InvalidCredential> {
-        Self::from_environment()
-    }
-
     /// Returns the secret token, for use with local programs that are reached without TLS.
     pub fn token(&self) -> String {
         let header = self.authorization();

@@ -5,15 +5,13 @@
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
 use http::{Request, StatusCode, header};
 use proffer_proto::v1::scheduler::{call, event};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
-use crate::caller::{Caller, HIDDEN};
+use crate::caller::Caller;
 use crate::calls::build;
 use crate::gzip::{GZIP, UNCOMPRESSED_BYTES_MAX, compress};
 use crate::scheduler::Outbox;
@@ -22,51 +20,6 @@ use crate::scheduler::Outbox;
 const RESPONSE_BYTES_MAX: usize = 15 << 20;
 /// Smaller responses are not compressed.
 const COMPRESSED_BYTES_MIN: usize = 64 << 10;
-
-/// Middleware for [`from_fn`](axum::middleware::from_fn) that redacts JSON responses for callers without the `read`
-/// right. It replaces all text inside fields with the given names, at any depth.
-#[deprecated = "ignores the role of a workload; check `Caller::reads_in` in the handler, and replace contents with `HIDDEN`"]
-pub async fn hide_contents(fields: &[&str], request: Request<Body>, next: Next) -> Response {
-    let must_redact = request.extensions().get::<Caller>().is_some_and(|caller| !caller.reads);
-    let answer = next.run(request).await;
-    if !must_redact {
-        return answer;
-    }
-    let (mut head, body) = answer.into_parts();
-    let Ok(body) = to_bytes(body, UNCOMPRESSED_BYTES_MAX).await else {
-        return StatusCode::INSUFFICIENT_STORAGE.into_response();
-    };
-    let Ok(mut value) = serde_json::from_slice::<Value>(&body) else {
-        return Response::from_parts(head, body.into());
-    };
-    hide(fields, &mut value);
-    head.headers.remove(header::CONTENT_LENGTH);
-    Response::from_parts(head, value.to_string().into())
-}
-
-fn hide(fields: &[&str], value: &mut Value) {
-    match value {
-        Value::Object(object) => {
-            for (name, value) in object {
-                match fields.contains(&name.as_str()) {
-                    true => redact(value),
-                    false => hide(fields, value),
-                }
-            }
-        }
-        Value::Array(values) => values.iter_mut().for_each(|value| hide(fields, value)),
-        _ => {}
-    }
-}
-
-fn redact(value: &mut Value) {
-    match value {
-        Value::String(text) => HIDDEN.clone_into(text),
-        Value::Object(object) => object.values_mut().for_each(redact),
-        Value::Array(values) => values.iter_mut().for_each(redact),
-        _ => {}
-    }
-}
 
 /// The requests in progress in the current subscription.
 #[derive(Debug, Default)]
@@ -200,15 +153,5 @@ mod tests {
         let body = answered.body.unwrap();
         assert!(body.len() < 1 << 20);
         assert!(crate::gzip::decompress(&body).unwrap() == list.as_bytes());
-    }
-
-    #[test]
-    fn contents_are_hidden_wherever_they_are() {
-        let mut value =
-            json!({"web": {"spec": {"env": {"KEY": "x"}, "files": [{"path": "a", "content": "x"}]}}, "n": [1]});
-        hide(&["env", "content"], &mut value);
-        let hidden =
-            json!({"web": {"spec": {"env": {"KEY": HIDDEN}, "files": [{"path": "a", "content": HIDDEN}]}}, "n": [1]});
-        assert_eq!(value, hidden);
     }
 }

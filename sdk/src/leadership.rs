@@ -37,6 +37,8 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 pub use self::control_listener::ControlListener;
+#[allow(deprecated)]
+pub use crate::deprecated::Door;
 use crate::masters::Masters;
 use crate::platform::{host_name, network_id};
 use crate::state::{Entry, Outcome, State, StateError};
@@ -335,7 +337,3 @@ pub fn reachable(address: SocketAddr) -> String {
 fn failed(action: &'static str) -> impl FnOnce(StateError) -> LeadershipError {
     move |source| LeadershipError::State { action, source }
 }
-
-/// The former name of [`ControlListener`].
-#[deprecated(note = "renamed to `ControlListener`")]
-pub type Door = ControlListener;

@@ -102,6 +102,7 @@ pub mod clock;
 mod cluster_channel;
 mod connection;
 mod credential;
+mod deprecated;
 mod driver;
 pub mod executor;
 mod forwarded_requests;
@@ -149,9 +150,9 @@ pub use calls::{CallError, Calls, STREAM_ID_METADATA};
 pub use cluster_channel::MasterChannel;
 pub use connection::{Disconnected, Events, SubscribeRejected, connect, connect_with};
 pub use credential::{CREDENTIAL_VARIABLE, Credential, InvalidCredential};
-pub use driver::{Driver, RunError, run};
 #[allow(deprecated)]
-pub use forwarded_requests::hide_contents;
+pub use deprecated::{Asker, Line, hide_contents, wishes};
+pub use driver::{Driver, RunError, run};
 pub use framework::Framework;
 pub use gang::Gang;
 pub use masters::{DEFAULT_PORT, InvalidMasters, LEADER_METADATA, Masters, Unreachable};
@@ -171,17 +172,3 @@ pub use tasks::{KnownTask, TaskTable, is_over, is_terminal};
 #[cfg(feature = "program")]
 pub use clap;
 pub use {axum, bytes, futures_util, prost, tokio, tonic};
-
-/// The former name of [`Caller`].
-#[deprecated(note = "renamed to `Caller`")]
-pub type Asker = Caller;
-
-/// The former name of [`MasterChannel`].
-#[deprecated(note = "renamed to `MasterChannel`")]
-pub type Line = MasterChannel;
-
-/// The former name of [`offer_constraints`].
-#[deprecated(note = "renamed to `offer_constraints`")]
-pub mod wishes {
-    pub use super::offer_constraints::*;
-}

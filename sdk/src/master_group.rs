@@ -70,10 +70,6 @@ impl GroupClient {
     /// The default timeout for a membership change.
     pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
-    /// The former name of [`CHANGE_TIMEOUT`](Self::CHANGE_TIMEOUT).
-    #[deprecated(note = "renamed to `CHANGE_TIMEOUT`")]
-    pub const PATIENCE: Duration = Self::CHANGE_TIMEOUT;
-
     /// Creates a client that connects on first use.
     pub fn new(masters: Masters) -> Self {
         GroupClient {
@@ -94,12 +90,6 @@ impl GroupClient {
     pub fn change_timeout(mut self, change_timeout: Duration) -> Self {
         self.change_timeout = change_timeout;
         self
-    }
-
-    /// The former name of [`change_timeout`](Self::change_timeout).
-    #[deprecated(note = "renamed to `change_timeout`")]
-    pub fn patience(self, timeout: Duration) -> Self {
-        self.change_timeout(timeout)
     }
 
     /// Returns the leader's view of the group, or a follower's if no leader responds.

@@ -16,6 +16,8 @@ use proffer_proto::v1::{
 };
 
 use crate::calls::build;
+#[allow(deprecated)]
+pub use crate::deprecated::patient_until;
 
 /// Returns the time at which an offer expires, on the master's clock, or `None` if it does not expire.
 pub fn deadline(offer: &Offer) -> Option<SystemTime> {
@@ -26,12 +28,6 @@ pub fn deadline(offer: &Offer) -> Option<SystemTime> {
 /// for its resources.
 pub fn soft_deadline(offer: &Offer) -> Option<SystemTime> {
     offer.patient_until.map(time)
-}
-
-/// The former name of [`soft_deadline`].
-#[deprecated(note = "renamed to `soft_deadline`")]
-pub fn patient_until(offer: &Offer) -> Option<SystemTime> {
-    soft_deadline(offer)
 }
 
 /// Returns true if a launch failed because another framework accepted the same resources first. Retry it on another

@@ -41,6 +41,8 @@ mod status;
 pub use access::AccessClient;
 pub use agent_tokens::AgentTokens;
 
+#[allow(deprecated)]
+pub use crate::deprecated::Passes;
 pub use crate::master_group::{GroupClient, GroupError};
 
 /// The size limit of a response. It is the gRPC maximum, because lists grow with the cluster.
@@ -385,7 +387,3 @@ fn has_address(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
 fn missing(field: &str) -> CallError {
     CallError::Disconnected(format!("the response lacks `{field}`"))
 }
-
-/// The former name of [`AgentTokens`].
-#[deprecated(note = "renamed to `AgentTokens`")]
-pub type Passes = AgentTokens;

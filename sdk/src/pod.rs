@@ -65,21 +65,9 @@ impl Pod {
         self.with(task.into(), /* independent */ false)
     }
 
-    /// The former name of [`Self::sidecar`].
-    #[deprecated(note = "renamed to `sidecar`")]
-    pub fn beside(self, task: impl Into<Task>) -> Self {
-        self.sidecar(task)
-    }
-
     /// Adds a sidecar whose failure does not affect the other tasks, and which survives theirs.
     pub fn independent_sidecar(self, task: impl Into<Task>) -> Self {
         self.with(task.into(), /* independent */ true)
-    }
-
-    /// The former name of [`Self::independent_sidecar`].
-    #[deprecated(note = "renamed to `independent_sidecar`")]
-    pub fn apart(self, task: impl Into<Task>) -> Self {
-        self.independent_sidecar(task)
     }
 
     /// Limits the size of the shared directories, in MiB. The default is no limit.

@@ -77,6 +77,8 @@ pub use standby::{Standby, listen};
 pub use term::{LeadershipTerm, retry_while_unavailable};
 pub use workload_help::workload_help;
 
+#[allow(deprecated)]
+pub use crate::deprecated::{Seat, Turn, insist};
 use crate::driver::{Driver, RunError};
 use crate::leadership::LeadershipError;
 use crate::scheduler::Scheduler;
@@ -150,14 +152,3 @@ pub enum Error {
     #[error("the scheduler panicked")]
     Failed(#[source] tokio::task::JoinError),
 }
-
-/// The former name of [`Standby`].
-#[deprecated(note = "renamed to `Standby`")]
-pub type Seat<P> = Standby<P>;
-
-/// The former name of [`LeadershipTerm`].
-#[deprecated(note = "renamed to `LeadershipTerm`")]
-pub type Turn = LeadershipTerm;
-
-#[deprecated(note = "renamed to `retry_while_unavailable`")]
-pub use retry_while_unavailable as insist;

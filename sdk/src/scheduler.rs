@@ -262,12 +262,6 @@ impl Options {
         self
     }
 
-    /// The former name of [`reconcile_timeout`](Self::reconcile_timeout).
-    #[deprecated(note = "renamed to `reconcile_timeout`")]
-    pub fn reconcile_patience(self, timeout: Duration) -> Self {
-        self.reconcile_timeout(timeout)
-    }
-
     /// Adds tasks that an earlier process launched.
     pub fn known_tasks(mut self, tasks: impl IntoIterator<Item = KnownTask>) -> Self {
         self.known_tasks.extend(tasks);
@@ -568,12 +562,6 @@ impl<M> Context<M> {
         &self.publisher
     }
 
-    /// Queues any other call.
-    #[deprecated(note = "`submit` does the same")]
-    pub fn call(&mut self, call: Call) {
-        self.submit(call);
-    }
-
     /// Stops the run after the queued calls are sent. Tasks keep running until the failover timeout, and another
     /// process can take over.
     pub fn stop(&mut self) {
@@ -589,12 +577,6 @@ impl<M> Context<M> {
     /// [`crate::run`] returns an error for which [`RunError::is_replaced`](crate::RunError::is_replaced) is true.
     pub fn step_down(&mut self) {
         self.end(ExitMode::StepDown);
-    }
-
-    /// The former name of [`step_down`](Self::step_down).
-    #[deprecated(note = "renamed to `step_down`")]
-    pub fn give_way(&mut self) {
-        self.step_down();
     }
 
     pub(crate) fn end(&mut self, exit_mode: ExitMode) {

@@ -254,16 +254,6 @@ impl Task {
         Task::new(name.into(), command).image(image)
     }
 
-    /// The former name of [`from_image`](Self::from_image).
-    #[deprecated(note = "renamed to `from_image`")]
-    pub fn of_image(
-        name: impl Into<String>,
-        image: impl Into<String>,
-        arguments: impl IntoIterator<Item = impl Into<String>>,
-    ) -> Self {
-        Self::from_image(name, image, arguments)
-    }
-
     /// Runs the task in a container image instead of the agent's file system.
     pub fn image(mut self, name: impl Into<String>) -> Self {
         let docker = image::Docker {

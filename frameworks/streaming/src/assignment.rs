@@ -15,6 +15,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+#[allow(deprecated)]
+pub use crate::deprecated::{Current, Total};
+
 /// The environment variable that holds a worker's [`Assignment`] as JSON.
 pub const ASSIGNMENT_VARIABLE: &str = "PROFFER_STREAM_ASSIGNMENT";
 
@@ -181,11 +184,3 @@ pub(crate) const SNAPSHOT_PREFIX: &str = "snapshot/";
 pub fn snapshot_key(job: &str) -> String {
     format!("{SNAPSHOT_PREFIX}{job}")
 }
-
-/// The former name of [`CommitEntry`].
-#[deprecated(note = "renamed to `CommitEntry`")]
-pub type Current = CommitEntry;
-
-/// The former name of [`VertexTotals`].
-#[deprecated(note = "renamed to `VertexTotals`")]
-pub type Total = VertexTotals;

@@ -15,6 +15,7 @@
 #![warn(missing_docs)]
 
 pub mod assignment;
+mod deprecated;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;

@@ -14,6 +14,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::assignment::Savepoint;
+#[allow(deprecated)]
+pub use crate::deprecated::{LastWords, Trouble, last_words_key};
 
 /// The status of a running job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -219,12 +221,6 @@ impl Exit {
     pub fn is_fatal(self) -> bool {
         matches!(self, Exit::Usage | Exit::Program)
     }
-
-    /// The former name of [`Self::is_fatal`].
-    #[deprecated(note = "renamed to `is_fatal`")]
-    pub fn is_hopeless(self) -> bool {
-        self.is_fatal()
-    }
 }
 
 impl From<Exit> for std::process::ExitCode {
@@ -232,17 +228,3 @@ impl From<Exit> for std::process::ExitCode {
         std::process::ExitCode::from(exit.code())
     }
 }
-
-/// The former name of [`WorkerError`].
-#[deprecated(note = "renamed to `WorkerError`")]
-pub type LastWords = WorkerError;
-
-/// The former name of [`worker_error_key`].
-#[deprecated(note = "renamed to `worker_error_key`")]
-pub fn last_words_key(job: &str) -> String {
-    worker_error_key(job)
-}
-
-/// The former name of [`WorkerProblem`].
-#[deprecated(note = "renamed to `WorkerProblem`")]
-pub type Trouble = WorkerProblem;

@@ -118,23 +118,3 @@ async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: 
     )
         .into_response()
 }
-
-impl ControlListener {
-    /// The former name of [`Self::start`].
-    #[deprecated(note = "renamed to `start`")]
-    pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
-        Self::start(listener)
-    }
-
-    /// The former name of [`Self::activate`].
-    #[deprecated(note = "renamed to `activate`")]
-    pub fn enter(&self, router: Router) {
-        self.activate(router);
-    }
-
-    /// The former name of [`Self::pause`].
-    #[deprecated(note = "renamed to `pause`")]
-    pub fn close(&self) {
-        self.pause();
-    }
-}

@@ -211,12 +211,6 @@ impl AccessClient {
         }
     }
 
-    /// The former name of [`Self::login_code`].
-    #[deprecated(note = "renamed to `login_code`")]
-    pub async fn page_code(&mut self) -> Result<Option<String>, CallError> {
-        self.login_code().await
-    }
-
     /// Rotates the cluster key, and waits for a leader with the new key. The credentials of this client and of all
     /// connected programs switch to it automatically.
     pub async fn rotate_key(&mut self) -> Result<KeyRotated, CallError> {

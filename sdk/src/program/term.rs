@@ -51,12 +51,6 @@ impl LeadershipTerm {
         self.is_new_framework
     }
 
-    /// The former name of [`is_new_framework`](Self::is_new_framework).
-    #[deprecated(note = "renamed to `is_new_framework`")]
-    pub fn is_anew(&self) -> bool {
-        self.is_new_framework
-    }
-
     /// Returns the framework described by the configuration.
     pub fn framework(&self) -> Framework {
         self.config.framework(self.control)

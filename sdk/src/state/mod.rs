@@ -55,7 +55,6 @@ mod watch;
 use std::time::Duration;
 
 pub use bytes::Bytes;
-use proffer_identity::client::OtherCluster;
 use proffer_proto::state as wire;
 use proffer_proto::state::{answer, call};
 use proffer_proto::v1::FrameworkId;
@@ -174,15 +173,6 @@ pub enum StateError {
     /// The call timed out. The write may have been applied, or may still be.
     #[error("the outcome of the write is unknown: {0}")]
     Unknown(String),
-}
-
-impl StateError {
-    /// Returns true if no leader responded and a master presented a different cluster key, which invalidates task
-    /// tokens.
-    #[deprecated(note = "inspects the error text; use `State::saw_other_key`")]
-    pub fn is_other_key(&self) -> bool {
-        matches!(self, Self::Unavailable(why) if why.contains(&OtherCluster.to_string()))
-    }
 }
 
 impl State {

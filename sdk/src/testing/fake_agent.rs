@@ -93,21 +93,9 @@ impl FakeAgent {
         state.stream = None;
     }
 
-    /// The former name of [`Self::go_offline`].
-    #[deprecated(note = "renamed to `go_offline`")]
-    pub fn go_away(&self, status: Status) {
-        self.go_offline(status);
-    }
-
     /// Accepts subscriptions again.
     pub fn go_online(&self) {
         self.state.lock().subscribe_error = None;
-    }
-
-    /// The former name of [`Self::go_online`].
-    #[deprecated(note = "renamed to `go_online`")]
-    pub fn come_back(&self) {
-        self.go_online();
     }
 
     /// Sends any event. Does nothing if no executor is subscribed.

@@ -164,12 +164,6 @@ impl FakeMaster {
         self.state.lock().heartbeat_interval = interval;
     }
 
-    /// The former name of [`Self::set_heartbeat_interval`].
-    #[deprecated(note = "renamed to `set_heartbeat_interval`")]
-    pub fn promise_heartbeats(&self, interval: Duration) {
-        self.set_heartbeat_interval(interval);
-    }
-
     /// Rejects the next call of this type. Repeated uses queue up.
     pub fn refuse(&self, kind: call::Type, status: Status) {
         self.state.lock().injected_errors.push((kind, status));
@@ -191,12 +185,6 @@ impl FakeMaster {
     /// Disables call streams for schedulers and for the [`State`](crate::State), like an older master.
     pub fn disable_call_streams(&self) {
         self.state.lock().lacks_call_streams = true;
-    }
-
-    /// The former name of [`Self::disable_call_streams`].
-    #[deprecated(note = "renamed to `disable_call_streams`")]
-    pub fn take_no_streams(&self) {
-        self.disable_call_streams();
     }
 
     /// Simulates a new leader whose agents have not all reregistered. With `true`, a scheduler that failed over does

@@ -157,12 +157,6 @@ impl Request {
         self
     }
 
-    /// The former name of [`body_limit`](Self::body_limit).
-    #[deprecated(note = "renamed to `body_limit`")]
-    pub fn up_to(self, bytes: usize) -> Self {
-        self.body_limit(bytes)
-    }
-
     /// Sends the request and buffers the response.
     ///
     /// # Errors

@@ -40,12 +40,6 @@ impl Encoding {
         })
     }
 
-    /// The former name of [`from_content_type`](Self::from_content_type).
-    #[deprecated(note = "renamed to `from_content_type`")]
-    pub fn of_body(headers: &HeaderMap) -> Result<Self, HttpError> {
-        Self::from_content_type(headers)
-    }
-
     /// Chooses the response encoding from `Accept`. JSON is preferred, and is the default.
     ///
     /// # Errors
@@ -67,12 +61,6 @@ impl Encoding {
             let text = "`Accept` must allow `application/json` or `application/x-protobuf`";
             HttpError::new(StatusCode::NOT_ACCEPTABLE, text)
         })
-    }
-
-    /// The former name of [`from_accept`](Self::from_accept).
-    #[deprecated(note = "renamed to `from_accept`")]
-    pub fn of_answer(headers: &HeaderMap) -> Result<Self, HttpError> {
-        Self::from_accept(headers)
     }
 
     /// Returns the media type.

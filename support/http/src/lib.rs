@@ -21,6 +21,7 @@ pub mod body;
 pub mod channel;
 pub mod client;
 pub mod connection;
+mod deprecated;
 mod encoding;
 pub mod first_byte;
 pub mod guard;
@@ -37,6 +38,8 @@ mod serve;
 mod timeout;
 pub mod tls;
 
+#[allow(deprecated)]
+pub use deprecated::{Refusal, newcomers};
 pub use encoding::Encoding;
 pub use listen::listen;
 pub use serve::serve;
@@ -69,13 +72,3 @@ impl HttpError {
         Self { status, text }
     }
 }
-
-/// The former name of [`pending_connections`].
-#[deprecated(note = "renamed to `pending_connections`")]
-pub mod newcomers {
-    pub use super::pending_connections::{PendingConnections as Newcomers, PendingSlot as Place};
-}
-
-/// The former name of [`HttpError`].
-#[deprecated(note = "renamed to `HttpError`")]
-pub type Refusal = HttpError;

@@ -172,12 +172,6 @@ impl Proxies {
         })
     }
 
-    /// The former name of [`from_environment`](Self::from_environment).
-    #[deprecated(note = "renamed to `from_environment`")]
-    pub fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        Self::from_environment(variable)
-    }
-
     /// Uses one proxy for every server that is not on loopback.
     pub fn always(proxy: Proxy) -> Self {
         Proxies {

@@ -18,15 +18,15 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+#[allow(deprecated)]
+pub use crate::deprecated::HANDSHAKE_WITHIN;
+
 /// The default port of a master.
 const MASTER_PORT: u16 = 5050;
 
 /// The TLS handshake timeout with a master. It is generous, because all agents connect to a new leader at once, and
 /// each retry costs another handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The former name of [`HANDSHAKE_TIMEOUT`].
-#[deprecated(note = "renamed to `HANDSHAKE_TIMEOUT`")]
-pub const HANDSHAKE_WITHIN: Duration = HANDSHAKE_TIMEOUT;
 
 /// A TLS connector for the machines of one cluster.
 #[derive(Debug, Clone)]
@@ -60,12 +60,6 @@ impl Connector {
         connector.connect(self.name.clone(), stream).await
     }
 
-    /// The former name of [`handshake`](Self::handshake).
-    #[deprecated(note = "renamed to `handshake`")]
-    pub async fn shake_hands<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
-        self.handshake(stream).await
-    }
-
     /// Connects to an address and performs the handshake.
     ///
     /// # Errors
@@ -87,12 +81,6 @@ impl Connector {
         })??;
         stream.set_nodelay(true)?;
         self.handshake(stream).await
-    }
-
-    /// The former name of [`open_with_timeout`](Self::open_with_timeout).
-    #[deprecated(note = "renamed to `open_with_timeout`")]
-    pub async fn open_within(&self, address: &Uri, limit: Duration) -> io::Result<TlsStream<TcpStream>> {
-        self.open_with_timeout(address, limit).await
     }
 }
 

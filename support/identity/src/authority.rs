@@ -186,18 +186,6 @@ impl Authority {
             .expect("all subject names are valid host names");
         Credential::new(key, vec![certificate.into(), self.certificate.clone()])
     }
-
-    /// The former name of [`issue_credential`](Self::issue_credential).
-    #[deprecated(note = "renamed to `issue_credential`")]
-    pub fn equip(&self, machine: &Machine) -> Credential {
-        self.issue_credential(machine)
-    }
-
-    /// The former name of [`issue_host_credential`](Self::issue_host_credential).
-    #[deprecated(note = "renamed to `issue_host_credential`")]
-    pub fn equip_host(&self, names: &[String], now: SystemTime) -> Credential {
-        self.issue_host_credential(names, now)
-    }
 }
 
 /// Returns the parameters of the CA certificate.

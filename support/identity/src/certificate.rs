@@ -47,12 +47,6 @@ impl Machine {
         credential.starts_with(&base32::encode(pin.first_bytes()))
     }
 
-    /// The former name of [`is_issued_under`](Self::is_issued_under).
-    #[deprecated(note = "renamed to `is_issued_under`")]
-    pub fn is_of_key(credential: &str, pin: Pin) -> bool {
-        Self::is_issued_under(credential, pin)
-    }
-
     pub(crate) fn uri(&self) -> String {
         match self {
             Machine::Master { member } => format!("{MASTER_URI_PREFIX}{member}"),

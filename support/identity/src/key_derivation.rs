@@ -69,12 +69,6 @@ impl Key {
     pub fn verify(&self, message: &[u8], mac: &[u8]) -> bool {
         provider::constant_time_eq(&self.mac(message), mac)
     }
-
-    /// The former name of [`verify`](Self::verify).
-    #[deprecated(note = "renamed to `verify`")]
-    pub fn made(&self, message: &[u8], mac: &[u8]) -> bool {
-        self.verify(message, mac)
-    }
 }
 
 impl std::fmt::Debug for Key {

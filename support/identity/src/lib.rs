@@ -14,6 +14,7 @@ mod authority;
 mod base32;
 mod certificate;
 pub mod client;
+mod deprecated;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
@@ -32,6 +33,8 @@ pub mod trust;
 
 pub use authority::{Authority, KeyError, NotAPublicKey, NotCertified, certificate_pem};
 pub use certificate::{Credential, Machine, MachineKey, NotACredential};
+#[allow(deprecated)]
+pub use deprecated::{Inspector, Pass, PassRefusal, is_pass};
 pub use join_token::{JoinRefusal, JoinToken};
 pub use key_derivation::{Key, Purpose};
 pub use pin::{NotAPin, Pin};
@@ -50,16 +53,3 @@ pub const LEADER_ONLY: &[u8] = b"proffer-leader";
 
 /// The TLS server name of every agent.
 pub const AGENT_NAME: &str = "agent.proffer.internal";
-
-/// The former name of [`ScopedToken`].
-#[deprecated(note = "renamed to `ScopedToken`")]
-pub type Pass = ScopedToken;
-
-/// The former name of [`ScopedTokenVerifier`].
-#[deprecated(note = "renamed to `ScopedTokenVerifier`")]
-pub type Inspector = ScopedTokenVerifier;
-
-#[deprecated(note = "renamed to `ScopedTokenError`")]
-pub use ScopedTokenError as PassRefusal;
-#[deprecated(note = "renamed to `is_scoped_token`")]
-pub use is_scoped_token as is_pass;

@@ -141,12 +141,6 @@ impl Token {
         Ok(text.parse()?)
     }
 
-    /// The former name of [`from_setting`](Self::from_setting).
-    #[deprecated(note = "renamed to `from_setting`")]
-    pub fn of_setting(value: &str) -> Result<Self, CredentialError> {
-        Self::from_setting(value)
-    }
-
     /// Assembles a token from its parts.
     pub fn new(kind: Kind, pin: Pin, id: impl Into<Vec<u8>>, secret: Secret) -> Self {
         let id = id.into();
@@ -171,12 +165,6 @@ impl Secret {
         let mut secret = [0; SECRET_BYTES];
         secret.copy_from_slice(&mac[..SECRET_BYTES]);
         Self(secret)
-    }
-
-    /// The former name of [`from_mac`](Self::from_mac).
-    #[deprecated(note = "renamed to `from_mac`")]
-    pub fn of_mac(mac: [u8; 32]) -> Self {
-        Self::from_mac(mac)
     }
 
     /// Returns the SHA-256 hash, which is safe to store.

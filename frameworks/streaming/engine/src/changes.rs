@@ -12,6 +12,8 @@ use arrow_array::{ArrayRef, Int8Array, RecordBatch};
 use arrow_schema::ArrowError;
 
 use crate::batch::{DataType, Field, Schema, SchemaRef};
+#[allow(deprecated)]
+pub use crate::deprecated::are_in;
 
 /// The name of the operation column. No declared column can have it.
 pub const OPERATION: &str = "\0operation";
@@ -35,12 +37,6 @@ pub const UPDATE_BEFORE: i8 = -2;
 /// Returns true if a schema has the operation column.
 pub fn has_operation_column(schema: &Schema) -> bool {
     schema.fields().last().is_some_and(|field| field.name() == OPERATION)
-}
-
-/// The former name of [`has_operation_column`].
-#[deprecated(note = "renamed to `has_operation_column`")]
-pub fn are_in(schema: &Schema) -> bool {
-    has_operation_column(schema)
 }
 
 /// Returns the schema with the operation column.

@@ -29,6 +29,7 @@ pub mod changes;
 mod compare;
 pub mod connect;
 pub mod dataflow;
+mod deprecated;
 mod encoding;
 pub mod expr;
 pub mod format;
@@ -54,8 +55,5 @@ pub mod sql;
 pub mod state;
 pub mod typed;
 
-/// The former home of the operator trait.
-#[deprecated(note = "moved to `operators`")]
-pub mod operator {
-    pub use crate::operators::{Combiner, Operator, OperatorError as Fault, Output};
-}
+#[allow(deprecated)]
+pub use deprecated::operator;

@@ -136,12 +136,6 @@ impl Handle {
         sums
     }
 
-    /// The former name of [`Self::metrics`].
-    #[deprecated(note = "renamed to `metrics`")]
-    pub fn measures(&self) -> Vec<(String, OperatorMetrics)> {
-        self.metrics()
-    }
-
     /// The dropped rows of each vertex by reason, summed over the workers.
     pub fn dropped_rows(&self) -> Vec<DroppedRows> {
         let status = self.lock();
@@ -150,12 +144,6 @@ impl Handle {
             sums.add(&loss.vertex, &loss.reason, loss.rows, || loss.first.clone());
         }
         sums.take_changed().unwrap_or_default()
-    }
-
-    /// The former name of [`Self::dropped_rows`].
-    #[deprecated(note = "renamed to `dropped_rows`")]
-    pub fn losses(&self) -> Vec<DroppedRows> {
-        self.dropped_rows()
     }
 
     /// The latest committed epoch, or zero before the first commit.
@@ -171,18 +159,6 @@ impl Handle {
     /// The first permanent problem, with its vertex.
     pub fn permanent_problem(&self) -> Option<(String, String)> {
         self.lock().permanent_problem.clone()
-    }
-
-    /// The former name of [`Handle::problems`].
-    #[deprecated(note = "renamed to `problems`")]
-    pub fn troubles(&self) -> Vec<(String, Option<String>)> {
-        self.problems()
-    }
-
-    /// The former name of [`Handle::permanent_problem`].
-    #[deprecated(note = "renamed to `permanent_problem`")]
-    pub fn lasting_trouble(&self) -> Option<(String, String)> {
-        self.permanent_problem()
     }
 }
 

@@ -30,6 +30,8 @@ use super::failures::{Failure, Failures, Fault};
 use super::record::{Attempt, DesiredState, Millis, Outcome, Record};
 use super::scaling::Scaler;
 use crate::assignment::CommitEntry;
+#[allow(deprecated)]
+pub use crate::deprecated::{Knock, Need, News, Outlook};
 use crate::report::{Status, Stop};
 
 /// An action for the scheduler to carry out.
@@ -236,12 +238,6 @@ impl Job {
     pub fn problem(&self) -> Option<&str> {
         let active = self.active()?;
         active.problem.as_deref().or(active.store_warning.as_deref())
-    }
-
-    /// The former name of [`Self::problem`].
-    #[deprecated(note = "renamed to `problem`")]
-    pub fn trouble(&self) -> Option<&str> {
-        self.problem()
     }
 
     /// The current attempt's latest manifest, if all workers are on one host and so cannot verify that the store is
@@ -458,22 +454,6 @@ impl Active {
 fn task_ids(attempt: &Attempt) -> impl Iterator<Item = String> {
     attempt.workers.iter().map(|worker| worker.task_id.clone())
 }
-
-/// The former name of [`TaskEvent`].
-#[deprecated(note = "renamed to `TaskEvent`")]
-pub use TaskEvent as News;
-
-/// The former name of [`ProbeResult`].
-#[deprecated(note = "renamed to `ProbeResult`")]
-pub use ProbeResult as Knock;
-
-/// The former name of [`NextAttempt`].
-#[deprecated(note = "renamed to `NextAttempt`")]
-pub use NextAttempt as Outlook;
-
-/// The former name of [`PlacementNeed`].
-#[deprecated(note = "renamed to `PlacementNeed`")]
-pub use PlacementNeed as Need;
 
 #[cfg(test)]
 mod tests;

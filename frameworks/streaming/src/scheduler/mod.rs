@@ -20,7 +20,6 @@ mod audit_events;
 pub mod catalogue;
 mod change;
 mod cleanup;
-mod deprecated;
 mod event_loop;
 pub mod failures;
 mod http_api;
@@ -62,6 +61,8 @@ pub use self::spec::JobSpec;
 pub use self::startup::{Handle, Remote, SchedulerStopped, Standby, StreamingProgram, listen};
 pub use self::store::StoreError;
 pub use self::worker::{AskError, WorkerClient};
+#[allow(deprecated)]
+pub use crate::deprecated::{Contact, HasEnded};
 
 /// The default framework name.
 pub const NAME: &str = "streaming";
@@ -175,11 +176,3 @@ impl From<shell::Error> for Error {
 pub async fn run(config: Config) -> Result<Handle, Error> {
     listen(config).await?.lead().await
 }
-
-/// The former name of [`SchedulerStopped`].
-#[deprecated(note = "renamed to `SchedulerStopped`")]
-pub use SchedulerStopped as HasEnded;
-
-/// The former name of [`WorkerClient`].
-#[deprecated(note = "renamed to `WorkerClient`")]
-pub type Contact = WorkerClient;

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::spec::JobSpec;
 use crate::assignment::Savepoint;
+#[allow(deprecated)]
+pub use crate::deprecated::{Begin, Wish};
 
 /// Milliseconds: a Unix timestamp or a duration.
 pub type Millis = u64;
@@ -254,14 +256,6 @@ impl Record {
         &self.versions.spec.name
     }
 }
-
-/// The former name of [`DesiredState`].
-#[deprecated(note = "renamed to `DesiredState`")]
-pub use DesiredState as Wish;
-
-/// The former name of [`StartPoint`].
-#[deprecated(note = "renamed to `StartPoint`")]
-pub use StartPoint as Begin;
 
 #[cfg(test)]
 mod tests {

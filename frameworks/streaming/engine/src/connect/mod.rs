@@ -37,10 +37,12 @@ use self::source::SourceFactory;
 pub use self::source::{Discovered, Growth, Progress, Source, SourceContext, Split, Waker};
 pub use crate::capabilities::{ChangelogMode, accepts, asks_for_changes, has_end, needs_cleanup};
 pub use crate::changes::DELETES;
+#[allow(deprecated)]
+pub use crate::deprecated::{Accepts, Intake};
 pub use crate::options::{OptionError, Options};
 pub use crate::read_result::{ReadResult, Rejected};
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// An error of a source or sink, classified by how to handle it.
 #[derive(Debug, thiserror::Error)]
@@ -115,36 +117,4 @@ impl ConnectError {
             source: Some(source.into()),
         }
     }
-
-    /// The former name of [`ConnectError::retriable`].
-    #[deprecated(note = "renamed to `retriable`")]
-    pub fn again(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
-        ConnectError::retriable(what, source)
-    }
-
-    /// The former name of [`ConnectError::permanent`].
-    #[deprecated(note = "renamed to `permanent`")]
-    pub fn lost(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
-        ConnectError::permanent(what, source)
-    }
-
-    /// The former name of [`ConnectError::permanent_msg`].
-    #[deprecated(note = "renamed to `permanent_msg`")]
-    pub fn gone(what: impl Into<String>) -> ConnectError {
-        ConnectError::permanent_msg(what)
-    }
-
-    /// The former name of [`ConnectError::fatal`].
-    #[deprecated(note = "renamed to `fatal`")]
-    pub fn hopeless(what: impl Into<String>, source: impl Into<BoxError>) -> ConnectError {
-        ConnectError::fatal(what, source)
-    }
 }
-
-/// The former name of [`ReadResult`].
-#[deprecated(note = "renamed to `ReadResult`")]
-pub type Intake = ReadResult;
-
-/// The former name of [`ChangelogMode`].
-#[deprecated(note = "renamed to `ChangelogMode`")]
-pub use ChangelogMode as Accepts;

@@ -40,12 +40,6 @@ impl Edge {
         }
     }
 
-    /// The former name of [`Self::forward`].
-    #[deprecated(note = "renamed to `forward`")]
-    pub fn here(from: usize) -> Edge {
-        Self::forward(from)
-    }
-
     /// A hash exchange from the main output of a vertex.
     pub fn by_key(from: usize, columns: impl Into<Vec<usize>>) -> Edge {
         Edge {
@@ -189,18 +183,6 @@ impl Graph {
     /// read as far as it reached at the start of the job. A source that feeds both inputs does not wait.
     pub fn mark_lookup_join(&mut self, vertex: &str) {
         self.lookup_joins.insert(vertex.to_owned());
-    }
-
-    /// The former name of [`Graph::exclude_from_watermark`].
-    #[deprecated(note = "renamed to `exclude_from_watermark`")]
-    pub fn hold_up_nothing(&mut self, source: &str) {
-        self.exclude_from_watermark(source);
-    }
-
-    /// The former name of [`Graph::mark_lookup_join`].
-    #[deprecated(note = "renamed to `mark_lookup_join`")]
-    pub fn look_up(&mut self, vertex: &str) {
-        self.mark_lookup_join(vertex);
     }
 
     /// Returns, for each vertex, the asynchronous vertices downstream of it.

@@ -65,6 +65,8 @@ pub use self::watermark::STALL_PREFIX;
 pub(crate) use self::watermark::Trigger;
 pub use crate::batch::rejected_schema;
 use crate::connect::ConnectError;
+#[allow(deprecated)]
+pub use crate::deprecated::{Loss, Losses, Measures, Order};
 use crate::key;
 pub use crate::state::{LAST, Restore, WrittenEpoch, WrittenPart};
 
@@ -373,19 +375,3 @@ impl ControlLoop<'_> {
         });
     }
 }
-
-/// The former name of [`OperatorMetrics`].
-#[deprecated(note = "renamed to `OperatorMetrics`")]
-pub type Measures = OperatorMetrics;
-
-/// The former name of [`DroppedRowCounters`].
-#[deprecated(note = "renamed to `DroppedRowCounters`")]
-pub type Losses = DroppedRowCounters;
-
-/// The former name of [`DroppedRows`].
-#[deprecated(note = "renamed to `DroppedRows`")]
-pub type Loss = DroppedRows;
-
-/// The former name of [`WorkerCommand`].
-#[deprecated(note = "renamed to `WorkerCommand`")]
-pub use WorkerCommand as Order;

@@ -40,6 +40,8 @@ pub use self::value::{INTERVAL, Value, type_name};
 pub use self::zone::Zone;
 use crate::batch::{DataType, RecordBatch, Schema, batch_with_rows};
 pub use crate::calendar::TimePattern;
+#[allow(deprecated)]
+pub use crate::deprecated::Ends;
 
 /// A typed expression.
 #[derive(Debug, Clone, PartialEq)]
@@ -222,13 +224,6 @@ impl Expr {
         })
     }
 
-    /// Like [`Expr::try_evaluate`], for an expression that calls no [`ScalarFunction`]. If one fails, all rows are NULL.
-    #[deprecated(note = "use `try_evaluate`, which reports a failed function")]
-    pub fn evaluate(&self, batch: &RecordBatch) -> ArrayRef {
-        self.try_evaluate(batch)
-            .unwrap_or_else(|_| new_null_array(&self.data_type, batch.num_rows()))
-    }
-
     /// Evaluates the expression for each row of a batch. The result has the type [`Expr::data_type`].
     ///
     /// # Errors
@@ -272,7 +267,3 @@ impl Expr {
         })
     }
 }
-
-/// The former name of [`TrimSides`].
-#[deprecated(note = "renamed to `TrimSides`")]
-pub type Ends = TrimSides;

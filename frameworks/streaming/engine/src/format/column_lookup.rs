@@ -111,12 +111,6 @@ impl Columns {
         };
         Ok((0..self.wanted().fields().len()).map(index).collect())
     }
-
-    /// The former name of [`Columns::field_indices`].
-    #[deprecated(note = "renamed to `field_indices`")]
-    pub fn places<'a>(&self, found: impl IntoIterator<Item = &'a str>) -> Result<Vec<Option<usize>>, DecodeError> {
-        self.field_indices(found)
-    }
 }
 
 fn format_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {

@@ -111,12 +111,6 @@ impl Lines {
         }
     }
 
-    /// The former name of [`Self::position`].
-    #[deprecated(note = "renamed to `position`")]
-    pub fn mark(&self) -> LinePosition {
-        self.position()
-    }
-
     /// Moves to another position, and discards the buffer.
     pub fn seek(&mut self, to: LinePosition) {
         (self.start, self.scanned, self.end) = (0, 0, 0);
@@ -128,12 +122,6 @@ impl Lines {
     /// The stream offset of the next byte to read.
     pub fn read_offset(&self) -> u64 {
         self.offset + (self.end - self.start) as u64
-    }
-
-    /// The former name of [`Self::read_offset`].
-    #[deprecated(note = "renamed to `read_offset`")]
-    pub fn read_to(&self) -> u64 {
-        self.read_offset()
     }
 
     /// The buffered part of an unterminated line.
@@ -208,12 +196,6 @@ impl Lines {
             self.end -= self.start;
             self.start = 0;
         }
-    }
-
-    /// The former name of [`Self::shrink_buffer`].
-    #[deprecated(note = "renamed to `shrink_buffer`")]
-    pub fn rest(&mut self) {
-        self.shrink_buffer();
     }
 
     /// Marks the end of the stream, so that an unterminated last line is returned too.

@@ -39,6 +39,8 @@ pub use self::json::ArrayLines;
 pub use self::line_reader::LineReader;
 pub use self::lines::{LinePosition, Lines, Piece};
 use crate::batch::{RecordBatch, SchemaRef};
+#[allow(deprecated)]
+pub use crate::deprecated::{Mark, Unfit};
 pub use crate::encoding::json_path::Step;
 use crate::encoding::patterns::Patterns;
 use crate::encoding::text::Timestamps;
@@ -251,11 +253,3 @@ impl Format {
         }
     }
 }
-
-/// The former name of [`DecodeError`].
-#[deprecated(note = "renamed to `DecodeError`")]
-pub type Unfit = DecodeError;
-
-/// The former name of [`LinePosition`].
-#[deprecated(note = "renamed to `LinePosition`")]
-pub type Mark = LinePosition;

@@ -27,6 +27,8 @@ pub(crate) mod upsert;
 
 pub use self::operator::{Combiner, Operator, OperatorError, Output};
 pub(crate) use self::operator::{UNKNOWN_VALUE, Warning};
+#[allow(deprecated)]
+pub use crate::deprecated::{deliver, first, settle};
 
 /// Formats the rows of a batch, for tests.
 #[cfg(test)]
@@ -55,22 +57,4 @@ pub(crate) fn rows_of(batch: &crate::batch::RecordBatch) -> Vec<String> {
             values.join(" ")
         })
         .collect()
-}
-
-/// The former name of [`consolidate`].
-#[deprecated(note = "renamed to `consolidate`")]
-pub mod deliver {
-    pub use super::consolidate::{AdjacentConsolidator as InOrder, BufferedConsolidator as Gathered};
-}
-
-/// The former name of [`deduplicate`].
-#[deprecated(note = "renamed to `deduplicate`")]
-pub mod first {
-    pub use super::deduplicate::FirstRows;
-}
-
-/// The former name of [`final_rows`].
-#[deprecated(note = "renamed to `final_rows`")]
-pub mod settle {
-    pub use super::final_rows::FinalRows as Settle;
 }

@@ -58,18 +58,6 @@ impl Output {
         }
     }
 
-    /// The former name of [`Output::emit`].
-    #[deprecated(note = "renamed to `emit`")]
-    pub fn give(&mut self, batch: RecordBatch) {
-        self.emit(batch);
-    }
-
-    /// The former name of [`Output::emit_to`].
-    #[deprecated(note = "renamed to `emit_to`")]
-    pub fn give_at(&mut self, port: usize, batch: RecordBatch) {
-        self.emit_to(port, batch);
-    }
-
     pub(crate) fn warn(&mut self, reason: &'static str, rows: u64, first: String) {
         self.warnings.push(Warning { reason, rows, first });
     }

@@ -98,12 +98,6 @@ impl Node {
     pub fn emits_changelog(&self) -> bool {
         changes::has_operation_column(&self.schema)
     }
-
-    /// The former name of [`Self::emits_changelog`].
-    #[deprecated(note = "renamed to `emits_changelog`")]
-    pub fn gives_changes(&self) -> bool {
-        self.emits_changelog()
-    }
 }
 
 impl JoinKind {

@@ -23,6 +23,8 @@ pub(crate) use self::pattern::{Access, Condition, Rules, Skip, Term, Variable};
 pub(crate) use self::properties::{Properties, UpdateMode, UpsertHandling, projected};
 use crate::batch::SchemaRef;
 use crate::capabilities;
+#[allow(deprecated)]
+pub use crate::deprecated::{Changing, Due, Endless};
 use crate::expr::Expr;
 use crate::options::OptionError;
 
@@ -448,15 +450,3 @@ impl Node {
         delay.max(0)
     }
 }
-
-/// The former name of [`BlockingNode`].
-#[deprecated(note = "renamed to `BlockingNode`")]
-pub type Endless = BlockingNode;
-
-/// The former name of [`ChangelogNode`].
-#[deprecated(note = "renamed to `ChangelogNode`")]
-pub type Changing = ChangelogNode;
-
-/// The former name of [`OverTrigger`].
-#[deprecated(note = "renamed to `OverTrigger`")]
-pub use OverTrigger as Due;

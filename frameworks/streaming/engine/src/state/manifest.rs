@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+#[allow(deprecated)]
+pub use crate::deprecated::{Gathering, PartPlace};
 use crate::key::KeyGroup;
 
 /// The location and origin of a snapshot part.
@@ -153,14 +155,6 @@ impl SnapshotCollector {
         }
     }
 }
-
-/// The former name of [`PartLocation`].
-#[deprecated(note = "renamed to `PartLocation`")]
-pub type PartPlace = PartLocation;
-
-/// The former name of [`SnapshotCollector`].
-#[deprecated(note = "renamed to `SnapshotCollector`")]
-pub type Gathering = SnapshotCollector;
 
 #[cfg(test)]
 mod tests {

@@ -29,6 +29,8 @@ pub use self::download::Download;
 pub use self::permissions::SHARED_STORE_MODE;
 pub use self::restore::Restore;
 pub use self::written::{LAST, WrittenEpoch, WrittenPart};
+#[allow(deprecated)]
+pub use crate::deprecated::place;
 use crate::key::{KEY_GROUPS, KeyGroup};
 
 const NO_KEY_GROUP: u16 = KEY_GROUPS as u16;
@@ -74,12 +76,6 @@ impl Writer {
         self.base = true;
     }
 
-    /// The former name of [`Self::force_base`].
-    #[deprecated(note = "renamed to `force_base`")]
-    pub fn replace(&mut self) {
-        self.force_base();
-    }
-
     /// The last epoch that the snapshot covers.
     pub fn epoch(&self) -> u64 {
         self.epoch
@@ -98,12 +94,6 @@ impl Writer {
             self.extend_key_group_range((self.owned.end - 1) as KeyGroup);
         }
         self.write(NO_KEY_GROUP, write);
-    }
-
-    /// The former name of [`Self::common_for_owners`].
-    #[deprecated(note = "renamed to `common_for_owners`")]
-    pub fn for_owners(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.common_for_owners(write);
     }
 
     fn extend_key_group_range(&mut self, group: KeyGroup) {
@@ -194,12 +184,6 @@ impl<'a> Part<'a> {
         }
         Ok(part)
     }
-}
-
-/// The former name of [`location`].
-#[deprecated(note = "renamed to `location`")]
-pub mod place {
-    pub use super::location::StoreLocation as Place;
 }
 
 #[cfg(test)]

@@ -140,18 +140,6 @@ impl<K, O: Record> Context<'_, K, O> {
         self.effects.side_outputs.emit(side, record, self.output);
     }
 
-    /// The former name of [`Context::emit`].
-    #[deprecated(note = "renamed to `emit`")]
-    pub fn give(&mut self, record: &O) {
-        self.emit(record);
-    }
-
-    /// The former name of [`Context::emit_to`].
-    #[deprecated(note = "renamed to `emit_to`")]
-    pub fn give_to<S: Record>(&mut self, side: Side<S>, record: &S) {
-        self.emit_to(side, record);
-    }
-
     /// Sends the record, or in a timer the key, to the job's [dead letters](super::Flow::dead_letters). The last reason
     /// wins.
     pub fn reject(&mut self, reason: impl Into<String>) {

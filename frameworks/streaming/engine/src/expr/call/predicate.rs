@@ -54,12 +54,6 @@ impl Expr {
         ))
     }
 
-    /// The former name of [`Self::logical_not`].
-    #[deprecated(note = "renamed to `logical_not`")]
-    pub fn opposite(self) -> Result<Expr, CallError> {
-        self.logical_not()
-    }
-
     fn condition(self, argument: usize, function: &Function) -> Result<Expr, CallError> {
         match self.data_type {
             DataType::Boolean => Ok(self),

@@ -19,6 +19,8 @@ pub mod window;
 
 pub use self::async_operator::AsyncOperator;
 use crate::batch::SchemaRef;
+#[allow(deprecated)]
+pub use crate::deprecated::{Shape, table, versions};
 use crate::expr::Expr;
 use crate::plan::JoinKind;
 
@@ -42,20 +44,4 @@ impl JoinSpec {
     fn is_outer(&self, side: usize) -> bool {
         self.outer.is_outer(side)
     }
-}
-
-/// The former name of [`JoinSpec`].
-#[deprecated(note = "renamed to `JoinSpec`")]
-pub type Shape = JoinSpec;
-
-/// The former name of [`lookup`].
-#[deprecated(note = "renamed to `lookup`")]
-pub mod table {
-    pub use super::lookup::LookupJoin as TableJoin;
-}
-
-/// The former name of [`temporal`].
-#[deprecated(note = "renamed to `temporal`")]
-pub mod versions {
-    pub use super::temporal::TemporalJoin as VersionJoin;
 }

@@ -21,6 +21,8 @@ use super::JoinSpec;
 use super::buffer::JoinBuffer;
 use super::probe::{LEFT, Matcher, ProbeBatch, has_uniform_hash, split, split_nulls};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
+#[allow(deprecated)]
+pub use crate::deprecated::Near;
 use crate::key::{self, KeyGroup};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::restore::corrupt_state;
@@ -381,7 +383,3 @@ impl<'a> RestoredRows<'a> {
         Some(())
     }
 }
-
-/// The former name of [`TimeBounds`].
-#[deprecated(note = "renamed to `TimeBounds`")]
-pub type Near = TimeBounds;

@@ -20,6 +20,8 @@ use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 use super::partitions::SortedPartitions;
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
+#[allow(deprecated)]
+pub use crate::deprecated::Which;
 use crate::key;
 use crate::operators::batches::{columns_of, types_of};
 use crate::operators::groups::{Groups, RowFormat, in_schema_order};
@@ -426,6 +428,3 @@ impl Operator for UpdatingTop {
         upserts + self.groups.bytes() + self.sorted.bytes() + self.changed.capacity() + self.updated_at.capacity() * 4
     }
 }
-
-#[deprecated(note = "renamed to `TopSelection`")]
-pub use self::TopSelection as Which;
