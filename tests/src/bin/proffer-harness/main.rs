@@ -24,7 +24,7 @@ enum Command {
 fn main() -> anyhow::Result<ExitCode> {
     match Command::parse() {
         Command::Sim(args) => Ok(sim::main(&args)),
-        Command::Record(args) => record::main(&args).map(|()| ExitCode::SUCCESS),
+        Command::Record(args) => record::run(&args).map(|()| ExitCode::SUCCESS),
         #[cfg(feature = "streaming")]
         Command::SlowJob => Ok(slow_job::main()),
     }

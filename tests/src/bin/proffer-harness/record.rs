@@ -15,6 +15,6 @@ pub(crate) struct Args {
 }
 
 #[tokio::main]
-pub(crate) async fn main(args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &Args) -> anyhow::Result<()> {
     proffer_tests::registry_fixture::record(&args.master, &args.into).await
 }
