@@ -14,7 +14,7 @@ use ::tar::{EntryType, Header};
 pub use self::sparse::Sparse;
 
 const BLOCK_BYTES: u64 = 512;
-/// The size limit of an extended header.
+/// The size limit of a long name, and of all pax headers of one entry together.
 const EXTENSION_BYTES_MAX: u64 = 1 << 20;
 /// The limit on data after the end marker, where tar pads its last record.
 const TRAILER_BYTES_MAX: u64 = 16 << 20;
@@ -67,6 +67,8 @@ struct Extensions {
     modified: Option<(i64, u32)>,
     attributes: Vec<(Vec<u8>, Vec<u8>)>,
     sparse: sparse::PaxFields,
+    /// The size of the pax headers so far. Their attributes and sparse segments accumulate.
+    pax_bytes: u64,
 }
 
 /// A sequential tar reader. As a [`Read`] it yields the content of the current entry.
@@ -222,9 +224,7 @@ impl<R: Read> Reader<R> {
 
     fn extension(&mut self) -> io::Result<Vec<u8>> {
         if self.remaining > EXTENSION_BYTES_MAX {
-            return Err(io::Error::other(format!(
-                "a tar header is larger than {EXTENSION_BYTES_MAX} bytes"
-            )));
+            return Err(header_too_large());
         }
         let mut bytes = Vec::new();
         self.read_to_end(&mut bytes)?;
@@ -250,6 +250,10 @@ impl<R: Read> Read for Reader<R> {
 impl Extensions {
     /// POSIX.1-2001, pax Extended Header.
     fn read(&mut self, mut text: &[u8]) -> io::Result<()> {
+        self.pax_bytes += text.len() as u64;
+        if self.pax_bytes > EXTENSION_BYTES_MAX {
+            return Err(header_too_large());
+        }
         while text.first().is_some_and(|byte| *byte != 0) {
             let (key, value) = next_record(&mut text).ok_or_else(|| io::Error::other("a pax header is malformed"))?;
             match key {
@@ -284,6 +288,10 @@ pub(crate) fn truncated() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated")
 }
 
+fn header_too_large() -> io::Error {
+    io::Error::other(format!("a tar header is larger than {EXTENSION_BYTES_MAX} bytes"))
+}
+
 /// Parses `LENGTH KEY=VALUE\n`. The length covers the whole record, and the value may contain any byte.
 fn next_record<'a>(text: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let digits = text.iter().position(|byte| *byte == b' ')?;
@@ -307,7 +315,7 @@ fn time(text: &[u8]) -> Option<(i64, u32)> {
     let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
     let (seconds, nanoseconds): (i64, u32) = (seconds.parse().ok()?, digits.parse().ok()?);
     match (text.starts_with('-'), nanoseconds) {
-        (true, 1..) => Some((seconds - 1, 1_000_000_000 - nanoseconds)),
+        (true, 1..) => Some((seconds.checked_sub(1)?, 1_000_000_000 - nanoseconds)),
         _ => Some((seconds, nanoseconds)),
     }
 }
@@ -341,8 +349,18 @@ mod tests {
             ("-1.25", Some((-2, 750_000_000))),
             ("1.1234567891", Some((1, 123_456_789))),
             ("x", None),
+            ("-9223372036854775808.5", None),
         ] {
             assert_eq!(time(text.as_bytes()), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn the_pax_headers_of_one_entry_share_a_size_limit() {
+        let header = b"20 SCHILY.xattr.a=b\n".repeat(30_000);
+        let mut extensions = Extensions::default();
+        extensions.read(&header).unwrap();
+        let error = extensions.read(&header).unwrap_err();
+        assert!(error.to_string().contains("larger than"), "{error}");
     }
 }

@@ -33,7 +33,7 @@ impl Sparse {
             for part in list.iter().filter(|part| !part.is_empty()) {
                 sparse.parts.push((part.offset()?, part.length()?));
             }
-            sparse.check()
+            check_count(sparse.parts.len() as u64)
         };
         add(&mut sparse, &gnu.sparse)?;
         let mut is_extended = gnu.is_extended();
@@ -43,6 +43,7 @@ impl Sparse {
             add(&mut sparse, extension.sparse())?;
             is_extended = extension.is_extended();
         }
+        sparse.check()?;
         Ok(sparse)
     }
 
@@ -136,5 +137,36 @@ fn read_number_line(content: &mut impl Read) -> io::Result<u64> {
                 ));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads a map of one-byte segments, with one extension block for each.
+    fn read_gnu_map(size: u64, offsets: &[u64]) -> io::Result<Sparse> {
+        let mut header = Header::new_gnu();
+        let gnu = header.as_gnu_mut().unwrap();
+        gnu.set_real_size(size);
+        gnu.set_is_extended(true);
+        let mut blocks = Vec::new();
+        for (index, offset) in offsets.iter().enumerate() {
+            let mut block = GnuExtSparseHeader::new();
+            block.sparse_mut()[0].set_offset(*offset);
+            block.sparse_mut()[0].set_length(1);
+            block.set_is_extended(index + 1 < offsets.len());
+            blocks.extend_from_slice(block.as_bytes());
+        }
+        Sparse::from_gnu_header(&header, &mut &blocks[..])
+    }
+
+    /// A check of the whole map after each block would take five billion steps.
+    #[test]
+    fn a_long_gnu_map_is_checked_in_linear_time() {
+        let offsets: Vec<u64> = (0..100_000).collect();
+        assert_eq!(read_gnu_map(100_000, &offsets).unwrap().parts.len(), 100_000);
+        assert!(read_gnu_map(9, &[2, 1]).is_err());
+        assert!(read_gnu_map(9, &[1, 9]).is_err());
     }
 }
