@@ -553,3 +553,36 @@ fn a_real_directory_keeps_the_log() -> anyhow::Result<()> {
     assert_eq!(recovered.entries, batch);
     Ok(())
 }
+
+#[test]
+fn a_last_frame_that_ends_in_zeros_on_disk_is_recovered() -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let open = || Directory::create(directory.path());
+    let mut wal = Wal::create(open()?, Options::default(), position(1, 1), hard_state(1, 1))?;
+    // These bytes are stored as zeros. With the entry's 26 other bytes they fill the frame, so no padding follows.
+    let entries = [Entry {
+        index: 2,
+        term: 1,
+        data: vec![0xa5; (32 << 10) - 26].into(),
+        ..Entry::default()
+    }];
+    wal.append(&[Batch {
+        entries: &entries,
+        ..Batch::default()
+    }])?;
+    drop(wal);
+    let (_, recovered) = Wal::open(open()?, Options::default())?;
+    assert!(recovered.entries == entries, "an acknowledged entry was lost");
+    Ok(())
+}
+
+#[test]
+fn indexes_and_segment_numbers_out_of_range_are_corruption() {
+    for (sequence, first, snapshot) in [(1, 0, 0), (1, u64::MAX, 0), (1, 1, u64::MAX), (u64::MAX, 1, 0)] {
+        let bytes = segment::first_sector(&[7; 16], sequence, first, position(snapshot, 1), &HardState::default());
+        // Two names with one segment number.
+        let files = [1, 2].map(|first| (segment::name(sequence, first), bytes.clone()));
+        let opened = Wal::open(FakeDisk::of(files.into()), OPTIONS).map(drop);
+        assert!(matches!(opened, Err(Error::Damaged { .. })), "{opened:?}");
+    }
+}

@@ -14,8 +14,10 @@
 //!
 //! The log is a series of segment files, each a sequence of frames. Each frame is synced before the next is written, so
 //! a crash can tear only the last one. Sectors of 512 bytes are written atomically, and unwritten sectors read as
-//! zeros. The payload is XORed with a constant so that a written sector is never all zeros. That lets [`read`]
+//! zeros. The payload is XORed with a constant so that zeros in the data do not look unwritten. That lets [`read`]
 //! distinguish a torn frame, which was never acknowledged, from a corrupt one.
+
+use std::borrow::Cow;
 
 use proffer_replication::eraftpb::{Entry, EntryType, HardState};
 
@@ -139,20 +141,18 @@ pub(super) enum Read {
     Damaged(&'static str),
 }
 
-/// Reads the frame at `offset` of a segment's bytes.
+/// Reads the frame at `offset` of a segment's bytes, which may lack their trailing zeros.
 pub(super) fn read(segment: &SegmentId, bytes: &[u8], offset: usize) -> Read {
-    let header = &bytes[offset.min(bytes.len())..(offset + HEADER_LENGTH).min(bytes.len())];
+    let header = zero_extended(bytes, offset, offset + HEADER_LENGTH);
     if header.iter().all(|byte| *byte == 0) {
         return Read::Empty;
     }
-    let Some((length, payload_crc)) = header_at(segment, bytes, offset) else {
+    let Some((length, payload_crc)) = parse_header(segment, &header, offset) else {
         return Read::Damaged("the frame header is invalid");
     };
     let end = (offset + HEADER_LENGTH + length).next_multiple_of(ALIGNMENT);
-    let stored = bytes.get(offset + HEADER_LENGTH..end);
-    if let Some(stored) = stored
-        && checksum(segment, offset as u64, stored) == payload_crc
-    {
+    let stored = zero_extended(bytes, offset + HEADER_LENGTH, end);
+    if checksum(segment, offset as u64, &stored) == payload_crc {
         let payload: Vec<u8> = stored[..length].iter().map(|byte| byte ^ WHITENING).collect();
         return match records(&payload) {
             Some(records) => Read::Frame { records, next: end },
@@ -176,9 +176,18 @@ pub(super) fn find_valid(segment: &SegmentId, bytes: &[u8], from: usize) -> Opti
         })
 }
 
+/// Returns a range of a segment, with zeros beyond its end. A valid frame can end in zeros, and `Disk::read` may omit
+/// them.
+fn zero_extended(bytes: &[u8], start: usize, end: usize) -> Cow<'_, [u8]> {
+    let mut range = Cow::Borrowed(&bytes[start.min(bytes.len())..end.min(bytes.len())]);
+    if range.len() < end - start {
+        range.to_mut().resize(end - start, 0);
+    }
+    range
+}
+
 /// Returns the payload's length and checksum, if the header is valid.
-fn header_at(segment: &SegmentId, bytes: &[u8], offset: usize) -> Option<(usize, u32)> {
-    let header = bytes.get(offset..offset + HEADER_LENGTH)?;
+fn parse_header(segment: &SegmentId, header: &[u8], offset: usize) -> Option<(usize, u32)> {
     let word = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
     let length = word(4) as usize;
     let valid = word(0) == MAGIC && word(12) == checksum(segment, offset as u64, &header[..12]) && length <= LENGTH_MAX;

@@ -24,6 +24,9 @@ use super::frame::{self, FrameBuilder, Read, Record};
 use super::wal::{ActiveSegment, ClosedSegment, Options, Wal, io_error};
 use super::{Error, Position, Recovered, segment};
 
+/// The limit on log indexes and segment numbers. No log reaches it, and arithmetic below it cannot overflow.
+const NUMBER_MAX: u64 = 1 << 63;
+
 struct SegmentFile {
     name: String,
     sequence: u64,
@@ -47,7 +50,7 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
     }
     let chain_start = (1..names.len())
         .rev()
-        .find(|index| names[*index].0 != names[*index - 1].0 + 1)
+        .find(|index| names[*index].0 - names[*index - 1].0 != 1)
         .unwrap_or(0);
     leftovers.extend(names.drain(..chain_start).map(|(_, name)| name));
 
@@ -146,6 +149,7 @@ fn replay_frame(
     records: Vec<Record>,
     replay: &mut Option<ReplayState>,
 ) -> Result<(), String> {
+    records.iter().try_for_each(check_range)?;
     if is_start {
         return replay_first_frame(segment_file.sequence, &records, replay);
     }
@@ -153,6 +157,19 @@ fn replay_frame(
         return Err("the first frame is missing".to_owned());
     };
     records.into_iter().try_for_each(|record| replay.record(record))
+}
+
+/// Checks the numbers that set the log's position. The index of an entry must follow from that position.
+fn check_range(record: &Record) -> Result<(), String> {
+    let is_valid = match record {
+        Record::Start { sequence, first } => *sequence <= NUMBER_MAX && (1..=NUMBER_MAX).contains(first),
+        Record::Snapshot(position) => position.index < NUMBER_MAX,
+        Record::Entry(_) | Record::HardState(_) | Record::Truncate(_) => true,
+    };
+    match is_valid {
+        true => Ok(()),
+        false => Err("a log index or segment number is out of range".to_owned()),
+    }
 }
 
 /// Handles a segment's first frame, which starts the replay or must match its state.
