@@ -252,12 +252,8 @@ impl BlockReader {
         let data = data.ok_or_else(|| invalid("it does not end with the sync marker"))?;
         let bytes = self.codec.decompress(data);
         let bytes = bytes.ok_or_else(|| invalid("its compressed data is corrupt or expands to over 64 MiB"))?;
-        let (mut bounds, mut end) = (vec![0], 0);
-        for _ in 0..count {
-            end += self.schema.datum_len(&bytes[end..])?;
-            bounds.push(end as u32);
-        }
-        if end != bytes.len() {
+        let bounds = self.schema.datum_bounds(&bytes, count)?;
+        if bounds[count] as usize != bytes.len() {
             return Err(invalid("it has data after its last record"));
         }
         let next = parser.offset;

@@ -10,6 +10,9 @@ use crate::format::binary::{DEPTH_MAX, InvalidValue, JsonWriter, MICROS_PER_DAY,
 /// records take no bytes, so the input's size alone does not bound their number.
 const VALUES_MAX: usize = 65_536;
 const VALUES_PER_BYTE: usize = 8;
+/// The same limit for all records of a container file's block together. Records can take no bytes either.
+#[cfg(feature = "avro")]
+const BLOCK_VALUES_MAX: usize = 1 << 24;
 
 /// Reads a zigzag varint.
 #[inline]
@@ -209,6 +212,25 @@ impl<'a> DatumReader<'a> {
     }
 }
 
+#[cfg(feature = "avro")]
+impl Schema {
+    /// The offsets of the first `count` values in `block`, and then the end of the last one.
+    pub(crate) fn datum_bounds(&self, block: &[u8], count: usize) -> Result<Vec<u32>, crate::format::DecodeError> {
+        let (mut bounds, mut end, mut values) = (vec![0], 0, 0);
+        for _ in 0..count {
+            let mut datum = DatumReader::new(self, &block[end..]);
+            datum.skip(self.root, 0)?;
+            end += datum.offset();
+            values += datum.values;
+            if values > BLOCK_VALUES_MAX + VALUES_PER_BYTE * end {
+                return Err(crate::format::DecodeError::new("it expands to too many values"));
+            }
+            bounds.push(end as u32);
+        }
+        Ok(bounds)
+    }
+}
+
 /// Converts a count of units, rounding down. A count that is out of range stays an integer.
 #[inline]
 fn temporal(count: i64, unit: Temporal) -> Cell<'static> {
@@ -224,4 +246,19 @@ fn temporal(count: i64, unit: Temporal) -> Cell<'static> {
         }
     };
     converted.unwrap_or(Cell::Integer(count))
+}
+
+#[cfg(all(test, feature = "avro"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_records_of_a_block_share_a_limit_on_values() {
+        let schema = Schema::parse(r#"{"type": "array", "items": "null"}"#).unwrap();
+        // An array of 65,536 nulls.
+        let block = b"\x80\x80\x08\0".repeat(1_000);
+        assert_eq!(schema.datum_bounds(&block, 2), Ok(vec![0, 4, 8]));
+        let error = schema.datum_bounds(&block, 1_000).unwrap_err();
+        assert_eq!(error.to_string(), "it expands to too many values");
+    }
 }

@@ -74,16 +74,6 @@ impl RecordReader {
     }
 }
 
-#[cfg(feature = "avro")]
-impl Schema {
-    /// The length of the value at the start of `block`.
-    pub(crate) fn datum_len(&self, block: &[u8]) -> Result<usize, DecodeError> {
-        let mut datum = DatumReader::new(self, block);
-        datum.skip(self.root, 0)?;
-        Ok(datum.offset())
-    }
-}
-
 fn not_a_record() -> DecodeError {
     DecodeError::new("the Avro value is not a record")
 }
