@@ -155,7 +155,9 @@ impl JsonDecoder {
         scanner.expect(b':')?;
         scanner.skip_whitespace();
         let prefix = scanner.slice_from(start);
-        if is_learning && self.shape.len() < MEMBERS_MAX && prefix.is_ascii() {
+        // The shape must start with the opening brace, or else it would match a record without one.
+        let fits_shape = is_first == self.shape.is_empty() && self.shape.len() < MEMBERS_MAX;
+        if is_learning && fits_shape && prefix.is_ascii() {
             let prefix = prefix.into();
             self.shape.push(Member { prefix, column });
         }
@@ -281,5 +283,25 @@ impl Decoder for JsonDecoder {
 
     fn take(&mut self) -> RecordBatch {
         self.rows.take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::batch::{DataType, Field, Schema};
+
+    #[test]
+    fn a_record_without_its_opening_brace_is_rejected_after_any_other_record() {
+        let columns = Columns::all(&Arc::new(Schema::new(vec![Field::new("id", DataType::Int64, true)])));
+        for earlier in [r#"{"é":1,"id":2}"#, r#"{"x":1,"id":2}"#] {
+            let mut decoder = JsonDecoder::new(&columns, Timestamps::Milliseconds, &Patterns::default()).unwrap();
+            decoder.record(earlier.as_bytes()).unwrap();
+            assert_eq!(decoder.record(br#","id":3}"#).unwrap_err().to_string(), "not JSON");
+            decoder.record(earlier.as_bytes()).unwrap();
+            assert_eq!(decoder.rows(), 2);
+        }
     }
 }
