@@ -26,3 +26,5 @@ pub mod storage;
 
 pub use agent::{Error, NOT_ENFORCED_FILE, Stop, main_with, run};
 pub use config::{Args, Config};
+#[cfg(fuzzing)]
+pub use storage::fetcher::fuzzing;

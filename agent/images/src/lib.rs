@@ -15,6 +15,8 @@ pub mod compression;
 mod config;
 mod credentials;
 mod eviction;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;

@@ -7,6 +7,8 @@
 mod artifact;
 mod cache;
 mod download;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod local;
 mod progress;
 #[cfg(test)]

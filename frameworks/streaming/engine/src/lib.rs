@@ -57,3 +57,11 @@ pub mod typed;
 
 #[allow(deprecated)]
 pub use deprecated::operator;
+
+/// Entry points for the targets in `tests/fuzz`. They need the features `avro` and `postgres`.
+#[cfg(fuzzing)]
+pub mod fuzzing {
+    pub use crate::connect::files::fuzzing as avro;
+    pub use crate::connect::postgres_fuzzing as postgres;
+    pub use crate::encoding::fuzzing as json;
+}

@@ -29,6 +29,8 @@ pub(crate) mod tls;
 pub use self::blackhole::Blackhole;
 #[cfg(feature = "parquet")]
 pub(crate) use self::files::parquet_fields;
+#[cfg(fuzzing)]
+pub use self::postgres::fuzzing as postgres_fuzzing;
 pub(crate) use self::registry::BuiltinConnectors;
 pub use self::registry::{check_sink, check_source, open_sink, open_source};
 use self::sink::SinkFactory;

@@ -1,6 +1,8 @@
 //! Text, JSON and integer encodings, shared by the record formats and the SQL functions.
 
 pub(crate) mod cells;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 pub(crate) mod json_nested;
 pub(crate) mod json_path;
 pub(crate) mod json_scan;

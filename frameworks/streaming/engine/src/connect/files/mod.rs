@@ -14,6 +14,8 @@ mod file_id;
 mod file_names;
 mod fingerprint;
 mod framed;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod glob;
 mod lines;
 #[cfg_attr(not(feature = "parquet"), path = "without_parquet.rs")]

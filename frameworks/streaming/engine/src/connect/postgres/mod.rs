@@ -11,4 +11,6 @@ mod replication;
 mod sink;
 
 pub(super) use self::replication::SourceConfig;
+#[cfg(fuzzing)]
+pub use self::replication::fuzzing;
 pub(super) use self::sink::SinkConfig;

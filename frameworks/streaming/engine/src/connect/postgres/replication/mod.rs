@@ -15,6 +15,8 @@ mod changes;
 mod config;
 mod definition;
 mod follow;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod load;
 mod output;
 mod pgoutput;
