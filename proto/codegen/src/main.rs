@@ -85,7 +85,7 @@ const FILES: &[&str] = &[
 const INTERNAL_SERVICES: &str = "proffer/api/v1/internal.proto";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let files = generate_files()?;
+    let files = generate_files(&proto_directory())?;
     let checked_in_directory = checked_in_directory();
     fs::remove_dir_all(&checked_in_directory)?;
     fs::create_dir(&checked_in_directory)?;
@@ -99,13 +99,14 @@ fn checked_in_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/generated")
 }
 
+fn proto_directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto")
+}
+
 /// Generates the files and returns their contents by name.
-fn generate_files() -> Result<BTreeMap<String, Vec<u8>>, Box<dyn std::error::Error>> {
+fn generate_files(root: &Path) -> Result<BTreeMap<String, Vec<u8>>, Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
-    generate(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto"),
-        directory.path(),
-    )?;
+    generate(root, directory.path())?;
     Ok(read(directory.path())?)
 }
 
@@ -169,18 +170,52 @@ fn strip_source_info(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
 
 #[cfg(test)]
 mod tests {
-    use super::{checked_in_directory, generate_files, read};
+    use super::*;
+
+    /// Returns the names of the generated files that differ from the checked-in ones.
+    fn changed(generated: &BTreeMap<String, Vec<u8>>) -> Vec<String> {
+        let checked_in = read(&checked_in_directory()).unwrap();
+        let names: std::collections::BTreeSet<_> = generated.keys().chain(checked_in.keys()).collect();
+        let changed = names
+            .into_iter()
+            .filter(|name| generated.get(*name) != checked_in.get(*name));
+        changed.cloned().collect()
+    }
 
     #[test]
     fn the_code_is_that_of_the_proto_files() {
-        let (generated, checked_in_directory) = (generate_files().unwrap(), read(&checked_in_directory()).unwrap());
-        let names = generated.keys().chain(checked_in_directory.keys());
-        let changed: Vec<_> = names
-            .filter(|name| generated.get(*name) != checked_in_directory.get(*name))
-            .collect();
+        let changed = changed(&generate_files(&proto_directory()).unwrap());
         assert!(
             changed.is_empty(),
             "{changed:?} differ: `cargo run -p proffer-codegen` writes them anew"
         );
+    }
+
+    #[test]
+    fn new_internal_fields_and_services_change_no_released_code() {
+        let root = tempfile::tempdir().unwrap();
+        let field = "optional bool added = 999;";
+        let service = "import \"proffer/volumes/v1/volumes.proto\";
+            service Volumes { rpc List(.proffer.volumes.v1.Query) returns (.proffer.volumes.v1.Query); }";
+        let package = "syntax = \"proto2\"; package proffer.volumes.v1; message Query { optional string role = 1; }";
+        let sources = FILES.iter().map(|file| {
+            let text = fs::read_to_string(proto_directory().join(file)).unwrap();
+            let text = ["Register", "Member", "Introduction"].iter().fold(text, |text, name| {
+                text.replace(&format!("\nmessage {name} {{"), &format!("\nmessage {name} {{ {field}"))
+            });
+            (*file, text + if *file == INTERNAL_SERVICES { service } else { "" })
+        });
+        for (file, text) in sources.chain([("proffer/volumes/v1/volumes.proto", package.to_owned())]) {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let generated = generate_files(root.path()).unwrap();
+        let mut modules = changed(&generated);
+        modules.retain(|name| name.starts_with("mesos.") || name.starts_with("proffer."));
+        let internal = ["api.v1.internal", "link.v1", "raft.v1", "registry.v1", "volumes.v1"];
+        assert_eq!(modules, internal.map(|name| format!("proffer.{name}.rs")));
+        let compiled = String::from_utf8_lossy(&generated["compiled_types.rs"]);
+        assert!(compiled.contains("crate::internal::proffer::volumes::v1::Query,"));
     }
 }

@@ -2,13 +2,20 @@
 
 use std::fmt::Write as _;
 
-/// The packages that are generated into the module `internal`.
-const INTERNAL_PACKAGES: &[&str] = &[".proffer.link.", ".proffer.raft.", ".proffer.registry."];
+/// The packages whose Rust types are released. All others are generated into the module `internal`.
+const RELEASED_PACKAGES: &[&str] = &[
+    ".mesos.",
+    ".proffer.access.",
+    ".proffer.api.",
+    ".proffer.calls.",
+    ".proffer.masters.",
+    ".proffer.state.",
+];
 
 /// `.mesos.v1.TaskStatus.Reason` -> `crate::mesos::v1::task_status::Reason`.
 pub(crate) fn rust_path(type_name: &str) -> String {
-    let is_internal = INTERNAL_PACKAGES.iter().any(|package| type_name.starts_with(package));
-    let mut path = String::from(if is_internal { "crate::internal" } else { "crate" });
+    let is_released = RELEASED_PACKAGES.iter().any(|package| type_name.starts_with(package));
+    let mut path = String::from(if is_released { "crate" } else { "crate::internal" });
     let mut parts = type_name.trim_start_matches('.').split('.').peekable();
     while let Some(part) = parts.next() {
         let name = match (parts.peek(), part.starts_with(|c: char| c.is_ascii_lowercase())) {

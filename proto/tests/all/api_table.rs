@@ -1,4 +1,5 @@
-//! Checks the names, numbers, types, labels and defaults of the v1 API against a table taken from its reference.
+//! Checks the names, numbers, types, labels and defaults of the v1 API against a table taken from its reference,
+//! and those of Proffer's own messages against their released form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,8 +61,8 @@ fn enum_rows(enumeration: &EnumDescriptor) -> Vec<(i32, String)> {
         .collect()
 }
 
-#[test]
-fn descriptors_agree_with_the_published_api() {
+/// The rows of all messages, fields and enum values, with their numbers.
+fn rows() -> BTreeMap<String, i32> {
     let pool = DescriptorPool::decode(proffer_proto::DESCRIPTORS).unwrap();
     let mut rows: BTreeMap<String, i32> = BTreeMap::new();
     for message in pool.all_messages().filter(|message| !message.is_map_entry()) {
@@ -75,7 +76,33 @@ fn descriptors_agree_with_the_published_api() {
     for enumeration in pool.all_enums() {
         rows.extend(enum_rows(&enumeration).into_iter().map(|(number, row)| (row, number)));
     }
+    rows
+}
 
+/// Older peers and stored data know the released fields by number and type, and lack all later ones.
+#[test]
+fn own_messages_only_gain_fields_that_are_not_required() {
+    let rows = rows();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/all/released_fields.txt");
+    let own = || rows.keys().filter(|row| row.starts_with("proffer."));
+    if std::env::var_os("PROFFER_RECORD_RELEASE").is_some() {
+        std::fs::write(path, own().map(|row| format!("{row}\n")).collect::<String>()).unwrap();
+    }
+    let released = std::fs::read_to_string(path).unwrap();
+    let released: BTreeSet<&str> = released.lines().collect();
+    assert!(released.contains("proffer.link.v1.Register"), "the table is whole");
+    let lost: Vec<_> = released.iter().filter(|row| !rows.contains_key(**row)).collect();
+    assert!(lost.is_empty(), "released, but changed or removed: {lost:#?}");
+    let added = own().filter(|row| row.contains("|req|") && !released.contains(row.as_str()));
+    let added: Vec<_> = added
+        .filter(|row| released.contains(row.split('|').next().unwrap()))
+        .collect();
+    assert!(added.is_empty(), "new required fields of released messages: {added:#?}");
+}
+
+#[test]
+fn descriptors_agree_with_the_published_api() {
+    let rows = rows();
     let table: BTreeSet<&str> = TABLE.lines().filter(|line| !line.starts_with('#')).collect();
     assert!(table.len() > 1800, "the table is whole");
     let lost: Vec<&&str> = table.iter().filter(|row| !rows.contains_key(**row)).collect();
