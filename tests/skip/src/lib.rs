@@ -10,6 +10,8 @@ pub mod wait;
 
 use std::fmt::Display;
 use std::io::Write as _;
+use std::sync::Once;
+use std::thread;
 
 /// Substrings of the skip reasons that CI accepts, one per line.
 const ALLOWED: &str = include_str!("../allowed.txt");
@@ -28,7 +30,13 @@ macro_rules! skip {
 /// In CI, if the reason is not a known one.
 pub fn skip(reason: impl Display) {
     let reason = reason.to_string().replace('\n', " ");
-    eprintln!("skipped: {reason}");
+    static HINT: Once = Once::new();
+    let mut text = format!("skipped: {reason} ({})\n", thread::current().name().unwrap_or("a test"));
+    HINT.call_once(|| text += "hint: as root, `.ci/run test` installs what is missing and runs the skipped tests\n");
+    // The test harness hides `eprintln!` of a test that passes.
+    std::io::stderr()
+        .write_all(text.as_bytes())
+        .expect("standard error is open");
     if let Some(path) = std::env::var_os("PROFFER_SKIPS") {
         let file = std::fs::File::options().append(true).create(true).open(path);
         // A single write, because tests run concurrently.

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
 /// The timeout of a wait, and the interval between its polls.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
@@ -38,11 +40,12 @@ impl Wait {
     pub fn blocking<P: Polled>(self, what: &str, mut poll: impl FnMut() -> P) -> P::Value {
         let deadline = Instant::now() + self.timeout;
         loop {
+            let started = Instant::now();
             match poll().ready() {
                 Ok(value) => return value,
                 Err(state) => assert!(Instant::now() < deadline, "{}", self.timed_out(what, &state)),
             }
-            std::thread::park_timeout(self.interval);
+            std::thread::park_timeout(self.pause(started));
         }
     }
 
@@ -57,15 +60,21 @@ impl Wait {
         let mut last = String::new();
         let polling = async {
             loop {
+                let started = Instant::now();
                 match poll().await?.ready() {
                     Ok(value) => return anyhow::Ok(value),
                     Err(state) => last = state,
                 }
-                tokio::time::sleep(self.interval).await;
+                tokio::time::sleep(self.pause(started)).await;
             }
         };
         let result = tokio::time::timeout(self.timeout, polling).await;
         result.map_err(|_| anyhow::Error::msg(self.timed_out(what, &last)))?
+    }
+
+    /// The pause after a poll. A costly poll, such as a command, leaves most of the CPU to the processes that it waits for.
+    fn pause(self, started: Instant) -> Duration {
+        (2 * started.elapsed()).min(PAUSE_MAX).max(self.interval)
     }
 
     fn timed_out(self, what: &str, state: &str) -> String {

@@ -183,7 +183,7 @@ mod tests {
         };
         // SAFETY: the attributes hold numbers only.
         let Ok(descriptor) = (unsafe { bpf(MAP_CREATE, &mut attributes) }) else {
-            eprintln!("skipped: needs the permission to create BPF maps");
+            proffer_skip::skip!("needs the permission to create BPF maps");
             return;
         };
         // SAFETY: the descriptor is new and has no other owner.
