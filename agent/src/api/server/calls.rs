@@ -13,7 +13,7 @@ use proffer_proto::{redact, secrets, v1};
 use tonic::Status;
 
 use super::authorization::CallerPermissions;
-use super::{Api, blocking, error_response, health, missing, rejection_response, streams};
+use super::{Api, blocking, error_response, missing, rejection_response, streams};
 use crate::api::sessions::TerminalEof;
 use crate::core::{Core, Executor};
 use crate::logging;

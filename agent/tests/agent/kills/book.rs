@@ -167,9 +167,8 @@ impl Book {
         let ended = count(&|end| matches!(end, End::Said(TaskFinished | TaskFailed, _)));
         format!(
             "{} tasks, {ended} ended by themselves, {killed} killed, {dropped} told not to have been started, {never} not \
-             received; {} registrations, {} acknowledgements lost",
+             received; {} acknowledgements lost",
             self.tasks.len(),
-            self.session,
             self.acknowledgements_lost
         )
     }

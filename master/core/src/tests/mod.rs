@@ -85,7 +85,10 @@ pub(crate) fn check(transcript: &str) {
 }
 
 fn run(inputs: &[&str]) -> String {
-    let mut world = World::new(Config::default());
+    let mut world = World::new(Config {
+        version: "0.1.0+324af63a".to_owned(),
+        ..Config::default()
+    });
     for line in inputs {
         world.line(line);
     }
