@@ -87,6 +87,8 @@ impl JsonDecoder {
             let column = match matched {
                 Some(index) => {
                     expected = index + 1;
+                    // This record may have more whitespace after the colon.
+                    scanner.skip_whitespace();
                     self.shape[index].column
                 }
                 None => match self.name(scanner, is_learning)? {
@@ -293,11 +295,25 @@ mod tests {
     use super::*;
     use crate::batch::{DataType, Field, Schema};
 
+    fn decoder() -> JsonDecoder {
+        let columns = Columns::all(&Arc::new(Schema::new(vec![Field::new("id", DataType::Int64, true)])));
+        JsonDecoder::new(&columns, Timestamps::Milliseconds, &Patterns::default()).unwrap()
+    }
+
+    #[test]
+    fn whitespace_after_a_colon_may_differ_between_records() {
+        let (mut spaced, mut compact) = (decoder(), decoder());
+        for record in [r#"{"id":1,"x":[]}"#, r#"{"id": 1,"x": []}"#, "{\"id\":\t 1,\"x\":\n2}"] {
+            spaced.record(record.as_bytes()).unwrap();
+            compact.record(br#"{"id":1}"#).unwrap();
+        }
+        assert_eq!(spaced.take(), compact.take());
+    }
+
     #[test]
     fn a_record_without_its_opening_brace_is_rejected_after_any_other_record() {
-        let columns = Columns::all(&Arc::new(Schema::new(vec![Field::new("id", DataType::Int64, true)])));
         for earlier in [r#"{"é":1,"id":2}"#, r#"{"x":1,"id":2}"#] {
-            let mut decoder = JsonDecoder::new(&columns, Timestamps::Milliseconds, &Patterns::default()).unwrap();
+            let mut decoder = decoder();
             decoder.record(earlier.as_bytes()).unwrap();
             assert_eq!(decoder.record(br#","id":3}"#).unwrap_err().to_string(), "not JSON");
             decoder.record(earlier.as_bytes()).unwrap();
