@@ -212,7 +212,7 @@ mod tests {
         } else {
             assert!(
                 text == expected,
-                "regenerate docs/settings.md: {WRITE}=1 cargo test -p proffer --lib settings"
+                "regenerate docs/settings.md: {WRITE}=1 cargo test --workspace --lib settings"
             );
         }
     }

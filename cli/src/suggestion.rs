@@ -146,8 +146,8 @@ mod tests {
 
     #[test]
     fn a_framework_that_selects_tasks_is_not_added() {
-        let flags = flags("proffer tasks --framework blue");
-        assert_eq!(flags.command("proffer tasks --all"), "proffer tasks --all");
+        let flags = flags("proffer events --framework blue");
+        assert_eq!(flags.command("proffer events --follow"), "proffer events --follow");
     }
 
     #[test]

@@ -354,7 +354,7 @@ mod tests {
 
     /// Prints what the check costs on an event with 1,000 offers; run by hand with `--release -- --ignored --nocapture`.
     #[test]
-    #[ignore = "a measurement"]
+    #[ignore = "run by .ci/run measure"]
     #[allow(clippy::print_stdout)]
     fn cost_of_the_check() {
         use crate::v1::scheduler::{Event, event};

@@ -539,7 +539,7 @@ pub fn built(name: &str) -> anyhow::Result<PathBuf> {
     let binary = directory.join(name);
     if !binary.is_file() {
         bail!(
-            "{} is not there; `cargo test -p proffer-tests` builds it",
+            "{} is not there; `cargo test --workspace --no-run` builds it",
             binary.display()
         );
     }

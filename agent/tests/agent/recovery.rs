@@ -2,7 +2,7 @@
 //!
 //! `fixtures/journal-N` is the journal of a killed agent of an earlier release. Record a new one before the journal
 //! gains records that the last release does not know, and never regenerate it: `PROFFER_RECORD=<agent of the release>
-//! PROFFER_INTO=agent/tests/fixtures/journal-N cargo test -p proffer-agent --test agent -- --ignored recovery::`
+//! PROFFER_INTO=agent/tests/fixtures/journal-N cargo test --workspace --test agent -- --ignored recovery::`
 
 use std::process::Command;
 
@@ -154,7 +154,7 @@ const RECORDED: [(&str, &str); 4] = [
 ];
 
 #[tokio::test]
-#[ignore = "records a release's journal"]
+#[ignore = "no test: it records a release's journal"]
 async fn record_a_journal() -> anyhow::Result<()> {
     let program = std::env::var("PROFFER_RECORD").context("PROFFER_RECORD: the agent that is recorded")?;
     let into = std::env::var("PROFFER_INTO").context("PROFFER_INTO: the file that is written")?;

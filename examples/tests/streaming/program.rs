@@ -22,7 +22,7 @@ fn program() -> PathBuf {
     let program = test.parent().unwrap().parent().unwrap().join("examples/words");
     assert!(
         program.is_file(),
-        "`cargo test -p proffer-examples` builds {}",
+        "`cargo test --workspace --no-run` builds {}",
         program.display()
     );
     program

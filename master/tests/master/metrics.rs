@@ -98,7 +98,7 @@ async fn the_page_about_metrics_has_those_that_a_master_serves() -> anyhow::Resu
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
         std::fs::write(path, expected)?;
     } else {
-        let how = "cargo test -p proffer-master --test master metrics";
+        let how = "cargo test --workspace --test master metrics";
         assert!(text == expected, "write docs/metrics.md anew: {WRITE}=1 {how}");
     }
     Ok(())

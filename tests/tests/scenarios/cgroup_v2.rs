@@ -34,6 +34,7 @@ const SOURCES: [&str; 7] = [
 ];
 
 #[test]
+#[ignore = "run by .ci/run vm"]
 fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
     if let Some(reason) = vm::missing() {
         proffer_skip::skip!("{reason}");
@@ -83,7 +84,7 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "takes several minutes"]
+#[ignore = "run by .ci/run long"]
 fn delegation_and_the_example_module_work_on_pure_cgroup_v2() -> anyhow::Result<()> {
     const PYTHON: &str = "/usr/bin/python3";
     assert_eq!(vm::missing(), None);

@@ -1,15 +1,21 @@
-//! `.ci/test` retries a few failed tests, and hides no other failure. A script mocks cargo.
+//! `.ci/test` selects the tests of a stage, retries a few failed tests, and hides no other failure. A script mocks cargo.
 
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::process::Command;
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Runs `.ci/test` with a first run that prints `first` and fails. `retry` is the shell command of each retry.
 fn check(first: &str, retry: &str) -> anyhow::Result<(bool, String)> {
+    let cases = format!("*--exact*) {retry} ;; *) printf %s '{first}'; exit 101");
+    run(&cases, &[], "3")
+}
+
+/// Runs `.ci/test` with a cargo that matches its arguments against the `cases` of a shell.
+fn run(cases: &str, arguments: &[&str], retries: &str) -> anyhow::Result<(bool, String)> {
     let directory = tempfile::tempdir()?;
-    std::fs::write(directory.path().join("first"), first)?;
-    let script = format!(
-        "#!/bin/sh\ncase \"$*\" in *--exact*) {retry} ;; *) cat \"$(dirname \"$0\")/first\"; exit 101 ;; esac\n"
-    );
+    let script = format!("#!/bin/sh\ncase \"$*\" in {cases} ;; esac\n");
     // Another process writes it. A fork could inherit a write descriptor of this process, which causes `ETXTBSY`.
     let cargo = directory.path().join("cargo");
     let mut writer = Command::new("sh");
@@ -20,8 +26,12 @@ fn check(first: &str, retry: &str) -> anyhow::Result<(bool, String)> {
         .status()?;
     std::fs::set_permissions(&cargo, std::fs::Permissions::from_mode(0o755))?;
     let path = format!("{}:{}", directory.path().display(), std::env::var("PATH")?);
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/test");
-    let output = Command::new(script).env("PATH", path).output()?;
+    let mut command = Command::new(Path::new(ROOT).join(".ci/test"));
+    command
+        .args(arguments)
+        .env("PATH", path)
+        .env("PROFFER_RETRIES", retries);
+    let output = command.output()?;
     Ok((output.status.success(), String::from_utf8(output.stdout)?))
 }
 
@@ -40,8 +50,10 @@ const PASSES: &str = "echo 'test result: ok. 1 passed; 0 failed; 0 ignored;'";
 #[test]
 fn tests_that_pass_alone_are_listed_as_flaky() -> anyhow::Result<()> {
     let (passed, output) = check(&(failing(&["a::x"]) + &failing(&["y"])), PASSES)?;
-    let end = "flaky, to be repaired: a::x\nflaky, to be repaired: y\n12 passed, 0 failed, 2 skipped\n";
+    let end = "flaky, to be repaired: a::x\nflaky, to be repaired: y\n12 passed, 0 failed, 0 skipped\n";
     assert!(passed && output.ends_with(end), "{}", output.replace('\n', " | "));
+    let cases = format!("*--exact*) {PASSES} ;; *) printf %s '{}'; exit 101", failing(&["x"]));
+    assert!(!run(&cases, &[], "0")?.0, "a release needs a run without retries");
     Ok(())
 }
 
@@ -60,5 +72,38 @@ fn other_failures_stay_failures() -> anyhow::Result<()> {
         let last = output.lines().last().unwrap_or_default();
         assert!(!passed && last.starts_with(counts), "{}", output.replace('\n', " | "));
     }
+    Ok(())
+}
+
+#[test]
+fn a_stage_runs_exactly_its_ignored_tests() -> anyhow::Result<()> {
+    let cases = "*--list*) printf 'a::x: test\\na::xy: test\\nz: test\\n' ;; \
+        *'--ignored --exact a::x z') echo 'test result: ok. 2 passed; 0 failed; 0 ignored;' ;; \
+        *'--exact a::x a::xy z') printf 'test %s ... ignored, run by .ci/run %s\\n' a::x vm a::xy long z kafka ;; \
+        *) exit 101";
+    let (passed, output) = run(cases, &["vm", "kafka"], "3")?;
+    assert!(
+        passed && output.ends_with("2 passed, 0 failed, 0 skipped\n"),
+        "{output}"
+    );
+    assert!(!run(cases, &["browser"], "3")?.0, "a stage without tests must not pass");
+    Ok(())
+}
+
+/// A test with any other reason would never run.
+#[test]
+fn every_ignored_test_belongs_to_a_stage() -> anyhow::Result<()> {
+    let script = std::fs::read_to_string(Path::new(ROOT).join(".ci/run"))?;
+    let line = script.lines().find_map(|line| line.strip_prefix("RUST_STAGES=("));
+    let stages = line.unwrap_or_default().trim_end_matches(')').split(' ');
+    let mut known: Vec<String> = (stages.chain(["long", "measure"]))
+        .map(|stage| format!(" = \"run by .ci/run {stage}\"]"))
+        .collect();
+    known.push(" = \"no test: ".to_owned());
+    let search = ["-rE", "--include=*.rs", "--exclude-dir=target", r"^\s*#\[ignore", ROOT];
+    let found = String::from_utf8(Command::new("grep").args(search).output()?.stdout)?;
+    assert!(found.lines().count() > 30, "{found}");
+    let is_stray = |line: &&str| !known.iter().any(|reason| line.contains(reason));
+    assert_eq!(found.lines().filter(is_stray).collect::<Vec<_>>(), [""; 0]);
     Ok(())
 }

@@ -115,6 +115,7 @@ fn empty_entries(outer: u64, list: u64, count: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run slow"]
 async fn input_past_a_limit_is_refused_within_the_promised_cost() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("limits").agents(1).cpus(4.0).mem(2048)).await?;

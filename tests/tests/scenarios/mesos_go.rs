@@ -14,6 +14,7 @@ const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mesos-go/main.go");
 const LIBRARIES: &str = "/usr/share/gocode";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run slow"]
 async fn frameworks_of_mesos_go_outlive_a_leader() -> anyhow::Result<()> {
     require_isolation!();
     if !Path::new(LIBRARIES)

@@ -34,6 +34,7 @@ fn has_prometheus() -> bool {
 }
 
 #[test]
+#[ignore = "run by .ci/run slow"]
 fn each_alert_rule_is_tested_firing_and_silent() -> anyhow::Result<()> {
     for name in RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         let silent = format!("alertname: {name}, exp_alerts: []");
@@ -53,6 +54,7 @@ fn each_alert_rule_is_tested_firing_and_silent() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by .ci/run slow"]
 fn prometheus_scrapes_a_closed_cluster_and_its_alerts_fire() -> anyhow::Result<()> {
     if !has_prometheus() {
         return Ok(());

@@ -66,6 +66,7 @@ const SHARED: Layout = Layout {
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 
 #[test]
+#[ignore = "run by .ci/run slow"]
 fn requests_are_answered_whatever_host_or_link_fails() -> anyhow::Result<()> {
     shortened(SEPARATE, &[REREGISTER_TIMEOUT, PING_INTERVAL, PING_MISSES]).run(separate_hosts)
 }

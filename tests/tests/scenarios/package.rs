@@ -34,6 +34,7 @@ const FILES: &str = "find /etc /lib /run /usr /var/lib -xdev -name '*proffer*' -
                      -not -path '/run/systemd/*' | sort";
 
 #[test]
+#[ignore = "run by .ci/run systemd"]
 fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Result<()> {
     require_isolation!();
     if let Some(missing) = system::missing() {
@@ -68,6 +69,7 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run systemd"]
 async fn the_image_can_be_pushed_and_its_client_reaches_a_cluster() -> anyhow::Result<()> {
     require_isolation!();
     if !has(&["podman", "runc", "strip"]) {

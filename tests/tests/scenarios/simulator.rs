@@ -10,28 +10,41 @@ use proffer_replication::PlantedBug;
 use proffer_tests::sim::overload::{self, OverloadOptions};
 use proffer_tests::sim::{Campaign, Options, Planted, SimFailure, run};
 
-/// The number of seeds in the test suite. The search for injected bugs uses the same ones.
+/// The number of seeds in CI. The search for injected bugs uses the same ones.
 const SEEDS: u64 = 300;
 
 fn threads() -> usize {
     std::thread::available_parallelism().map_or(2, usize::from)
 }
 
-#[test]
-fn every_invariant_holds_under_seeded_faults() {
+/// Runs the seeds, and panics if one violates an invariant.
+fn simulate(seeds: std::ops::Range<u64>) -> Campaign {
     let first = Mutex::new(None);
-    let campaign = Campaign::run(0..SEEDS, &Options::default(), threads(), |failure| {
+    let campaign = Campaign::run(seeds, &Options::default(), threads(), |failure| {
         first
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
             .get_or_insert_with(|| failure.to_string());
     });
     if let Some(failure) = first.into_inner().unwrap() {
-        panic!("{} of {SEEDS} seeds failed, the first:\n{failure}", campaign.violations);
+        panic!("{} seeds failed, the first:\n{failure}", campaign.violations);
     }
     eprintln!("{}violations 0", campaign.report);
+    campaign
+}
+
+#[test]
+fn every_invariant_holds_in_a_short_simulation() {
+    const SHORT: u64 = 30;
+    let report = simulate(SEEDS..SEEDS + SHORT).report;
+    assert!(report.leader_kills > SHORT / 2 && report.tasks > 4 * SHORT, "{report}");
+}
+
+#[test]
+#[ignore = "run by .ci/run slow"]
+fn every_invariant_holds_under_seeded_faults() {
+    let report = simulate(0..SEEDS).report;
     // Guards against a simulation that exercises too little.
-    let report = campaign.report;
     assert!(report.leader_kills > SEEDS, "{report}");
     assert!(report.refused_links > SEEDS / 4, "{report}");
     assert!(report.terms > 2 * SEEDS, "{report}");

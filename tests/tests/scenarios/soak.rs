@@ -7,7 +7,7 @@ use proffer_tests::require_isolation;
 use proffer_tests::soak::Soak;
 
 #[tokio::test]
-#[ignore = "takes two hours, or PROFFER_SOAK_MINUTES"]
+#[ignore = "run by .ci/run long"]
 async fn memory_descriptors_and_disk_level_off() -> anyhow::Result<()> {
     anyhow::ensure!(
         proffer_tests::capabilities::can_isolate(),

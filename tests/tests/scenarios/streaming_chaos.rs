@@ -17,6 +17,7 @@ async fn what_is_left_of_all_changes_is_the_result_after_a_few_kills() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run databases"]
 async fn postgres_has_the_totals_and_the_matches_after_a_few_kills() -> anyhow::Result<()> {
     require_isolation!();
     if !std::path::Path::new("/usr/lib/postgresql").exists() {

@@ -17,6 +17,7 @@ const PATH: &str = "/v1/jobs/copy";
 const SPLITS: u64 = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run kafka"]
 async fn each_row_is_seen_once_with_one_broker() -> anyhow::Result<()> {
     require_isolation!();
     let Some(mut world) = World::start("streaming-kafka", 1).await? else {
@@ -29,7 +30,7 @@ async fn each_row_is_seen_once_with_one_broker() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes ten minutes"]
+#[ignore = "run by .ci/run long"]
 async fn each_row_is_seen_once_with_three_brokers_and_a_long_outage() -> anyhow::Result<()> {
     require_isolation!();
     let Some(mut world) = World::start("streaming-kafka-long", 3).await? else {

@@ -28,9 +28,10 @@ async fn commands_show_the_version_and_the_commit() -> anyhow::Result<()> {
     let (number, commit) = printed.split_once('+').unwrap_or((&printed, ""));
     assert_eq!(number, version::NUMBER);
     let is_checkout = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.git")).exists();
-    let head = Command::new("git").args(["rev-parse", "HEAD"]).output().await;
-    if let Some(head) = head.ok().filter(|head| is_checkout && head.status.success()) {
-        assert_eq!(commit, String::from_utf8_lossy(&head.stdout[..8]));
+    let kind = Command::new("git").args(["cat-file", "-t", "HEAD"]).output().await;
+    if is_checkout && kind.is_ok_and(|kind| kind.status.success()) {
+        let kind = Command::new("git").args(["cat-file", "-t", commit]).output().await?;
+        assert_eq!(kind.stdout, b"commit\n", "{printed}");
     }
     let mut teams = Teams::start(Cluster::builder("versions")).await?;
     for command in [&["masters", "ls"][..], &["agents"]] {

@@ -206,7 +206,7 @@ mod tests {
         if std::env::var_os(WRITE).is_some() {
             std::fs::write(path, expected).unwrap();
         } else {
-            let how = "cargo test -p proffer-agent --lib prometheus";
+            let how = "cargo test --workspace --lib prometheus";
             assert!(text == expected, "write docs/metrics.md anew: {WRITE}=1 {how}");
         }
     }

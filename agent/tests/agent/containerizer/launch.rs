@@ -319,7 +319,7 @@ fn a_runtime_directory_has_one_agent() {
 
 /// A benchmark, not a test: prints the launch latency.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn measure_launches() {
     // `/var/tmp` unless `PROFFER_TEST_DIRECTORY` names another file system.
     let parent = std::env::var("PROFFER_TEST_DIRECTORY").unwrap_or_else(|_| "/var/tmp".into());

@@ -202,7 +202,7 @@ fn a_task_that_floods_can_be_killed() {
 
 /// A benchmark, not a test: prints the cost of output.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn measure_output() {
     on_host("measure output", async |host| {
         let script = "dd if=/dev/zero bs=64k count=16384 2>/dev/null; dd if=/dev/zero bs=64k count=16384 of=direct 2>&1 | tail -1 >&2";

@@ -120,7 +120,7 @@ fn what_ended_is_shown_again_and_not_all_of_it_stays_mounted() {
 
 /// `cargo test --workspace --test agent -- --ignored --nocapture how_long`
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn how_long_it_takes_to_make_a_sandbox() {
     let Some(host) = Host::new("timed", None) else { return };
     let Some(disk) = host.open("image") else { return };

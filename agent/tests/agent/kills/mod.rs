@@ -30,7 +30,7 @@ async fn twenty_kills_cost_no_task() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes minutes"]
+#[ignore = "run by .ci/run long"]
 async fn many_kills_cost_no_task() -> anyhow::Result<()> {
     campaign(number("PROFFER_KILLS")?.unwrap_or(1000)).await
 }

@@ -83,7 +83,7 @@ fn the_page_about_this_program_shows_it() {
     } else {
         assert!(
             page == expected,
-            "regenerate the page: PROFFER_WRITE_DOCS=1 cargo test -p proffer-examples --bin batch"
+            "regenerate the page: PROFFER_WRITE_DOCS=1 cargo test --workspace --bin batch"
         );
     }
 }

@@ -27,7 +27,8 @@ async fn demand_is_declared_again_after_each_launch() {
     let handle = program::listen(config, jobs).await.unwrap().lead().await.unwrap();
     master.subscribe().await;
     master.call(call::Type::Suppress).await;
-    let spec = json!({ "name": "squares", "command": "true", "array": "1-20", "parallel": 2, "cpus": 1, "mem": 32 });
+    // With an image, the scheduler does not ask the masters for its Unix user.
+    let spec = json!({ "name": "squares", "image": "busybox", "command": "true", "array": "1-20", "parallel": 2, "cpus": 1, "mem": 32 });
     let (reply, response) = oneshot::channel();
     let request = Request {
         caller: Caller::unrestricted(),

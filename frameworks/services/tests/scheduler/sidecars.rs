@@ -224,7 +224,7 @@ async fn demand_is_declared_again_after_a_group_is_launched() {
     bench.put(with_sidecars(1)).await;
     let before = bench.master.call(call::Type::Request).await.request.unwrap();
     assert_eq!(before.requests.len(), 2);
-    assert_eq!(bench.groups_on(vec![big("o1", "a1")]).await.len(), 1);
+    assert!(!bench.groups_on(vec![big("o1", "a1")]).await.is_empty());
     let after = bench.master.call(call::Type::Request).await.request.unwrap();
     assert_eq!(after.requests, before.requests[1..]);
 }

@@ -408,7 +408,7 @@ fn no_gang_is_launched_in_part() {
 }
 
 #[test]
-#[ignore = "takes a while: all seeds"]
+#[ignore = "run by .ci/run long"]
 fn no_gang_is_launched_in_part_over_all_seeds() {
     try_seeds(0..SEEDS_ALL);
 }

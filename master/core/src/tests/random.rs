@@ -443,6 +443,7 @@ fn an_answer_is_given_once() {
 
 /// Checks the coverage of the random scripts: together they reach every kind of event.
 #[test]
+#[ignore = "run by .ci/run slow"]
 fn random_inputs_reach_what_they_should() {
     let mut state = 1u64;
     let mut next = || {

@@ -239,7 +239,7 @@ fn finished(framework: u64, offer: &v1::Offer, task: &str) -> Input {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn steps_of_a_thousand_agents_and_a_hundred_frameworks() {
     let mut timed = Timed::new(unthrottled());
     let incarnation = "m1".to_owned();
@@ -408,7 +408,7 @@ fn agents_come_back_to_a_new_leader_without_a_write() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn ten_thousand_agents_come_back_to_a_new_leader() {
     for frameworks in [1, 10, 100] {
         take_over(10_000, 10, frameworks);
@@ -425,7 +425,7 @@ fn resident_mib() -> f64 {
 
 /// Every task has reported that it is running.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn memory_of_a_large_cluster() {
     let (agents, tasks, frameworks) = (10_000, 10, 1000);
     // Keep the old master alive, so that the new one cannot reuse its memory.
@@ -492,7 +492,7 @@ fn memory_of_a_large_cluster() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn the_state_of_a_large_cluster_as_json() {
     let timed = take_over(10_000, 10, 10);
     for _ in 0..5 {
@@ -518,7 +518,7 @@ fn the_state_of_a_large_cluster_as_json() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn calls_about_the_state_beside_a_large_cluster() {
     let mut timed = take_over(10_000, 10, 100);
     timed.index += 1;
@@ -582,7 +582,7 @@ fn calls_about_the_state_beside_a_large_cluster() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn images_of_a_large_registry() {
     let mut master = Master::new(Config::default());
     let incarnation = "m1".to_owned();

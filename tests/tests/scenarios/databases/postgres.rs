@@ -15,6 +15,7 @@ const PSQL: &str = "/usr/lib/postgresql/15/bin/psql";
 
 /// Crash recovery empties unlogged tables, so their rows survive only a clean stop.
 #[tokio::test]
+#[ignore = "run by .ci/run databases"]
 async fn postgres_stops_cleanly_at_each_update() -> anyhow::Result<()> {
     require_isolation!();
     let Some(file) = example("postgres", PSQL, "postgresql-15") else {

@@ -24,11 +24,13 @@ const HOSTS: &[(&str, &[&str])] = &[
 const BATCH: [(&str, f64, u32, u32); 2] = [("large", 3.4, 3, 3), ("small", 0.2, 20, 6)];
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn etcd_keeps_every_acknowledged_write() -> anyhow::Result<()> {
     run("etcd", Database::Etcd, "/usr/bin/etcd", "etcd-server", "etcd")
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn zookeeper_keeps_every_acknowledged_write() -> anyhow::Result<()> {
     let jar = "/usr/share/java/zookeeper.jar";
     run("zookeeper", Database::ZooKeeper, jar, "zookeeper", "java")

@@ -35,7 +35,7 @@ async fn tasks_run_as_their_jobs_allow_during_a_few_kills() -> anyhow::Result<()
 }
 
 #[tokio::test]
-#[ignore = "takes several minutes"]
+#[ignore = "run by .ci/run long"]
 async fn twenty_thousand_tasks_during_200_kills() -> anyhow::Result<()> {
     run("jobs-chaos", 200, 20_000).await
 }

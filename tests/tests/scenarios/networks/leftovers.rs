@@ -19,9 +19,9 @@ fn a_hundred_containers_leave_nothing() -> anyhow::Result<()> {
     leave_nothing("hundred", 100)
 }
 
-/// `cargo test -p proffer-tests --test scenarios a_thousand_containers -- --ignored --nocapture`
+/// `cargo test --workspace --test scenarios a_thousand_containers -- --ignored --nocapture`
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "run by .ci/run long"]
 fn a_thousand_containers_leave_nothing() -> anyhow::Result<()> {
     leave_nothing("thousand", 1_000)
 }

@@ -19,6 +19,7 @@ const CONTENT: &str = "
     ])";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn pages_have_the_same_content_without_scripts() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(40, 400);
@@ -39,6 +40,7 @@ async fn pages_have_the_same_content_without_scripts() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn arrows_lead_over_the_map_and_keys_can_be_turned_off() -> anyhow::Result<()> {
     require_browser!();
     let model = healthy(60, 60);
@@ -82,6 +84,7 @@ async fn arrows_lead_over_the_map_and_keys_can_be_turned_off() -> anyhow::Result
 
 /// With forced colours, states keep distinct shapes. At 400 % zoom, nothing is wider than the window.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn pages_can_be_magnified_and_have_other_colours() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(40, 400);

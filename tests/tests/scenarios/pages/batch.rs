@@ -6,6 +6,7 @@ use proffer_tests::{Cluster, Teams, require_isolation, until};
 use super::browser::{Browser, require_browser};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_failed_batch_job_is_reported_shown_and_retried() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

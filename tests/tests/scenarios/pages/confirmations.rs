@@ -18,6 +18,7 @@ async fn ask(browser: &Browser, link: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn an_agent_is_drained_by_the_button_or_the_command_and_by_nothing_else() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
@@ -59,6 +60,7 @@ async fn an_agent_is_drained_by_the_button_or_the_command_and_by_nothing_else() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_framework_is_torn_down_when_its_name_is_typed() -> anyhow::Result<()> {
     require_browser!();
     let mut cluster = Cluster::builder("pages-tear-down").agents(0).start().await?;

@@ -17,6 +17,7 @@ const HARMED: &str = "return Boolean(window.ran || document.body.textContent.inc
 const IS_SHOWN: &str = "return document.querySelector('main').textContent.includes('<script>')";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn names_stay_text_in_pages_and_in_their_streams() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(healthy(6, 40)).await?;
@@ -60,6 +61,7 @@ async fn names_stay_text_in_pages_and_in_their_streams() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn files_of_a_task_stay_text_and_a_form_of_another_site_kills_nothing() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

@@ -8,6 +8,7 @@ use super::browser::{Browser, require_browser};
 use crate::streaming::Jobs;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_slow_step_is_marked_and_named_until_it_has_more_workers() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

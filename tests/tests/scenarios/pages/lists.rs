@@ -26,6 +26,7 @@ async fn follow(browser: &Browser, selector: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn each_column_sorts_both_ways_and_the_order_survives_a_reload() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(troubled(40, 90)).await?;
@@ -58,6 +59,7 @@ async fn each_column_sorts_both_ways_and_the_order_survives_a_reload() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn filters_go_together_and_the_empty_list_leads_back() -> anyhow::Result<()> {
     require_browser!();
     let model = healthy(60, 60);
@@ -92,6 +94,7 @@ async fn filters_go_together_and_the_empty_list_leads_back() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn no_task_of_100_000_is_shown_twice_or_missed_while_others_come_and_go() -> anyhow::Result<()> {
     require_browser!();
     let mut model = healthy(100, 100_000);
@@ -131,6 +134,7 @@ async fn no_task_of_100_000_is_shown_twice_or_missed_while_others_come_and_go() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn parts_of_names_and_ids_lead_to_what_they_fit() -> anyhow::Result<()> {
     require_browser!();
     let mut model = healthy(30, 100);

@@ -14,6 +14,7 @@ use crate::until;
 const LIVE: &str = "return document.querySelector('#fresh').textContent === 'Live'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(healthy(20, 20)).await?;
@@ -55,6 +56,7 @@ async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result
 
 /// After any rate of changes, the live page equals a fresh load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn thousands_of_changes_lead_to_the_page_as_it_is() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(healthy(700, 700)).await?;
@@ -87,6 +89,7 @@ async fn thousands_of_changes_lead_to_the_page_as_it_is() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn what_has_ended_while_a_page_had_no_stream_goes_from_it() -> anyhow::Result<()> {
     require_browser!();
     let mut served = SyntheticSite::serve(troubled(400, 4000)).await?;
@@ -108,6 +111,7 @@ async fn what_has_ended_while_a_page_had_no_stream_goes_from_it() -> anyhow::Res
 /// The serving master stops. The page reports it, lists the other masters, disables actions, and reconnects
 /// automatically.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
     require_browser!();
     let model = healthy(6, 10);
@@ -152,6 +156,7 @@ async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
 
 /// Browsers allow six connections per server, so one stream per tab would block the seventh tab.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn seven_tabs_are_open_and_hidden_ones_hold_no_connection() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(healthy(6, 10)).await?;

@@ -9,6 +9,7 @@ use super::browser::{Browser, require_browser};
 use crate::shell;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn each_line_is_shown_once_over_rotations_and_a_restart_of_the_agent() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
@@ -55,6 +56,7 @@ async fn each_line_is_shown_once_over_rotations_and_a_restart_of_the_agent() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn output_is_followed_until_somebody_reads_above() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
@@ -106,6 +108,7 @@ async fn output_is_followed_until_somebody_reads_above() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_flood_passes_by_and_an_agent_that_is_away_is_named() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::browser::{Browser, require_browser};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn each_finding_appears_leads_to_its_page_and_ends_with_its_cause() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(healthy(40, 400)).await?;
@@ -54,6 +55,7 @@ async fn each_finding_appears_leads_to_its_page_and_ends_with_its_cause() -> any
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn the_map_has_the_numbers_of_the_table_and_its_tiles_open_their_agents() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(10_000, 20_000);

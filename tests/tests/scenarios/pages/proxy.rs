@@ -11,6 +11,7 @@ use super::browser::{Browser, require_browser};
 use crate::{shell, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn pages_change_and_take_actions_behind_nginx() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

@@ -12,6 +12,7 @@ use crate::{proffer, shell, until};
 
 /// Navigates from the overview to a task's output, which then updates live.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn the_way_from_the_cluster_to_live_output() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
@@ -104,6 +105,7 @@ fn task_framework(framework: &proffer_tests::TestFramework) -> String {
 
 /// Every master serves the pages. When the leader is killed, a follower's page continues with the new leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
     require_browser!();
     let mut cluster = Cluster::builder("pages-failover").masters(3).agents(0).start().await?;
@@ -170,6 +172,7 @@ async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
 
 /// The serving master stops. The page lists the others, and reconnects when its master returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_page_waits_for_its_own_master() -> anyhow::Result<()> {
     require_browser!();
     let mut cluster = Cluster::builder("pages-own").masters(3).agents(0).start().await?;
@@ -257,6 +260,7 @@ async fn pages_are_guarded() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn read_only_pages_change_nothing_and_a_wrong_clock_does_not_age_them() -> anyhow::Result<()> {
     require_browser!();
     let builder = Cluster::builder("pages-read-only").agents(0);

@@ -48,6 +48,7 @@ pub(super) fn addresses(model: &Model) -> Vec<(&'static str, String)> {
 
 /// In both colour schemes and at both widths, no page overflows and axe finds no violation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn pages_fit_every_window_and_everybody() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(400, 4000);
@@ -82,6 +83,7 @@ async fn pages_fit_every_window_and_everybody() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn ten_thousand_agents_are_drawn_at_once() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(troubled(10_000, 20_000)).await?;
@@ -104,6 +106,7 @@ async fn ten_thousand_agents_are_drawn_at_once() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn lists_are_sorted_filtered_and_read_on_without_scripts() -> anyhow::Result<()> {
     require_browser!();
     let served = SyntheticSite::serve(healthy(400, 4000)).await?;
@@ -127,6 +130,7 @@ async fn lists_are_sorted_filtered_and_read_on_without_scripts() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn keys_and_the_search_lead_everywhere() -> anyhow::Result<()> {
     require_browser!();
     let model = healthy(400, 4000);

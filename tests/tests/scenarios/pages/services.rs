@@ -9,6 +9,7 @@ use super::browser::{Browser, require_browser};
 use crate::services::{AGENTS, Services, kill_instance};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
@@ -78,6 +79,7 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_canary_that_fails_is_shown_with_the_way_back() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

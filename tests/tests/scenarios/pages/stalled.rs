@@ -16,6 +16,7 @@ const TAKES_WITHIN: Duration = Duration::from_secs(60);
 const WAITING_BYTES_MAX: u64 = 256 << 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run slow"]
 async fn a_reader_that_does_not_read_is_cut_off_and_others_go_on() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("pages-stalled").agents(0).start().await?;
     let master = cluster.local().master_address().to_owned();

@@ -10,6 +10,7 @@ use super::browser::{Browser, require_browser};
 use crate::{administer, shell, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
@@ -79,6 +80,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn a_framework_hears_who_holds_it_up_and_that_it_wants_nothing() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

@@ -14,6 +14,7 @@ use crate::shell;
 const BUILD: &str = "return document.body.dataset.build";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run browser"]
 async fn pages_of_another_version_are_loaded_when_nothing_is_open() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();

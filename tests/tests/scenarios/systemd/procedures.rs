@@ -19,6 +19,7 @@ const EXPOSED: &str = "find /root /etc/proffer /var/backups -type f -perm /077 \
 const SERVICE_PIDS: &str = "pgrep --full '^(python3 -m http.server|sleep 1000)' || true";
 
 #[test]
+#[ignore = "run by .ci/run systemd"]
 fn the_first_cluster_is_set_up_and_restored_as_documented() -> anyhow::Result<()> {
     require_isolation!();
     if let Some(missing) = system::missing() {

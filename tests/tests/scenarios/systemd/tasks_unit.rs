@@ -10,7 +10,7 @@ use proffer_tests::vm::{self, Machine};
 use super::{BINARY, unit};
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "run by .ci/run long"]
 fn tasks_survive_the_agent_on_pure_cgroup_v2() -> anyhow::Result<()> {
     if let Some(reason) = vm::missing() {
         proffer_skip::skip!("{reason}");

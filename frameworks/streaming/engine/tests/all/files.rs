@@ -356,7 +356,7 @@ fn what_is_missing_or_cannot_be_made_is_told_before_the_first_row_comes() {
 }
 
 #[test]
-#[ignore = "a campaign: some minutes"]
+#[ignore = "run by .ci/run long"]
 fn three_hundred_stops_lose_and_double_no_line() {
     let (mut stops, mut seed) = (0, 100);
     while stops < 300 {

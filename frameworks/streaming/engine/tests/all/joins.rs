@@ -160,6 +160,7 @@ fn joins_give_on_any_number_of_workers_what_one_computation_gives() {
 }
 
 #[test]
+#[ignore = "run by .ci/run slow"]
 fn joins_that_are_stopped_at_any_moment_lose_and_double_nothing() {
     let stops = (0..2).map(|seed| torment(&NEAR, seed, 30_000, 150_000) + torment(&TOP, seed, 30_000, 150_000));
     let stops: u32 = stops.sum();

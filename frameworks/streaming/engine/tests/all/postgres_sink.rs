@@ -74,6 +74,7 @@ fn wait_for_price(job: &Job, postgres: &Postgres, price: u64) {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn appends_and_upserts_survive_kills_of_the_job_and_of_the_database() {
     let Some(mut postgres) = Postgres::builder().tls().password("secret").start() else {
         return;
@@ -142,6 +143,7 @@ fn appends_and_upserts_survive_kills_of_the_job_and_of_the_database() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn unique_values_move_between_rows_of_different_workers() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run(
@@ -182,6 +184,7 @@ fn unique_values_move_between_rows_of_different_workers() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn the_last_epoch_of_a_finished_job_is_committed_by_its_restart() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run("CREATE TABLE log (auction bigint, price bigint CONSTRAINT cheap CHECK (price < 0))");
@@ -213,6 +216,7 @@ fn the_last_epoch_of_a_finished_job_is_committed_by_its_restart() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn flinks_jdbc_options_and_primary_key_are_translated() {
     let Some(postgres) = Postgres::start() else { return };
     postgres
@@ -228,6 +232,7 @@ fn flinks_jdbc_options_and_primary_key_are_translated() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn invalid_sinks_are_rejected_when_planned() {
     let server = "connector = 'postgres', host = '127.0.0.1', database = 'shop', user = 'app'";
     let keyed = format!("{server}, 'table' = 't', key");

@@ -219,7 +219,7 @@ fn stopped_at_any_moment_and_rescaled_nothing_is_lost_or_doubled() {
 }
 
 #[test]
-#[ignore = "a campaign: some minutes"]
+#[ignore = "run by .ci/run long"]
 fn a_thousand_stops_lose_and_double_nothing() {
     let (mut stops, mut seed) = (0, 100);
     while stops < 1_000 {

@@ -517,7 +517,7 @@ proptest! {
 }
 
 #[test]
-#[ignore = "a campaign: some minutes"]
+#[ignore = "run by .ci/run long"]
 fn what_is_planned_runs_to_its_end() {
     let first = std::env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
     let mut jobs = 0;

@@ -224,7 +224,7 @@ fn what_is_left_of_all_changes_is_the_result_whatever_was_stopped() {
 }
 
 #[test]
-#[ignore = "a campaign: some minutes"]
+#[ignore = "run by .ci/run long"]
 fn a_thousand_stops_of_updating_queries_lose_and_double_nothing() {
     let (mut stops, mut seed) = (0, 100);
     while stops < 1_000 {

@@ -22,7 +22,7 @@ use crate::jobs::bids::{Bids, bids, expected};
 use crate::jobs::bucket::{Bucket, Moto};
 
 #[test]
-#[ignore = "the workers of the other tests"]
+#[ignore = "no test: the workers of the other tests"]
 fn worker_process() {
     let bids: Bids = serde_json::from_str(&std::env::var(BIDS_VARIABLE).unwrap()).unwrap();
     let exit = worker::run(worker::assignment().unwrap(), move || Ok::<_, String>(bids.graph()));
@@ -88,7 +88,7 @@ fn random_kills_and_rescaling_lose_and_duplicate_nothing() {
 }
 
 #[test]
-#[ignore = "a campaign: some minutes"]
+#[ignore = "run by .ci/run long"]
 fn a_hundred_kills_lose_and_double_nothing() {
     let (mut kills, mut seed) = (0, 100);
     while kills < 100 {

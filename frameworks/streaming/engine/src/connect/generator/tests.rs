@@ -275,7 +275,7 @@ fn invalid_options_are_rejected_with_the_accepted_values() {
 
 /// Prints the cost of a million rows. Run it in a release build with `--ignored --nocapture`.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn cost_of_bids() {
     let rows = 200_000_000_u64;
     let text = rows.to_string();

@@ -407,7 +407,7 @@ fn deep_nesting_is_rejected_before_a_stack_overflow() {
 
 /// Prints the cost of a million lines. Run it in a release build with `--ignored --nocapture`.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "run by .ci/run measure"]
 fn cost_of_lines() {
     let lines: Vec<String> = (0..1_000_000_u64)
         .map(|n| {

@@ -209,7 +209,7 @@ fn each_result_is_seen_once_whatever_is_stopped_and_broken() {
 }
 
 #[test]
-#[ignore = "a campaign: some minutes"]
+#[ignore = "run by .ci/run long"]
 fn hundreds_of_stops_lose_and_double_nothing() {
     let (mut stops, mut seed) = (0, 100);
     while stops < 300 {

@@ -10,6 +10,7 @@ use proffer_test_postgres::Postgres;
 const OUT: &str = "CREATE SINK out WITH (connector = 'blackhole') AS";
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn windows_are_complete_despite_kills_of_the_database_and_of_the_job() {
     let Some(mut postgres) = Postgres::builder().tls().password("s3cr3t").start() else {
         return;
@@ -65,6 +66,7 @@ fn windows_are_complete_despite_kills_of_the_database_and_of_the_job() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_batch_of_composite_keys_is_one_query_with_parameters() {
     let builder = Postgres::builder().setting("shared_preload_libraries=pg_stat_statements");
     let Some(postgres) = builder.setting("timezone=Asia/Tokyo").start() else {
@@ -113,6 +115,7 @@ fn a_batch_of_composite_keys_is_one_query_with_parameters() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn invalid_keys_and_values_are_dead_letters_and_a_wrong_table_is_reported() {
     let Some(postgres) = Postgres::start() else { return };
     let script = format!(
@@ -156,6 +159,7 @@ fn invalid_keys_and_values_are_dead_letters_and_a_wrong_table_is_reported() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_chain_of_lookups_behind_an_exchange_resumes_after_backpressure() {
     let Some(postgres) = Postgres::start() else { return };
     let script = format!(

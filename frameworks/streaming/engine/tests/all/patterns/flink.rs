@@ -39,7 +39,7 @@ const QUERIES: [(&str, &str, &str); 14] = [
 ];
 
 #[test]
-#[ignore = "starts Flink; docs/streaming-patterns.md has the command"]
+#[ignore = "run by .ci/run long"]
 fn flink_finds_the_same_matches() {
     let flink = match Flink::find() {
         Ok(flink) => flink,

@@ -6,6 +6,7 @@ use crate::sql_run::rows;
 use proffer_test_postgres::Postgres;
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_job_equals_its_table_after_kills_of_workers_and_of_the_database() {
     let Some(mut postgres) = Postgres::builder().tls().password("s3cret").start() else {
         return;
@@ -53,6 +54,7 @@ fn a_job_equals_its_table_after_kills_of_workers_and_of_the_database() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn unchanged_large_values_survive_updates_of_other_columns_and_of_the_key() {
     let Some(postgres) = Postgres::start() else { return };
     let columns = "id VARCHAR PRIMARY KEY, n INT, body VARCHAR, document VARCHAR, raw BYTES, parts ARRAY<VARCHAR>";
@@ -85,6 +87,7 @@ fn unchanged_large_values_survive_updates_of_other_columns_and_of_the_key() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_stream_is_joined_with_the_loaded_table() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run(
@@ -113,6 +116,7 @@ fn a_stream_is_joined_with_the_loaded_table() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn an_idle_table_retains_no_wal() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); CREATE TABLE busy (n int)");
@@ -129,6 +133,7 @@ fn an_idle_table_retains_no_wal() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_row_that_cannot_be_decoded_is_a_dead_letter_and_leaves_the_table() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run("CREATE TABLE t (id int PRIMARY KEY, n bigint); INSERT INTO t VALUES (1, 1), (2, 2), (3, 1e10)");
@@ -153,6 +158,7 @@ fn a_row_that_cannot_be_decoded_is_a_dead_letter_and_leaves_the_table() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_bounded_table_is_read_once_without_a_slot() {
     let Some(postgres) = Postgres::builder().setting("wal_level=replica").start() else {
         return;

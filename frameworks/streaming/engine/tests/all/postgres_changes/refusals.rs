@@ -24,6 +24,7 @@ fn reset(postgres: &Postgres) {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn invalid_declarations_are_refused_by_the_planner() {
     let options = "connector = 'postgres', host = '127.0.0.1', database = 'd', user = 'u', table = 't'";
     for (declaration, more, expected) in [
@@ -46,6 +47,7 @@ fn invalid_declarations_are_refused_by_the_planner() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn unsuitable_tables_are_refused_before_a_slot_is_created() {
     let Some(postgres) = Postgres::start() else { return };
     let table = "CREATE TABLE t (id int PRIMARY KEY, name text)";
@@ -92,6 +94,7 @@ fn unsuitable_tables_are_refused_before_a_slot_is_created() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn harmless_ddl_is_followed() {
     let Some(postgres) = Postgres::start() else { return };
     let job = follow(&postgres);
@@ -110,6 +113,7 @@ fn harmless_ddl_is_followed() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn ddl_that_changes_rows_without_replicating_them_stops_the_source() {
     let Some(postgres) = Postgres::start() else { return };
     for (ddl, expected) in [
@@ -149,6 +153,7 @@ fn ddl_that_changes_rows_without_replicating_them_stops_the_source() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn truncate_stops_the_source_unless_it_is_ignored() {
     let Some(postgres) = Postgres::start() else { return };
     let mut job = follow(&postgres);
@@ -161,6 +166,7 @@ fn truncate_stops_the_source_unless_it_is_ignored() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_slot_that_lacks_changes_or_belongs_to_another_job_is_refused() {
     let Some(postgres) = Postgres::builder().setting("max_slot_wal_keep_size=1MB").start() else {
         return;
@@ -187,6 +193,7 @@ fn a_slot_that_lacks_changes_or_belongs_to_another_job_is_refused() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn row_security_is_an_error_and_hides_no_rows() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run(

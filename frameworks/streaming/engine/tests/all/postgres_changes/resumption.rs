@@ -142,6 +142,7 @@ impl Reader {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn an_interrupted_load_continues_after_its_last_key_and_misses_no_change() {
     let Some(mut postgres) = Postgres::start() else { return };
     create_table(&postgres);
@@ -171,6 +172,7 @@ fn an_interrupted_load_continues_after_its_last_key_and_misses_no_change() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn each_change_of_an_interrupted_transaction_is_read_once() {
     let Some(mut postgres) = Postgres::start() else { return };
     create_table(&postgres);
@@ -187,6 +189,7 @@ fn each_change_of_an_interrupted_transaction_is_read_once() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn an_interrupted_bounded_read_returns_each_row_once() {
     let Some(postgres) = Postgres::start() else { return };
     create_table(&postgres);
@@ -199,6 +202,7 @@ fn an_interrupted_bounded_read_returns_each_row_once() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn only_committed_positions_are_confirmed_and_others_do_not_block_a_shutdown() {
     let Some(postgres) = Postgres::start() else { return };
     create_table(&postgres);

@@ -84,6 +84,7 @@ fn apply(sink: &mut dyn Sink, rows: &[(i8, i64, &str)]) {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn an_epoch_applies_the_last_change_of_each_key_with_deletes_first() {
     let Some(postgres) = server() else { return };
     let users = || postgres.run("SELECT * FROM users ORDER BY id");
@@ -139,6 +140,7 @@ fn an_epoch_applies_the_last_change_of_each_key_with_deletes_first() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_handle_is_applied_once_and_old_attempts_are_fenced() {
     let Some(postgres) = server() else { return };
     let log = || postgres.run("SELECT string_agg(mail, ' ' ORDER BY id) FROM log");
@@ -178,6 +180,7 @@ fn a_handle_is_applied_once_and_old_attempts_are_fenced() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_handle_of_version_1_is_committed_to_its_own_table() {
     const HEADER: &str = r#"{"writer":"w","sequence":4,"target":{"table":{"schema":"public","name":"users"},
         "commit_table":{"schema":null,"name":"proffer_commits"},"columns":[["mail",25],["id",23]],"key":[1]}}"#;
@@ -202,6 +205,7 @@ fn a_handle_of_version_1_is_committed_to_its_own_table() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_table_that_cannot_be_written_is_reported_at_the_start() {
     let Some(postgres) = server() else { return };
     postgres.run(
@@ -253,6 +257,7 @@ fn a_table_that_cannot_be_written_is_reported_at_the_start() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn tls_and_passwords_are_verified() {
     let Some(postgres) = Postgres::builder().tls().password("correct horse").start() else {
         return;

@@ -77,6 +77,7 @@ fn script(directory: &tempfile::TempDir, lines: &str, columns: &str, options: &s
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn every_type_is_written_to_the_usual_columns() {
     let Some(postgres) = Postgres::start() else { return };
     let list = |field: usize, format: &dyn Fn(usize, &str) -> String| {
@@ -112,6 +113,7 @@ fn every_type_is_written_to_the_usual_columns() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn decimals_of_all_scales_equal_their_text() {
     let Some(postgres) = Postgres::start() else { return };
     let scales = [0, 1, 2, 3, 4, 5, 18, 37, 38];
@@ -145,6 +147,7 @@ fn decimals_of_all_scales_equal_their_text() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn names_and_values_are_never_sql() {
     let Some(postgres) = Postgres::start() else { return };
     let table = r#""my ""schema"."t""; DROP TABLE bystander; --\.x""#;
@@ -166,6 +169,7 @@ fn names_and_values_are_never_sql() {
 }
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn a_value_that_does_not_fit_is_reported_and_never_truncated() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run("CREATE DOMAIN short AS varchar(2); CREATE TABLE codes (id int PRIMARY KEY, code short)");
@@ -228,6 +232,7 @@ const READ_VALUES: &[[&str; 4]] = &[
 ];
 
 #[test]
+#[ignore = "run by .ci/run databases"]
 fn every_readable_type_is_copied_to_another_table() {
     let Some(postgres) = Postgres::start() else { return };
     let list = |item: fn(usize, &[&str; 4]) -> String| {

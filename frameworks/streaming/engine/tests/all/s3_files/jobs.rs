@@ -177,7 +177,7 @@ mod parquet {
     }
 
     #[test]
-    #[ignore = "starts Spark, from the directory that SPARK_HOME names"]
+    #[ignore = "run by .ci/run long"]
     fn spark_reads_each_row_once_after_kills_and_rescaling() {
         let Some(bucket) = Bucket::create() else { return };
         let Some(home) = std::env::var_os("SPARK_HOME") else {

@@ -194,7 +194,7 @@ fn a_replaced_object_is_never_mixed_with_its_old_content() {
 }
 
 #[test]
-#[ignore = "takes a minute with moto"]
+#[ignore = "run by .ci/run long"]
 fn listings_have_several_pages() {
     let Some(bucket) = Bucket::create() else { return };
     let options = bucket.options("out", &[("partition_by", "n")]);

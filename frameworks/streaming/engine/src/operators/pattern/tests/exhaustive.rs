@@ -333,7 +333,7 @@ fn matches_equal_those_of_an_exhaustive_search_across_restarts_and_rescaling() {
 }
 
 #[test]
-#[ignore = "a campaign: about a minute"]
+#[ignore = "run by .ci/run long"]
 fn matches_equal_those_of_an_exhaustive_search_for_many_seeds() {
     let matches: usize = (400..5_000).map(check).sum();
     assert!(matches > 10_000, "only {matches} matches");

@@ -87,6 +87,7 @@ const ROWS: usize = 5;
 const LAST: &str = "last change";
 
 #[test]
+#[ignore = "run by .ci/run kafka"]
 fn a_job_computes_the_table_of_the_database() {
     let builder = Kafka::builder();
     let host = builder.host();

@@ -16,6 +16,7 @@ use proffer_test_kafka::{Kafka, Record, wait_for};
 use super::broker::options_at;
 
 #[test]
+#[ignore = "run by .ci/run kafka"]
 fn transactions_of_both_protocol_versions_show_each_row_once() {
     let Some(kafka) = Kafka::builder().start() else { return };
     for version in [2, 1] {
@@ -29,6 +30,7 @@ fn transactions_of_both_protocol_versions_show_each_row_once() {
 }
 
 #[test]
+#[ignore = "run by .ci/run kafka"]
 fn records_pass_between_jobs_and_java_clients() {
     let Some(certificates) = security::Certificates::new() else {
         return;

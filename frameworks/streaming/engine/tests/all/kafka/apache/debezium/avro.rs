@@ -10,7 +10,7 @@ use crate::updates::left;
 use proffer_test_postgres::Postgres;
 
 #[test]
-#[ignore = "starts four JVMs, and needs tests/kafka/fetch-jars --avro"]
+#[ignore = "run by .ci/run long"]
 fn a_real_registry_serves_confluents_serializers_and_debezium() {
     let builder = Kafka::builder();
     let host = builder.host();
