@@ -131,7 +131,9 @@ mod tests {
 
     fn flags(line: &str) -> Flags {
         Flags::of(
-            &crate::command_line::command().get_matches_from(line.split(' ')),
+            &crate::command_line::command()
+                .try_get_matches_from(line.split(' '))
+                .unwrap(),
             crate::command,
         )
     }
@@ -146,8 +148,8 @@ mod tests {
 
     #[test]
     fn a_framework_that_selects_tasks_is_not_added() {
-        let flags = flags("proffer events --framework blue");
-        assert_eq!(flags.command("proffer events --follow"), "proffer events --follow");
+        let flags = flags("proffer logs web --framework blue");
+        assert_eq!(flags.command("proffer logs db"), "proffer logs db");
     }
 
     #[test]
