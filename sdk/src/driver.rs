@@ -36,6 +36,8 @@ use crate::tasks::launched_tasks;
 
 /// How long to wait for queued calls at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// A new leader drops the kill of a task whose agent has not reregistered. So the first retries of a subscription come soon.
+const KILL_RETRY_FIRST: Duration = Duration::from_secs(1);
 
 /// The maximum number of events in a batch, which bounds how long the batch delays messages and ticks.
 const BATCH_EVENTS_MAX: usize = 256;
@@ -111,6 +113,8 @@ pub struct Driver<S: Scheduler> {
     framework_info: watch::Sender<FrameworkInfo>,
     ticks: Option<tokio::time::Interval>,
     next_kill_retry: Instant,
+    /// The delay before that retry.
+    kill_retry_delay: Duration,
     /// Status updates that the driver generates itself, for the tasks of a rejected ACCEPT.
     synthetic_updates: VecDeque<TaskStatus>,
     batch: Batch,
@@ -154,6 +158,7 @@ impl<S: Scheduler> Driver<S> {
             requests: Requests::default(),
             ticks,
             next_kill_retry: Instant::now() + options.kill_interval,
+            kill_retry_delay: options.kill_interval,
             synthetic_updates: VecDeque::new(),
             batch: Batch::default(),
             deferred_calls: Vec::new(),
@@ -315,7 +320,7 @@ impl<S: Scheduler> Driver<S> {
                     }
                     self.release_held_offers().await;
                 }
-                () = tokio::time::sleep_until(self.next_kill_retry), if has_capacity => self.resend_kills(queues),
+                () = tokio::time::sleep_until(self.next_kill_retry), if has_capacity => self.resend_kills(queues, self.kill_retry_delay.saturating_mul(2)),
                 call = publisher.next() => queues.send(call),
             }
             while let Some(status) = self.synthetic_updates.pop_front() {
@@ -469,7 +474,7 @@ impl<S: Scheduler> Driver<S> {
         if !open.is_empty() {
             queues.send(build::reconcile_operations(open));
         }
-        self.resend_kills(queues);
+        self.resend_kills(queues, KILL_RETRY_FIRST);
     }
 
     /// Delivers an update unless it is a duplicate, and acknowledges it either way.
@@ -544,11 +549,14 @@ impl<S: Scheduler> Driver<S> {
         self.defer_queued();
     }
 
-    fn resend_kills(&mut self, queues: &CallQueues) {
+    /// Sends the pending kills. They are sent again after `delay`, or after the usual interval if that is shorter.
+    fn resend_kills(&mut self, queues: &CallQueues, delay: Duration) {
+        self.kill_retry_delay = self.options.kill_interval;
         for call in self.context.tasks.kills() {
             queues.send(call);
+            self.kill_retry_delay = delay.min(self.options.kill_interval);
         }
-        self.next_kill_retry = Instant::now() + self.options.kill_interval;
+        self.next_kill_retry = Instant::now() + self.kill_retry_delay;
     }
 
     fn send_queued(&mut self, queues: &CallQueues) {

@@ -593,6 +593,27 @@ async fn what_a_broken_subscription_left_open_is_taken_up_again() {
 }
 
 #[tokio::test]
+async fn a_kill_is_repeated_soon_after_a_resubscription() {
+    let mut master = FakeMaster::start().await;
+    let mut running = start(master.masters(), |mut options| {
+        options.kill_interval = Duration::from_secs(3600);
+        options
+    });
+    master.subscribe().await;
+    running.hears("registered framework-1").await;
+    master.update(testing::status(&task_id("t1"), "a1", TaskState::TaskRunning));
+    running.hears("t1 TASK_RUNNING").await;
+    running.tell(Do::Kill("t1"));
+    master.kill().await;
+    master.break_stream();
+    master.subscribe().await;
+    // The new leader may drop the first of these.
+    for _ in 0..2 {
+        assert_eq!(master.kill().await.task_id.value, "t1");
+    }
+}
+
+#[tokio::test]
 async fn a_kill_on_the_first_news_of_a_task_is_repeated() {
     let mut master = FakeMaster::start().await;
     let mut running = start(master.masters(), |mut options| {
