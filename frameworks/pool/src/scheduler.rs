@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proffer_proto::limits::SHAPES_MAX;
 use proffer_proto::v1::scheduler::OfferConstraints;
 use proffer_proto::v1::{FrameworkId, InverseOffer, OfferId, Task, TaskId, TaskState, TaskStatus};
 use proffer_sdk::offer_constraints::{self, Attribute};
@@ -84,10 +85,7 @@ impl PoolScheduler {
             self.constraints.clone_from(&constraints);
             context.constrain(constraints);
         }
-        let requests = demand.counts.iter().map(|(resources, count)| {
-            offer_constraints::demand(resources, *count).expect("the resources of a specification are valid")
-        });
-        context.request(requests.collect());
+        context.request(requests(demand));
         context.revive();
     }
 
@@ -193,6 +191,17 @@ impl Scheduler for PoolScheduler {
     }
 }
 
+/// With too many shapes no demand is declared, and all agents are offered. A part of the shapes would block the others.
+fn requests(demand: &Demand) -> Vec<proffer_proto::v1::Request> {
+    if demand.counts.len() > SHAPES_MAX {
+        return Vec::new();
+    }
+    let request = |(resources, count): (&String, &u32)| {
+        offer_constraints::demand(resources, *count).expect("the resources of a specification are valid")
+    };
+    demand.counts.iter().map(request).collect()
+}
+
 fn constraints(role: &str, demand: &Demand) -> Option<OfferConstraints> {
     if demand.attributes.len() > CONSTRAINT_GROUPS_MAX || demand.attributes.iter().any(|set| set.is_empty()) {
         return None;
@@ -204,4 +213,19 @@ fn constraints(role: &str, demand: &Demand) -> Option<OfferConstraints> {
     let sets = demand.attributes.iter();
     let groups = sets.map(|set| set.iter().map(constraint).collect::<Vec<_>>());
     Some(offer_constraints::constraints([(role, groups)]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_demand_stays_within_the_limit_of_shapes() {
+        let demand = |shapes| Demand {
+            counts: (1..=shapes).map(|cpus| (format!("cpus:{cpus}"), 1)).collect(),
+            ..Demand::default()
+        };
+        assert_eq!(requests(&demand(SHAPES_MAX)).len(), SHAPES_MAX);
+        assert_eq!(requests(&demand(SHAPES_MAX + 1)), []);
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_proto::limits::SHAPES_MAX;
 use proffer_proto::v1::Offer;
 use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
@@ -29,8 +28,7 @@ pub(crate) struct Demand {
 }
 
 impl Pool {
-    /// Returns the demand, grouped by *shape*: the resources of one worker. If there are too many shapes, those of the
-    /// oldest workers are kept.
+    /// Returns the demand, grouped by *shape*: the resources of one worker.
     pub(super) fn demand(&self) -> Demand {
         let mut demand = Demand::default();
         for id in self.worker_ids_where(|worker| worker.task.is_none()) {
@@ -40,13 +38,10 @@ impl Pool {
                 true => spec.resources(),
                 false => vec![spec.resources().join(";")],
             };
-            let new = shapes.iter().filter(|shape| !demand.counts.contains_key(*shape));
-            if demand.counts.len() + new.count() <= SHAPES_MAX {
-                for shape in shapes {
-                    *demand.counts.entry(shape).or_default() += 1;
-                }
-                demand.attributes.insert(spec.attributes().clone());
+            for shape in shapes {
+                *demand.counts.entry(shape).or_default() += 1;
             }
+            demand.attributes.insert(spec.attributes().clone());
         }
         demand
     }

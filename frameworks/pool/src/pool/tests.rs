@@ -156,10 +156,10 @@ fn the_demand_follows_the_waiting_workers() {
 }
 
 #[test]
-fn the_demand_stays_within_the_limit_of_shapes() {
+fn the_demand_has_the_shapes_of_all_waiting_workers() {
     let mut pool = Harness::new();
     (1..100).for_each(|cpus| drop(pool.start(&cpus.to_string(), cpus.into())));
-    assert_eq!(pool.pool.demand().counts.len(), 64);
+    assert_eq!(pool.pool.demand().counts.len(), 99);
 }
 
 #[test]
