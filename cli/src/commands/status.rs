@@ -57,7 +57,8 @@ async fn report(cluster: &ClusterArgs, ignore: &[IgnoreRule]) -> Result<Report, 
     if masters.leader.is_some() {
         let rules: Vec<String> = ignore.iter().map(IgnoreRule::to_string).collect();
         let report = cluster.operator().status(&rules).await.or_fail(cluster)?;
-        if let Some(report) = report.and_then(|report| serde_json::from_value(report).ok()) {
+        if let Some(mut report) = report.and_then(|report| serde_json::from_value::<Report>(report).ok()) {
+            report.add_mixed_versions(&Model::from_masters(0, &masters), ignore);
             return Ok(report);
         }
     }

@@ -245,6 +245,15 @@ impl Report {
             ignored: findings.ignored,
         }
     }
+
+    /// Adds the finding `mixed-versions` for the masters of the model, if it is missing. A leader of version 0.1.2 or
+    /// earlier does not know it, and the leader is upgraded last.
+    pub fn add_mixed_versions(&mut self, model: &Model, rules: &[IgnoreRule]) {
+        let finding = versions::check(model, &mut IgnoreFilter { rules, ignored: 0 });
+        let is_missing = |new: &Finding| self.findings.iter().all(|finding| finding.kind != new.kind);
+        let finding = finding.filter(is_missing);
+        self.findings.extend(finding);
+    }
 }
 
 /// Summarizes the cluster's health.

@@ -41,6 +41,13 @@ async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
                 Ok(cluster.leader().await? == leader)
             })
             .await?;
+            if upgraded < 2 && proffer_tests::cluster::released().is_some() {
+                until("the note about mixed versions", async || {
+                    let status = crate::proffer(&masters, &["status"]).await?;
+                    Ok(String::from_utf8(status.stdout)?.contains("The cluster runs 2 versions."))
+                })
+                .await?;
+            }
             framework = framework.fail_over().await?;
             // Each agent runs one task, whatever its version.
             let first = framework.next_offer().await?;

@@ -61,6 +61,12 @@ fn mixed_versions_are_a_note_that_counts_each_version() {
     assert_eq!(evaluate(&model, NOW, &[canary]).list, []);
     model.masters[1].version = "0.1.4+0a1b2c3d".to_owned();
     assert_eq!(findings(&model, NOW)[0].command, "proffer masters ls");
+    // An older leader reports nothing.
+    let mut report = Report::new(&healthy(3, 10), &[]);
+    for _ in 0..2 {
+        report.add_mixed_versions(&model, &[]);
+        assert_eq!(report.findings, findings(&model, NOW));
+    }
 }
 
 #[test]
