@@ -107,3 +107,16 @@ fn every_ignored_test_belongs_to_a_stage() -> anyhow::Result<()> {
     assert_eq!(found.lines().filter(is_stray).collect::<Vec<_>>(), [""; 0]);
     Ok(())
 }
+
+#[test]
+fn an_unknown_stage_is_refused() -> anyhow::Result<()> {
+    for stage in ["brwoser", "lint test", ""] {
+        let output = Command::new(Path::new(ROOT).join(".ci/run"))
+            .args([stage, "?"])
+            .output()?;
+        let refusal = format!("unknown stage `{stage}`");
+        assert!(String::from_utf8(output.stderr)?.starts_with(&refusal), "{stage}");
+        assert_eq!(output.status.code(), Some(2));
+    }
+    Ok(())
+}
