@@ -117,6 +117,13 @@ async fn a_job_goes_on_from_the_snapshot_of_the_release() -> anyhow::Result<()> 
     })
     .await?;
 
+    let job_directories = || {
+        let entries = directory.path().join("store").read_dir()?;
+        let mut paths = (entries.map(|entry| Ok(entry?.path()))).collect::<anyhow::Result<Vec<_>>>()?;
+        paths.retain(|path| path.is_dir() && path.file_stem() == Some("bids".as_ref()));
+        anyhow::Ok(paths)
+    };
+    let before = job_directories()?;
     upgrade(streams.cluster.master()).await?;
     upgrade(streams.cluster.agent(0)).await?;
     streams.upgrade_scheduler(0).await?;
@@ -131,10 +138,8 @@ async fn a_job_goes_on_from_the_snapshot_of_the_release() -> anyhow::Result<()> 
         .until("bids", "its end", |job| job.phase == JobPhase::Ended)
         .await?;
     ensure!(seen(&out)? == expected(ROWS), "{:?}", seen(&out)?);
-    if proffer_tests::cluster::released().is_some() {
-        // The job has kept the path that the release gave it, and its mode was corrected.
-        let snapshots = directory.path().join("store/bids").metadata()?;
-        ensure!(snapshots.permissions().mode() & 0o777 == 0o700);
-    }
+    // The job has kept the path that the release gave it, and its mode was corrected.
+    ensure!(before.len() == 1 && job_directories()? == before, "{before:?}");
+    ensure!(before[0].metadata()?.permissions().mode() & 0o777 == 0o700);
     streams.end().stop().await
 }
