@@ -119,10 +119,21 @@ async fn responses(operator: &mut OperatorClient) -> Result<Responses, CallError
         quota: operator.get_quota().await?,
         schedule: operator.get_maintenance_schedule().await?,
         maintenance: operator.get_maintenance_status().await?,
-        events: operator.get_events(0, None, Duration::ZERO).await?.events,
+        events: if_supported(operator.get_events(0, None, Duration::ZERO).await)?.events,
         // Older masters do not have this call.
         workloads: operator.get_subjects().await.unwrap_or_default(),
-        metrics: operator.submit(metrics).await?.get_metrics.unwrap_or_default().metrics,
+        metrics: if_supported(operator.submit(metrics).await)?
+            .get_metrics
+            .unwrap_or_default()
+            .metrics,
         ..Responses::default()
     })
+}
+
+/// Replaces the response by an empty one if the master rejects the call, as version 0.1.0 does.
+fn if_supported<T: Default>(response: Result<T, CallError>) -> Result<T, CallError> {
+    match response {
+        Err(error) if error.is_rejection() => Ok(T::default()),
+        response => response,
+    }
 }
