@@ -191,7 +191,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             .map_err(system_error(format!("write {}", path.display())))?;
     }
     let persistent = PersistentVolumes::open(&layout, config.disk, saved.volumes.as_ref());
-    let persistent = persistent.map_err(system_error(format!(
+    let (persistent, found_volumes) = persistent.map_err(system_error(format!(
         "set up persistent volumes in {}",
         layout.work_dir().display()
     )))?;
@@ -230,6 +230,12 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let (mut core, mut initial_effects) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
     let discovered = discovery::offered(&config, &containerizer);
     let clock = Clock::start();
+    core.step(
+        clock.now(),
+        Input::Started(uuid::Uuid::new_v4().as_u64_pair().1),
+        &mut initial_effects,
+    );
+    core.step(clock.now(), Input::VolumesFound(found_volumes), &mut initial_effects);
     core.step(clock.now(), Input::Discovered(discovered.clone()), &mut initial_effects);
     capacity::check(&core).map_err(Error::Resources)?;
     let images_in_use = images
@@ -261,7 +267,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         layout,
         containerizer,
         disk,
-        persistent,
+        persistent: Arc::new(persistent),
         networks,
         dns,
         start_permits: Arc::new(Semaphore::new((cpu_count * 2).max(4))),
@@ -307,6 +313,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));
     let mut background = JoinSet::new();
     background.spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
+    background.spawn(housekeeping::inspect_volumes(Arc::clone(&launcher)));
     background.spawn(network::run(Arc::clone(&launcher), events.clone()));
     background.spawn(discovery::run(Arc::clone(&launcher), events.clone(), discovered));
     background.spawn(housekeeping::collect_garbage(Arc::clone(&launcher), events.clone()));
@@ -324,7 +331,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     if let Ok(Some(_departure)) = &outcome {
         // The link exits once its last messages are sent and the master has closed the stream.
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
-        launcher.persistent.release_mounts(&launcher.layout);
+        launcher.persistent.release_mounts();
         if let Err(error) = launcher.networks.tear_down() {
             tracing::warn!(%error, "failed to remove the default network's nftables rules and links");
         }

@@ -6,6 +6,7 @@
 //! launch starts immediately, but waits for its batch at a *gate* (a oneshot channel) just before the program is
 //! executed. If the batch never reaches the disk, recovery removes what the launch created.
 
+mod conditions;
 mod executor_streams;
 mod full_disk;
 
@@ -31,6 +32,7 @@ use crate::monitor::usage::{Sandbox, UsageSampler};
 use crate::monitor::{checks, commands};
 use crate::spec::{ContainerId, Exit};
 use crate::storage::checkpoint::{Checkpoint, Durability, journal};
+use conditions::Health;
 use executor_streams::ExecutorStreams;
 use full_disk::FullDisk;
 
@@ -71,6 +73,7 @@ pub(crate) struct Driver {
     executors: Executors,
     usage_sampler: UsageSampler,
     full_disk: FullDisk,
+    health: Health,
     stopped: bool,
     /// True if the agent has left the cluster for good.
     has_left_cluster: bool,
@@ -95,7 +98,7 @@ impl Driver {
         let tasks = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());
         for (name, task) in tasks {
             let volumes = core.volumes_of(&task.info.resources);
-            launcher.persistent.recover(layout, &task.container, &volumes);
+            launcher.persistent.recover(&task.container, &volumes);
             if let Ok(path) = launcher::sandbox_path(layout, &name.framework, &task.info, &task.container) {
                 sandboxes.insert(task.container.clone(), Sandbox::new(path, &task.info.resources));
             }
@@ -103,7 +106,7 @@ impl Driver {
         for (name, executor) in core.executors() {
             if !executor.is_pod() {
                 let volumes = core.volumes_of(&executor.info.resources);
-                launcher.persistent.recover(layout, &executor.container, &volumes);
+                launcher.persistent.recover(&executor.container, &volumes);
             }
             if let Ok(path) = layout.sandbox(&name.framework, &name.executor, executor.container.as_str()) {
                 let shares = core.executor_resources(name).map_or_else(Vec::new, |size| size.shares);
@@ -130,6 +133,7 @@ impl Driver {
             executors: Executors::default(),
             usage_sampler: UsageSampler::default(),
             full_disk: FullDisk::default(),
+            health: Health::default(),
             stopped: false,
             has_left_cluster: false,
         }
@@ -152,6 +156,8 @@ impl Driver {
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let (changes, mut disk_full) = mpsc::channel(1);
         tokio::spawn(full_disk::watch(work_dir, changes));
+        let mut health_checks = tokio::time::interval(conditions::INTERVAL);
+        health_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.dispatch_effects(initial_effects);
         while !self.stopped {
             let mut wake = self.clock.instant(self.core.next_wakeup());
@@ -161,6 +167,7 @@ impl Driver {
             tokio::select! {
                 Some(ticket) = commits.recv() => self.execute_committed(ticket?),
                 Some(is_full) = disk_full.recv() => self.disk_changed(is_full),
+                _ = health_checks.tick() => self.check_health(),
                 event = inbox.recv() => {
                     let Some(event) = event else { break };
                     self.handle_event(event);
@@ -208,11 +215,11 @@ impl Driver {
                     _ => {}
                 }
                 // Repeated at every ping, because a message may be dropped.
-                let reports_disk = matches!(&input, Input::Message(_, message)
+                let reports_health = matches!(&input, Input::Message(_, message)
                     if matches!(message.body, Some(Body::Registered(_) | Body::Ping(_))));
                 self.step(input);
-                if reports_disk {
-                    self.report_disk();
+                if reports_health {
+                    self.report_health();
                 }
             }
             Event::Connected(stream) => {
@@ -252,12 +259,21 @@ impl Driver {
         for (request, gate) in self.full_disk.set(is_full) {
             self.launch(request, gate);
         }
-        self.report_disk();
+        self.check_health();
     }
 
-    fn report_disk(&mut self) {
+    fn check_health(&mut self) {
+        if self
+            .health
+            .update(&self.launcher, self.full_disk.is_full(), self.checkpoint.pending_for())
+        {
+            self.report_health();
+        }
+    }
+
+    fn report_health(&mut self) {
         let stream = self.stream.as_ref().filter(|_| self.core.is_registered());
-        if let Some((session, report)) = stream.map(|stream| stream.session).zip(self.full_disk.report()) {
+        if let Some((session, report)) = stream.map(|stream| stream.session).zip(self.health.report()) {
             self.send(session, report);
         }
     }
@@ -306,10 +322,10 @@ impl Driver {
                 other => deferred.push(other),
             }
         }
-        let mut is_written = true;
-        if durability > Durability::Nothing {
+        let must_wait = durability > Durability::Nothing;
+        if must_wait {
             self.next_ticket += 1;
-            is_written = self.checkpoint.append(records, durability, self.next_ticket, gates);
+            self.checkpoint.append(records, durability, self.next_ticket, gates);
         } else if !records.is_empty() {
             self.checkpoint.append(records, durability, 0, gates);
         }
@@ -317,7 +333,7 @@ impl Driver {
         for (request, gate_receiver) in launches {
             self.launch(request, gate_receiver);
         }
-        if !is_written {
+        if must_wait {
             self.waiting.push_back((self.next_ticket, deferred));
             return;
         }

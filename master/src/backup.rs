@@ -177,6 +177,8 @@ fn reset_for_restore(registry: &mut Registry) {
     for agent in &mut registry.agents {
         // An agent ignores a layout older than its own.
         agent.layout.get_or_insert_with(Layout::default).version += VERSION_JUMP;
+        // The agent remembers only its latest starts, and the one in the backup may be older.
+        agent.start = None;
     }
     for framework in &mut registry.frameworks {
         // The framework may have reconnected after the backup, so its failover timeout restarts.

@@ -104,6 +104,10 @@ pub trait IdGenerator: Send {
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "inputs are moved once, and most are messages")]
 pub enum Input {
+    /// The random ID of this start of the agent process.
+    Started(u64),
+    /// The persistent volumes in the work directory that the journal lacks.
+    VolumesFound(Vec<record::Volume>),
     /// A stream to a master was opened. The number identifies the stream.
     Connected(u64),
     /// The stream to the master was closed.
@@ -269,6 +273,10 @@ pub struct Core {
     id: Option<v1::AgentId>,
     /// The cluster ID; unset until a master has sent it.
     cluster: Option<String>,
+    /// The latest starts of the agent process that have reached a master.
+    starts: Option<link::Starts>,
+    /// This start, until it reaches a master.
+    unrecorded_start: Option<u64>,
     session: Session,
     /// True if the master of the current session retries unacknowledged updates.
     master_retries_updates: bool,
@@ -283,6 +291,8 @@ pub struct Core {
     unreported_exits: Vec<link::ExecutorExited>,
     /// The persistent volumes; `None` until the master first sends them.
     volumes: Option<record::Volumes>,
+    /// The volumes on this agent that the master's last list lacks.
+    unlisted_volumes: Vec<record::Volume>,
     /// The result of applying the master's last list of persistent volumes in this process.
     applied_volumes: Option<VolumesApplied>,
     checks: checks::Checks,
@@ -320,6 +330,8 @@ impl Core {
     /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         match input {
+            Input::Started(id) => self.unrecorded_start = Some(id),
+            Input::VolumesFound(found) => volumes::handle_found(self, found),
             Input::Connected(session) => register::connected(self, now, session, effects),
             Input::Disconnected(session) => register::disconnected(self, now, session, effects),
             Input::Cluster(id) => register::set_cluster_id(self, id, effects),

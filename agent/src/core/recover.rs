@@ -15,7 +15,7 @@ use super::status_updates::{self, StatusDraft};
 use super::task::{Kill, SentToExecutor, Task, Termination};
 use super::{
     Core, Effect, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks, commands,
-    container_events, stop,
+    container_events, stop, volumes,
 };
 use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::record::{Boot, RecordBody};
@@ -55,6 +55,8 @@ impl Core {
             ids,
             id: saved.agent.id,
             cluster: saved.agent.cluster,
+            starts: saved.starts,
+            unrecorded_start: None,
             session: Session::None,
             master_retries_updates: false,
             frameworks: saved.frameworks,
@@ -63,7 +65,8 @@ impl Core {
             tasks,
             executors,
             unreported_exits: Vec::new(),
-            volumes: saved.volumes,
+            volumes: saved.volumes.map(volumes::migrate),
+            unlisted_volumes: Vec::new(),
             applied_volumes: None,
             timers: BTreeSet::new(),
             checks,

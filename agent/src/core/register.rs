@@ -12,11 +12,13 @@ use proffer_proto::internal::link::{self, Register, Registered, Rejected, agent_
 use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
 
-use super::{Core, Effect, Session, Timestamp, send, status_updates, terminate};
+use super::{Core, Effect, Session, Timestamp, send, status_updates, terminate, volumes};
 use crate::spec::scalar_resource;
 use crate::storage::checkpoint::record::RecordBody;
 
 const PROTOCOL: u32 = 1;
+/// The number of starts that the agent remembers.
+const STARTS_MAX: usize = 64;
 
 pub(crate) const CAPABILITIES: [capability::Type; 5] = [
     capability::Type::MultiRole,
@@ -39,6 +41,7 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
         effects.push(Effect::Close(session));
         return;
     }
+    record_start(core, effects);
     core.session = Session::Registering(session);
     let mut register = Register {
         protocol: PROTOCOL,
@@ -65,9 +68,24 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
         frameworks: core.frameworks.values().cloned().collect(),
         executors: core.executors.values().map(|executor| executor.info.clone()).collect(),
         boot_id: Some(core.settings.boot_id.clone()),
+        starts: core.starts.clone(),
+        volumes: volumes::stored(core),
     };
     size_limit::fit(&mut register);
     effects.push(send(session, agent_message::Body::Register(register)));
+}
+
+/// Journals this start before a master learns of it. Doing so at startup would let a crash loop displace the start that
+/// the masters know.
+fn record_start(core: &mut Core, effects: &mut Vec<Effect>) {
+    let Some(id) = core.unrecorded_start.take() else { return };
+    let starts = core.starts.get_or_insert_with(|| link::Starts {
+        is_new: Some(true),
+        ..link::Starts::default()
+    });
+    starts.ids.push(id);
+    starts.ids.drain(..starts.ids.len().saturating_sub(STARTS_MAX));
+    effects.push(Effect::Checkpoint(RecordBody::Starts(starts.clone()).into()));
 }
 
 pub(super) fn disconnected(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
@@ -130,6 +148,11 @@ pub(super) fn registered(
         core.id = Some(registered.agent_id);
         effects.push(core.checkpoint_identity());
     }
+    if let Some(starts) = &mut core.starts
+        && starts.is_new.take().is_some()
+    {
+        effects.push(Effect::Checkpoint(RecordBody::Starts(starts.clone()).into()));
+    }
     core.session = Session::Registered(session);
     status_updates::remove_all_muted(core, now, effects);
     status_updates::send_all(core, now, effects);
@@ -154,6 +177,14 @@ pub(super) fn rejected(core: &mut Core, now: Timestamp, session: u64, rejected: 
         "the master rejected this agent"
     );
     core.session = Session::None;
+    if let Some(starts) = core
+        .starts
+        .as_mut()
+        .filter(|starts| rejected.is_copy() && !starts.is_copy())
+    {
+        starts.is_copy = Some(true);
+        effects.push(Effect::Checkpoint(RecordBody::Starts(starts.clone()).into()));
+    }
     if rejected.gone() {
         terminate::agent_marked_gone(core, now, effects);
     }

@@ -195,6 +195,7 @@ impl World {
             "gone" => master_message::Body::Rejected(link::Rejected {
                 message: "gone".into(),
                 gone: Some(true),
+                is_copy: None,
             }),
             "launch" => master_message::Body::Launch(launch(arguments)),
             "kill" => {
@@ -495,6 +496,7 @@ fn show_status(status: &v1::TaskStatus) -> String {
 fn show_record(record: &Record) -> String {
     match record.body.as_ref().unwrap() {
         RecordBody::Agent(agent) => format!("agent {}", agent.id.as_ref().map_or("-", |id| &id.value)),
+        RecordBody::Starts(starts) => format!("starts {:?}", starts.ids),
         RecordBody::Boot(boot) => format!("boot {}", boot.id),
         RecordBody::Framework(framework) => format!("framework {}", framework.id.as_ref().unwrap().value),
         RecordBody::Launch(launch) => format!("launch {}", launch.task.task_id.value),

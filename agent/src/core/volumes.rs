@@ -8,7 +8,8 @@
 //!
 //! A volume in the layout keeps its existing data, unless the layout also lists an earlier volume of that name as
 //! destroyed; then it is created empty. A volume that the layout does not mention keeps its data too. Data is thus
-//! removed only when the master explicitly destroys a volume, never because the master or the agent lost state.
+//! removed only when the master explicitly destroys a volume, never because the master or the agent lost state. Such an
+//! *unlisted* volume is reported at registration, so that the master adopts it.
 //!
 //! A volume grows through disk reservations that name it in [`GROWS_VOLUME_LABEL`]. Its size includes them.
 
@@ -39,86 +40,162 @@ pub struct VolumeMount {
     pub read_only: bool,
 }
 
-pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
-    let admission = layout.lineage;
-    let same_admission = core
+/// Completes the records of an older agent, which do not say whether a volume was created.
+pub(super) fn migrate(mut journaled: Volumes) -> Volumes {
+    for volume in journaled
         .volumes
-        .as_ref()
-        .filter(|journaled| journaled.admission == admission);
-    if same_admission.is_some_and(|journaled| journaled.version > layout.version) {
+        .iter_mut()
+        .filter(|volume| volume.resources.is_empty())
+    {
+        let has_failed = |failure: &VolumeFailure| {
+            volume.has_name(&failure.role, &failure.id) && failure.version == volume.created_version
+        };
+        volume.was_created |= !journaled.failures.iter().any(has_failed);
+    }
+    journaled
+}
+
+pub(super) fn handle_found(core: &mut Core, found: Vec<Volume>) {
+    core.unlisted_volumes = found;
+    let listed = core.volumes.as_ref().map_or(&[][..], |journaled| &journaled.volumes);
+    rename_duplicates(listed, &mut core.unlisted_volumes);
+}
+
+/// Gives each unlisted volume an ID of its own. A listed volume keeps its ID, or else the newest.
+fn rename_duplicates(listed: &[Volume], unlisted: &mut [Volume]) {
+    unlisted.sort_by_key(|volume| std::cmp::Reverse((volume.admission, volume.created_version)));
+    for index in 0..unlisted.len() {
+        let (newer, [volume, ..]) = unlisted.split_at_mut(index) else {
+            break;
+        };
+        if listed
+            .iter()
+            .chain(&*newer)
+            .any(|other| other.has_name(&volume.role, &volume.id))
+        {
+            volume.original_id.get_or_insert_with(|| volume.id.clone());
+            volume.id = format!("{}.{}-{}", volume.id, volume.admission, volume.created_version);
+            volume.resources.clear();
+        }
+    }
+}
+
+/// Returns the volumes to report at registration.
+pub(super) fn stored(core: &Core) -> Option<link::StoredVolumes> {
+    if core.volumes.is_none() && core.unlisted_volumes.is_empty() {
+        return None;
+    }
+    let journaled = core.volumes.clone().unwrap_or_default();
+    let created = journaled.volumes.iter().chain(&core.unlisted_volumes);
+    let volumes = created
+        .filter(|volume| volume.was_created)
+        .map(|volume| link::StoredVolume {
+            resources: volume.to_resources(),
+        });
+    Some(link::StoredVolumes {
+        lineage: journaled.admission,
+        version: journaled.version,
+        volumes: volumes.collect(),
+    })
+}
+
+pub(super) fn handle_layout(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
+    let journaled = core.volumes.clone().unwrap_or_default();
+    if journaled.admission == layout.lineage && journaled.version > layout.version {
         tracing::error!(
             version = layout.version,
             "ignored an outdated list of persistent volumes from the master"
         );
         return;
     }
-    let journaled = same_admission.cloned();
-    if let Some(other) = core.volumes.as_ref().filter(|_| journaled.is_none()) {
-        for volume in &other.volumes {
+    let next = merge_layout(journaled, &mut core.unlisted_volumes, &layout);
+    if core.volumes.as_ref() != Some(&next) {
+        for volume in &core.unlisted_volumes {
             tracing::warn!(
                 role = volume.role,
                 volume_id = volume.id,
                 "the masters no longer have a record of this persistent volume; its data is kept"
             );
         }
-    }
-    let next = merge_layout(journaled.clone().unwrap_or_default(), &layout);
-    if journaled.as_ref() != Some(&next) {
         effects.push(Effect::Checkpoint(RecordBody::Volumes(next.clone()).into()));
     }
     core.volumes = Some(next.clone());
     effects.push(Effect::ApplyVolumes(next));
 }
 
-/// Returns the journaled volumes after applying a layout to them.
-fn merge_layout(journaled: Volumes, layout: &link::Layout) -> Volumes {
-    let has_name = |volume: &Volume, name: &(String, String)| volume.role == name.0 && volume.id == name.1;
-    let mut next = Volumes {
-        admission: layout.lineage,
-        version: layout.version,
-        volumes: Vec::new(),
-        ..journaled.clone()
+/// Returns the journaled volumes after applying a layout to them. Volumes move from and to `unlisted`.
+fn merge_layout(mut next: Volumes, unlisted: &mut Vec<Volume>, layout: &link::Layout) -> Volumes {
+    let mut journaled = std::mem::take(&mut next.volumes);
+    if next.admission != layout.lineage {
+        unlisted.append(&mut journaled);
+        next.failures.clear();
+    }
+    (next.admission, next.version) = (layout.lineage, layout.version);
+    let destroyed_at = |role: &str, id: &str| {
+        let has_name = |((other_role, other_id), _): ((String, String), u64)| other_role == role && other_id == id;
+        let destroyed = layout.destroyed.iter();
+        let destroyed = destroyed.filter(|destroyed| parse_volume(&destroyed.volume).is_some_and(has_name));
+        destroyed.map(|destroyed| destroyed.version).max()
     };
-    for volume in &journaled.volumes {
-        let destroyed = layout.destroyed.iter().filter_map(|destroyed| {
-            let (name, _) = parse_volume(&destroyed.volume)?;
-            (has_name(volume, &name) && volume.created_version < destroyed.version).then_some(destroyed.version)
-        });
-        if let Some(changed_version) = destroyed.max() {
-            next.destroyed.push(Volume {
-                changed_version,
-                ..volume.clone()
+    journaled.retain(|volume| {
+        let listed_since = volume.adopted_version.unwrap_or(volume.created_version);
+        let version = destroyed_at(&volume.role, &volume.id).filter(|version| listed_since < *version);
+        next.destroyed.extend(version.map(|changed_version| Volume {
+            changed_version,
+            ..volume.clone()
+        }));
+        version.is_none()
+    });
+    for resource in &layout.resources {
+        let Some((name, bytes)) = parse_volume(resource) else {
+            continue;
+        };
+        let growth = layout.resources.iter();
+        let growth: Vec<_> = growth
+            .filter(|other| parse_growth(other).is_some_and(|(grown, _)| grown == name))
+            .collect();
+        let added = growth.iter().copied().filter_map(parse_growth);
+        let bytes = added.fold(bytes, |bytes, (_, added)| bytes.saturating_add(added));
+        let (role, id) = name;
+        let is_confirmed = layout
+            .created
+            .iter()
+            .any(|name| name.role == role && name.volume_id == id);
+        // Older masters confirm nothing.
+        let is_own = |volume: &Volume| volume.admission == layout.lineage && destroyed_at(&role, &id).is_none();
+        let adopt = || {
+            let mut candidates = unlisted.extract_if(.., |volume| {
+                volume.has_name(&role, &id) && (is_confirmed || is_own(volume))
             });
-        }
-    }
-    for (name, bytes) in layout.resources.iter().filter_map(parse_volume) {
-        let growth = layout.resources.iter().filter_map(parse_growth);
-        let growth = growth.filter(|(volume, _)| *volume == name);
-        let bytes = growth.fold(bytes, |bytes, (_, added)| bytes.saturating_add(added));
-        let existing = journaled.volumes.iter().find(|volume| has_name(volume, &name));
-        let existing = existing.filter(|existing| {
-            !next
-                .destroyed
-                .iter()
-                .any(|destroyed| has_name(destroyed, &name) && destroyed.created_version == existing.created_version)
+            Some(Volume {
+                adopted_version: Some(layout.version),
+                changed_version: layout.version,
+                ..candidates.next()?
+            })
+        };
+        let existing = journaled.extract_if(.., |volume| volume.has_name(&role, &id)).next();
+        let volume = existing.or_else(adopt).unwrap_or_else(|| Volume {
+            admission: layout.lineage,
+            created_version: layout.version,
+            changed_version: layout.version,
+            role,
+            id,
+            ..Volume::default()
         });
-        next.volumes.push(match existing {
-            Some(existing) if existing.bytes == bytes => existing.clone(),
-            Some(existing) => Volume {
-                bytes,
-                changed_version: layout.version,
-                ..existing.clone()
+        next.volumes.push(Volume {
+            changed_version: if volume.bytes == bytes {
+                volume.changed_version
+            } else {
+                layout.version
             },
-            None => Volume {
-                role: name.0,
-                id: name.1,
-                bytes,
-                admission: layout.lineage,
-                created_version: layout.version,
-                changed_version: layout.version,
-            },
+            bytes,
+            resources: [resource].into_iter().chain(growth).cloned().collect(),
+            was_created: volume.was_created || is_confirmed,
+            ..volume
         });
     }
+    unlisted.append(&mut journaled);
+    rename_duplicates(&next.volumes, unlisted);
     next
 }
 
@@ -156,6 +233,21 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
     volumes
         .destroyed
         .retain(|destroyed| !result.removed.contains(destroyed));
+    let created = result.desired.volumes.iter().filter(|volume| {
+        volume.was_created
+            || !result
+                .failures
+                .iter()
+                .any(|failure| volume.has_name(&failure.role, &failure.id))
+    });
+    for volume in &mut volumes.volumes {
+        volume.was_created |= created.clone().any(|created| created.is_same_data(volume));
+    }
+    let created = created.map(|volume| link::VolumeName {
+        role: volume.role.clone(),
+        volume_id: volume.id.clone(),
+    });
+    let created = created.collect();
     for failure in result.failures {
         let journaled = |stored: &VolumeFailure| {
             (&stored.role, &stored.id, stored.version) == (&failure.role, &failure.id, failure.version)
@@ -179,6 +271,7 @@ pub(super) fn handle_applied(core: &mut Core, result: VolumesApplied, effects: &
         lineage: result.desired.admission,
         version: result.desired.version,
         failures: failures.collect(),
+        created,
     };
     core.send_if_registered(agent_message::Body::LayoutApplied(applied), effects);
 }
@@ -303,7 +396,79 @@ mod tests {
                     version: *version,
                 })
                 .collect(),
+            created: Vec::new(),
         }
+    }
+
+    fn merge(journaled: Volumes, layout: &link::Layout) -> Volumes {
+        merge_layout(journaled, &mut Vec::new(), layout)
+    }
+
+    /// Returns a layout of another admission, which confirms its volumes.
+    fn adopting(version: u64, volumes: &[(&str, f64)], destroyed: &[(&str, u64)]) -> link::Layout {
+        let name = |(id, _): &(&str, f64)| link::VolumeName {
+            role: "web".into(),
+            volume_id: (*id).into(),
+        };
+        link::Layout {
+            lineage: 8,
+            created: volumes.iter().map(name).collect(),
+            ..layout(version, volumes, destroyed)
+        }
+    }
+
+    #[test]
+    fn an_adopted_volume_keeps_its_data_until_it_is_destroyed() {
+        let mut unlisted = Vec::new();
+        let first = merge(Volumes::default(), &layout(50, &[("a", 1.0), ("b", 2.0)], &[]));
+        let adopted = merge_layout(first.clone(), &mut unlisted, &adopting(1, &[("a", 1.0)], &[]));
+        assert!(adopted.volumes[0].is_same_data(&first.volumes[0]));
+        assert_eq!(shown(&unlisted), ["b@50:2"]);
+        let destroyed = merge_layout(adopted, &mut unlisted, &adopting(2, &[], &[("a", 2), ("b", 2)]));
+        assert_eq!(shown(&destroyed.destroyed), ["a@50:1"], "b was never listed");
+        assert_eq!(shown(&unlisted), ["b@50:2"]);
+    }
+
+    #[test]
+    fn the_volumes_of_an_older_agent_count_as_created_unless_that_failed() {
+        let mut journaled = merge(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 1.0)], &[]));
+        assert_eq!(migrate(journaled.clone()), journaled);
+        journaled.volumes.iter_mut().for_each(|volume| volume.resources.clear());
+        journaled.failures.push(VolumeFailure {
+            role: "web".into(),
+            id: "b".into(),
+            version: 1,
+            message: String::new(),
+        });
+        let migrated = migrate(journaled).volumes;
+        assert!(migrated[0].was_created && !migrated[1].was_created);
+    }
+
+    #[test]
+    fn a_confirmed_volume_that_the_agent_does_not_know_is_not_new() {
+        let unknown = merge(Volumes::default(), &adopting(1, &[("a", 1.0)], &[]));
+        assert!(unknown.volumes[0].was_created);
+        assert!(!merge(Volumes::default(), &layout(1, &[("a", 1.0)], &[])).volumes[0].was_created);
+    }
+
+    #[test]
+    fn a_new_volume_does_not_get_the_data_of_an_unlisted_one_which_is_renamed() {
+        let mut unlisted = Vec::new();
+        let first = merge(Volumes::default(), &layout(50, &[("a", 1.0)], &[]));
+        let mut create = adopting(1, &[("a", 2.0)], &[]);
+        create.created.clear();
+        let second = merge_layout(first.clone(), &mut unlisted, &create);
+        assert_eq!(shown(&second.volumes), ["a@1:2"]);
+        assert_eq!(shown(&unlisted), ["a.7-50@50:1"]);
+        let both = merge_layout(second, &mut unlisted, &adopting(2, &[("a", 2.0), ("a.7-50", 1.0)], &[]));
+        assert!(both.volumes[1].is_same_data(&first.volumes[0]) && unlisted.is_empty());
+    }
+
+    #[test]
+    fn without_its_journal_an_agent_finds_its_volumes_under_an_older_master_too() {
+        let mut unlisted = merge(Volumes::default(), &layout(1, &[("a", 1.0)], &[])).volumes;
+        let again = merge_layout(Volumes::default(), &mut unlisted, &layout(9, &[("a", 1.0)], &[]));
+        assert_eq!(shown(&again.volumes), ["a@1:1"]);
     }
 
     /// `v1@3:1048576`: the version that made each volume, and its size.
@@ -327,36 +492,37 @@ mod tests {
 
     #[test]
     fn a_labelled_reservation_grows_the_volume_of_its_role() {
-        let first = merge_layout(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
+        let first = merge(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
         let mut reserved = layout(2, &[("a", 1.0), ("b", 2.0)], &[]);
         let added = [("web", "a", 4.0), ("other", "b", 8.0), ("web", "unknown", 16.0)];
         reserved
             .resources
             .extend(added.map(|(role, id, size)| growth(role, id, size)));
-        let grown = merge_layout(first, &reserved);
+        let grown = merge(first, &reserved);
         assert_eq!(shown(&grown.volumes), ["a@1:5", "b@1:2"]);
-        let folded = merge_layout(grown.clone(), &layout(3, &[("a", 5.0), ("b", 2.0)], &[]));
-        assert_eq!(folded.volumes, grown.volumes);
+        let folded = merge(grown.clone(), &layout(3, &[("a", 5.0), ("b", 2.0)], &[]));
+        assert_eq!(shown(&folded.volumes), shown(&grown.volumes));
+        assert_eq!(folded.volumes[0].changed_version, 2);
     }
 
     #[test]
     fn only_what_the_master_destroys_and_the_agent_made_goes() {
-        let first = merge_layout(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
+        let first = merge(Volumes::default(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
         assert_eq!(shown(&first.volumes), ["a@1:1", "b@1:2"]);
-        let again = merge_layout(first.clone(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
+        let again = merge(first.clone(), &layout(1, &[("a", 1.0), ("b", 2.0)], &[]));
         assert_eq!(again, first, "the same layout changes nothing");
-        let silent = merge_layout(first.clone(), &layout(2, &[("a", 1.0)], &[]));
+        let silent = merge(first.clone(), &layout(2, &[("a", 1.0)], &[]));
         assert_eq!(shown(&silent.volumes), ["a@1:1"]);
         assert!(silent.destroyed.is_empty(), "nobody said that b is destroyed");
-        let grown = merge_layout(first.clone(), &layout(2, &[("a", 3.0)], &[("b", 2)]));
+        let grown = merge(first.clone(), &layout(2, &[("a", 3.0)], &[("b", 2)]));
         assert_eq!(
             (shown(&grown.volumes), shown(&grown.destroyed)),
             (vec!["a@1:3".into()], vec!["b@1:2".into()])
         );
-        let remade = merge_layout(first.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
+        let remade = merge(first.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
         assert_eq!(shown(&remade.volumes), ["a@1:1", "b@3:5"], "b is another one now");
         assert_eq!(shown(&remade.destroyed), ["b@1:2"]);
-        let told_again = merge_layout(remade.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
+        let told_again = merge(remade.clone(), &layout(3, &[("a", 1.0), ("b", 5.0)], &[("b", 3)]));
         assert_eq!(told_again, remade, "the new b is not the one that is destroyed");
     }
 }

@@ -6,7 +6,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_proto::internal::link::{AgentMessage, Conditions, agent_message};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::LaunchRequest;
@@ -24,21 +23,20 @@ pub(super) type Launch = (Box<LaunchRequest>, oneshot::Receiver<()>);
 /// The state of the disk, and the launches that wait for free space.
 #[derive(Default)]
 pub(super) struct FullDisk {
-    /// `None` if the disk has never been full.
-    is_full: Option<bool>,
+    is_full: bool,
     waiting: Vec<Launch>,
 }
 
 impl FullDisk {
     /// Records a change, and returns the launches that may start now.
     pub(super) fn set(&mut self, is_full: bool) -> Vec<Launch> {
-        self.is_full = Some(is_full);
+        self.is_full = is_full;
         self.waiting.extract_if(.., |_| !is_full).collect()
     }
 
     /// Returns the launch if it may start now. If the disk is full, queues the launch and returns `None`.
     pub(super) fn admit(&mut self, launch: Launch) -> Option<Launch> {
-        if self.is_full != Some(true) {
+        if !self.is_full {
             return Some(launch);
         }
         self.waiting.push(launch);
@@ -52,11 +50,8 @@ impl FullDisk {
         self.waiting.len() < before
     }
 
-    /// Returns the report for the master, unless the disk has never been full.
-    pub(super) fn report(&self) -> Option<AgentMessage> {
-        let disk_full = Some(self.is_full?);
-        let body = Some(agent_message::Body::Conditions(Conditions { disk_full }));
-        Some(AgentMessage { body })
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full
     }
 }
 

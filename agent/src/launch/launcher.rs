@@ -49,7 +49,7 @@ pub(crate) struct Launcher {
     pub(crate) disk: Disk,
     /// Serializes the creation of the directories of pods (groups of containers).
     pub(crate) pod_lock: Mutex<()>,
-    pub(crate) persistent: PersistentVolumes,
+    pub(crate) persistent: Arc<PersistentVolumes>,
     pub(crate) networks: Networks,
     pub(crate) dns: Option<TaskDns>,
     pub(crate) endpoint: Endpoint,
@@ -175,7 +175,7 @@ impl Launcher {
         let mut spec = self.container_spec(request.into())?;
         spec.resolv_conf = self.resolv_conf(&spec)?;
         for mount in &request.volumes {
-            let volume = self.persistent.mount(&self.layout, mount, &spec)?;
+            let volume = self.persistent.mount(mount, &spec)?;
             spec.volumes.push(volume);
         }
         self.join_pod(request, &spec)?;

@@ -1,21 +1,24 @@
 //! Persistent volumes on disk: creation, resizing, mounting and removal.
 //!
-//! A volume's path includes a version number that the master assigned when it created the volume. A recreated volume
-//! can therefore never get the data of an earlier one, even after state was lost. Volume directories that are not in
-//! the agent's journal are logged at startup and left alone.
+//! A volume is created only once. If its data is missing later, the volume is *lost*: its launches fail, and the agent
+//! reports it. A volume's path includes the version of the layout that created it, so a new volume never gets the data
+//! of a destroyed one.
 //!
 //! A volume stays mounted from the launch of a container that uses it until that container exits. If it cannot grow
 //! while it is mounted, the growth is *pending*: the volume keeps its size, and the next launch tries again.
 
-use std::collections::{BTreeSet, HashMap};
-use std::fs::File;
+mod discovery;
+mod integrity;
+mod lease;
+mod ownership;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use proffer_errors::with_causes;
-use rustix::fs::Mode;
+use proffer_proto::internal::link::{Problem, problem};
 
 use crate::container::containerizer;
 use crate::core::{LaunchFailure, VolumeMount};
@@ -24,46 +27,92 @@ use crate::launch::task_volumes;
 use crate::spec::{ContainerId, ContainerSpec, VolumeSource};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::checkpoint::record::{Volume, VolumeFailure, Volumes};
-use crate::storage::disk::{BackEndChoice, Disk};
-
-/// The mode of a volume that is mounted by a task without an image.
-const MODE: u32 = 0o750;
-/// The mode of a new volume before its first use. A volume's parent directory also gets this mode once a container with
-/// an image has used the volume.
-const ROOT_ONLY: u32 = 0o700;
+use crate::storage::disk::{self, BackEndChoice, Disk};
+use crate::storage::volume_catalog::Catalog;
+use integrity::{Loss, Observation};
+pub(crate) use lease::{LeaseError, Purpose, VolumeAccess, VolumeLease};
 
 #[derive(Debug)]
 pub(crate) struct PersistentVolumes {
+    layout: Layout,
     disk: Disk,
-    /// Each volume's latest requested size, as (`changed_version`, bytes). The lock serializes changes.
-    change_lock: Mutex<HashMap<PathBuf, (u64, u64)>>,
-    /// The volumes of the containers that run or are being launched.
-    in_use: Mutex<Vec<(ContainerId, PathBuf)>>,
+    /// Locked during every change on disk, and before `state`.
+    store: Mutex<Store>,
+    /// Never locked during I/O, because the event loop uses it.
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct Store {
+    catalog: Catalog,
+    /// Each volume's latest requested size, as (`changed_version`, bytes).
+    sizes: HashMap<PathBuf, (u64, u64)>,
+    /// True once the agent has left the cluster. A layout that is still queued must not mount anything.
+    has_left: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The volumes of the latest layout.
+    listed: Vec<Volume>,
+    users: Vec<(User, PathBuf)>,
+    /// The volumes whose container has exited since their last inspection.
+    released: HashSet<PathBuf>,
+    lost: BTreeMap<PathBuf, (Volume, Loss)>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum User {
+    /// A container that runs or is being launched.
+    Container(ContainerId),
+    Lease,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("{0}; `proffer status` lists the remedies")]
+    Lost(Loss),
+    #[error("an export or an import is in progress")]
+    Leased,
+    /// The volume is intact, with its previous size.
+    #[error("growth is pending until the next launch with the volume: {0}")]
+    GrowthPending(io::Error),
+    #[error("failed to create or resize {}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
 }
 
 impl PersistentVolumes {
-    /// Chooses the quota back end, and logs unknown volumes.
-    pub(crate) fn open(layout: &Layout, choice: BackEndChoice, journaled: Option<&Volumes>) -> io::Result<Self> {
+    /// Chooses the quota back end. Also returns the volumes in the work directory that the journal lacks.
+    pub(crate) fn open(
+        layout: &Layout,
+        choice: BackEndChoice,
+        journaled: Option<&Volumes>,
+    ) -> io::Result<(Self, Vec<Volume>)> {
         let disk = Disk::open_for_volumes(&layout.volumes(), layout.volume_images(), choice)?;
-        let journaled = journaled
-            .iter()
-            .flat_map(|journaled| journaled.volumes.iter().chain(&journaled.destroyed));
-        let journaled: BTreeSet<PathBuf> = journaled
-            .filter_map(|volume| volume_path(layout, volume).ok())
+        let catalog = Catalog::open(layout.volume_catalog())?;
+        let journaled = journaled.iter();
+        let journaled: Vec<&Volume> = journaled
+            .flat_map(|lists| lists.volumes.iter().chain(&lists.destroyed))
             .collect();
-        for path in list_volumes(&layout.volumes())? {
-            if !journaled.contains(&path) {
-                tracing::warn!(
-                    path = %path.display(),
-                    "found a persistent volume on disk that is not in the agent's journal; its data is kept"
-                );
-            }
+        let found = discovery::find(layout, &catalog, &journaled)?;
+        for volume in &found {
+            tracing::warn!(
+                role = volume.role,
+                volume_id = volume.id,
+                "found a persistent volume on disk that is not in the agent's journal; its data is kept"
+            );
         }
-        Ok(PersistentVolumes {
+        let volumes = PersistentVolumes {
+            layout: layout.clone(),
             disk,
-            change_lock: Mutex::default(),
-            in_use: Mutex::default(),
-        })
+            store: Mutex::new(Store {
+                catalog,
+                sizes: HashMap::new(),
+                has_left: false,
+            }),
+            state: Mutex::default(),
+        };
+        Ok((volumes, found))
     }
 
     pub(crate) fn disk(&self) -> &Disk {
@@ -71,38 +120,162 @@ impl PersistentVolumes {
     }
 
     /// Records the volumes of a container that outlived the previous agent process.
-    pub(crate) fn recover(&self, layout: &Layout, container: &ContainerId, volumes: &[Volume]) {
-        let paths = volumes.iter().filter_map(|volume| volume_path(layout, volume).ok());
-        self.in_use.lock().extend(paths.map(|path| (container.clone(), path)));
+    pub(crate) fn recover(&self, container: &ContainerId, volumes: &[Volume]) {
+        let paths = volumes.iter().filter_map(|volume| self.path(volume).ok());
+        let users = paths.map(|path| (User::Container(container.clone()), path));
+        self.state.lock().users.extend(users);
     }
 
     /// Records that a container has exited, or has failed to launch.
     pub(crate) fn release(&self, container: &ContainerId) {
-        self.in_use.lock().retain(|(user, _)| user != container);
+        let State { users, released, .. } = &mut *self.state.lock();
+        let used = users.extract_if(.., |(user, _)| matches!(user, User::Container(id) if id == container));
+        released.extend(used.map(|(_, path)| path));
     }
 
-    /// Creates a volume if it is missing, and sets its limit. `user` is a container that is about to mount it.
-    fn ensure(&self, path: &Path, volume: &Volume, user: Option<&ContainerId>) -> io::Result<()> {
-        let mut sizes = self.change_lock.lock();
+    /// Returns the lost volumes. Does not block.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let state = self.state.lock();
+        let lost = state.lost.iter();
+        let lost = lost.filter(|(path, _)| !state.users.iter().any(|used| used.0 == User::Lease && used.1 == **path));
+        let problems = lost.map(|(_, (volume, loss))| Problem {
+            kind: Some(problem::Kind::VolumeLost.into()),
+            detail: Some(loss.to_string()),
+            volume: volume.to_resources().into_iter().next(),
+        });
+        problems.collect()
+    }
+
+    /// Compares all volumes with the catalog.
+    pub(crate) fn inspect_all(&self) {
+        let mut store = self.store.lock();
+        let listed = self.state.lock().listed.clone();
+        for (volume, path) in listed
+            .iter()
+            .filter_map(|volume| Some((volume, self.path(volume).ok()?)))
+        {
+            let inspected = self.inspect(&mut store, &path, volume);
+            // Only the next mount shows whether an image was repaired.
+            let was_unmountable = matches!(self.state.lock().lost.get(&path), Some((_, Loss::Unmountable { .. })));
+            if inspected.is_err() || !was_unmountable {
+                self.set_loss(&path, volume, inspected.err());
+            }
+        }
+        if let Err(error) = store.catalog.sync() {
+            tracing::debug!(%error, "failed to write the volume catalog");
+        }
+    }
+
+    /// Inspects the volumes if a container has released one, so that later changes are not attributed to it.
+    pub(crate) fn inspect_released(&self) {
+        if !self.state.lock().released.is_empty() {
+            self.inspect_all();
+        }
+    }
+
+    /// Compares a volume with its catalog entry, and updates that in memory.
+    fn inspect(&self, store: &mut Store, path: &Path, volume: &Volume) -> Result<Observation, Loss> {
+        let mut state = self.state.lock();
+        let is_used = state
+            .users
+            .iter()
+            .any(|(user, used)| *user != User::Lease && used == path);
+        let was_used = state.released.remove(path) || is_used;
+        drop(state);
+        let (observation, entry) = (Observation::of(&self.layout, path), store.catalog.get(volume));
+        let next = observation.compare(volume, entry, was_used, self.disk.name() == Some("image"))?;
+        if let Some(next) = next.filter(|next| entry != Some(next))
+            && observation.sync().is_ok()
+        {
+            store.catalog.put(next);
+        }
+        Ok(observation)
+    }
+
+    fn set_loss(&self, path: &Path, volume: &Volume, loss: Option<Loss>) {
+        let (role, volume_id) = (&volume.role, &volume.id);
+        if !self.is_listed(volume) {
+            return;
+        }
+        let mut state = self.state.lock();
+        match (state.lost.remove(path), &loss) {
+            (None, Some(Loss::PartialImport)) | (Some((_, Loss::PartialImport)), None) => {}
+            (None, Some(loss)) => tracing::error!(role, volume_id, %loss, "a persistent volume is lost"),
+            (Some(_), None) => tracing::warn!(role, volume_id, "a lost persistent volume is back"),
+            _ => {}
+        }
+        state
+            .lost
+            .extend(loss.map(|loss| (path.to_owned(), (volume.clone(), loss))));
+    }
+
+    /// Mounts a volume, creates it if it is new, and sets its limit. `user` is a container that is about to use it.
+    fn ensure(&self, path: &Path, volume: &Volume, user: Option<&ContainerId>) -> Result<(), Failure> {
+        let mut store = self.store.lock();
+        if store.has_left {
+            return Ok(());
+        }
+        let result = self.mount_and_inspect(&mut store, path, volume);
+        if let Err(error) = store.catalog.sync() {
+            tracing::warn!(%error, "failed to write the volume catalog; will retry");
+        }
+        if let Err(Failure::Lost(loss)) = &result {
+            self.set_loss(path, volume, Some(loss.clone()));
+            return result;
+        }
+        self.set_loss(path, volume, None);
+        if let Some(user) = user {
+            let users = &mut self.state.lock().users;
+            if users.iter().any(|(user, used)| *user == User::Lease && used == path) {
+                return Err(Failure::Leased);
+            }
+            users.push((User::Container(user.clone()), path.to_owned()));
+        }
+        result
+    }
+
+    fn mount_and_inspect(&self, store: &mut Store, path: &Path, volume: &Volume) -> Result<(), Failure> {
         // A slow launch may still carry an old size, and must not undo a later resize.
-        let newest = sizes.entry(path.to_owned()).or_default();
+        let newest = store.sizes.entry(path.to_owned()).or_default();
         *newest = (volume.changed_version, volume.bytes).max(*newest);
         let bytes = newest.1;
-        let mut in_use = self.in_use.lock();
-        let is_in_use = in_use.iter().any(|(_, used)| used == path);
-        in_use.extend(user.map(|user| (user.clone(), path.to_owned())));
-        drop(in_use);
-        if is_in_use && path.exists() {
-            return self.disk.resize_online(path, bytes);
+        let before = self.inspect(store, path, volume).map_err(Failure::Lost)?;
+        let is_in_use = self.state.lock().users.iter().any(|(_, used)| used == path);
+        let resized = match is_in_use && before.has_files.is_some() {
+            true => self.disk.resize_online(path, bytes),
+            false => self.create_or_resize(path, bytes),
+        };
+        // The files of an image are visible only now.
+        let after = self.inspect(store, path, volume).map_err(Failure::Lost)?;
+        resized.map_err(|error| match error.kind() {
+            _ if before.has_image && !after.is_mounted => Failure::Lost(Loss::Unmountable {
+                image: after.image,
+                cause: error.to_string(),
+            }),
+            // A disk image reports its usage only while it is mounted.
+            io::ErrorKind::StorageFull | io::ErrorKind::ResourceBusy if matches!(self.disk.used(path), Ok(Some(_))) => {
+                Failure::GrowthPending(error)
+            }
+            _ => Failure::Io {
+                path: path.to_owned(),
+                error,
+            },
+        })
+    }
+
+    fn create_or_resize(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        if !path.exists() && Observation::of(&self.layout, path).has_image {
+            // The image needs its mount point, whichever back end creates new volumes.
+            disk::create_plain(path)?;
         }
-        let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        created.and_then(|()| self.disk.ensure(path, bytes))
+        self.disk.ensure(path, bytes)
     }
 
     /// Preallocates the disk images of volumes that an older agent or a full disk left sparse.
-    pub(crate) fn reserve_all(&self, layout: &Layout) {
-        let _guard = self.change_lock.lock();
-        for path in list_volumes(&layout.volumes()).unwrap_or_default() {
+    pub(crate) fn reserve_all(&self) {
+        let _store = self.store.lock();
+        for path in discovery::list(&self.layout.volumes()).unwrap_or_default() {
             if let Err(error) = self.disk.reserve(&path) {
                 tracing::debug!(path = %path.display(), %error, "failed to preallocate a volume");
             }
@@ -110,30 +283,35 @@ impl PersistentVolumes {
     }
 
     /// Removes a volume and its data.
-    fn remove(&self, layout: &Layout, volume: &Volume) -> Result<(), String> {
-        let path = volume_path(layout, volume)?;
-        match self.disk.remove(&path) {
+    fn remove(&self, volume: &Volume) -> Result<(), String> {
+        let path = self.path(volume)?;
+        let describe = |error: io::Error| {
+            let path = path.display();
+            format!("the volume was destroyed, but its data could not be removed from {path}: {error}")
+        };
+        match self.disk.remove_volume(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.exists() => {}
-            result => result.map_err(|error| {
-                let volume_path = path.display();
-                format!("the volume was destroyed, but its data could not be removed from {volume_path}: {error}")
-            })?,
+            result => result.map_err(describe)?,
         }
+        let mut store = self.store.lock();
+        store.sizes.remove(&path);
         // Removes the volume's parent directories if they are empty.
-        let mut sizes = self.change_lock.lock();
-        sizes.remove(&path);
         for parent in path.ancestors().skip(1).take(2) {
             if std::fs::remove_dir(parent).is_err() {
                 break;
             }
         }
-        Ok(())
+        // Otherwise the volume could return after a power loss, and be adopted.
+        Observation::of(&self.layout, &path).sync().map_err(describe)?;
+        store.catalog.remove(volume);
+        store.catalog.sync().map_err(describe)
     }
 
     /// Unmounts all volumes and keeps their data, after the agent has left the cluster.
-    pub(crate) fn release_mounts(&self, layout: &Layout) {
-        let _guard = self.change_lock.lock();
-        for path in list_volumes(&layout.volumes()).unwrap_or_default() {
+    pub(crate) fn release_mounts(&self) {
+        let mut store = self.store.lock();
+        store.has_left = true;
+        for path in discovery::list(&self.layout.volumes()).unwrap_or_default() {
             if let Err(error) = self.disk.release_mounts(&path) {
                 tracing::warn!(path = %path.display(), %error, "failed to unmount a volume");
             }
@@ -143,7 +321,6 @@ impl PersistentVolumes {
     /// Prepares a volume for a container, with the owner and mode that its task needs.
     pub(crate) fn mount(
         &self,
-        layout: &Layout,
         mount: &VolumeMount,
         spec: &ContainerSpec,
     ) -> Result<containerizer::Volume, LaunchFailure> {
@@ -155,14 +332,14 @@ impl PersistentVolumes {
                 target.display()
             )));
         }
-        let path = volume_path(layout, &mount.volume).map_err(failed)?;
+        let path = self.path(&mount.volume).map_err(failed)?;
         match self.ensure(&path, &mount.volume, Some(&spec.id)) {
-            Err(error) if is_growth_pending(&self.disk, &path, &error) => {
+            Err(Failure::GrowthPending(error)) => {
                 tracing::warn!(path = %path.display(), %error, "failed to grow a volume; using its previous size");
             }
-            created => created.map_err(|error| failed(creation_error(&path, &error)))?,
+            ensured => ensured.map_err(|failure| failed(failure.to_string()))?,
         }
-        let owner_set = set_owner(&path, &target, spec);
+        let owner_set = ownership::set_owner(&path, &target, spec);
         owner_set.map_err(|error| failed(format!("failed to set the owner of {}: {error}", path.display())))?;
         Ok(containerizer::Volume {
             source: VolumeSource::Persistent { path },
@@ -172,44 +349,40 @@ impl PersistentVolumes {
     }
 
     /// Creates and resizes the `desired` volumes. Returns the failures.
-    pub(crate) fn create_all(&self, layout: &Layout, desired: &Volumes) -> Vec<VolumeFailure> {
-        let created = desired.volumes.iter().filter_map(|volume| {
-            let message = match volume_path(layout, volume) {
-                Ok(path) => {
-                    let error = self.ensure(&path, volume, None).err()?;
-                    if is_growth_pending(&self.disk, &path, &error) {
-                        tracing::warn!(
-                            role = volume.role, volume_id = volume.id, %error,
-                            "failed to grow a volume; will retry at the next launch that uses it"
-                        );
-                        let message = format!("growth is pending until the next launch with the volume: {error}");
-                        return Some(failure(volume, message));
-                    }
-                    creation_error(&path, &error)
+    pub(crate) fn create_all(&self, desired: &Volumes) -> Vec<VolumeFailure> {
+        {
+            let (_store, mut state) = (self.store.lock(), self.state.lock());
+            let paths: HashSet<PathBuf> = desired.volumes.iter().flat_map(|volume| self.path(volume)).collect();
+            state.lost.retain(|path, _| paths.contains(path));
+            state.released.retain(|path| paths.contains(path));
+            state.listed.clone_from(&desired.volumes);
+        }
+        let failures = desired.volumes.iter().filter_map(|volume| {
+            let (role, volume_id) = (&volume.role, &volume.id);
+            let message = match self.path(volume).map(|path| self.ensure(&path, volume, None)) {
+                Ok(Ok(())) => return None,
+                Ok(Err(lost @ Failure::Lost(_))) => return Some(failure(volume, lost.to_string())),
+                Ok(Err(pending @ Failure::GrowthPending(_))) => {
+                    tracing::warn!(
+                        role, volume_id, error = %pending,
+                        "failed to grow a volume; will retry at the next launch that uses it"
+                    );
+                    return Some(failure(volume, pending.to_string()));
                 }
+                Ok(Err(other)) => other.to_string(),
                 Err(message) => message,
             };
-            tracing::error!(
-                role = volume.role,
-                volume_id = volume.id,
-                message,
-                "failed to create or resize a volume"
-            );
+            tracing::error!(role, volume_id, message, "failed to create or resize a volume");
             Some(failure(volume, message))
         });
-        created.collect()
+        failures.collect()
     }
 
     /// Removes the data of the volumes in `desired.destroyed`, and returns the volumes that are gone.
-    pub(crate) fn remove_all(
-        &self,
-        layout: &Layout,
-        desired: &Volumes,
-        failures: &mut Vec<VolumeFailure>,
-    ) -> Vec<Volume> {
+    pub(crate) fn remove_all(&self, desired: &Volumes, failures: &mut Vec<VolumeFailure>) -> Vec<Volume> {
         let mut removed = Vec::new();
         for volume in &desired.destroyed {
-            match self.remove(layout, volume) {
+            match self.remove(volume) {
                 Ok(()) => removed.push(volume.clone()),
                 Err(message) => {
                     tracing::error!(
@@ -224,17 +397,18 @@ impl PersistentVolumes {
         }
         removed
     }
-}
 
-/// Returns true if the error has left the volume intact, with its previous size.
-fn is_growth_pending(disk: &Disk, path: &Path, error: &io::Error) -> bool {
-    let is_refusal = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::ResourceBusy);
-    // A disk image reports its usage only while it is mounted.
-    is_refusal && matches!(disk.used(path), Ok(Some(_)))
-}
+    fn is_listed(&self, volume: &Volume) -> bool {
+        self.state
+            .lock()
+            .listed
+            .iter()
+            .any(|listed| listed.is_same_data(volume))
+    }
 
-fn creation_error(path: &Path, error: &io::Error) -> String {
-    format!("failed to create or resize {}: {error}", path.display())
+    fn path(&self, volume: &Volume) -> Result<PathBuf, String> {
+        self.layout.volume(volume).map_err(|error| with_causes(&error))
+    }
 }
 
 fn failure(volume: &Volume, message: String) -> VolumeFailure {
@@ -244,89 +418,4 @@ fn failure(volume: &Volume, message: String) -> VolumeFailure {
         version: volume.changed_version,
         message,
     }
-}
-
-fn volume_path(layout: &Layout, volume: &Volume) -> Result<PathBuf, String> {
-    let path = layout.volume(&volume.role, &volume.id, volume.admission, volume.created_version);
-    path.map_err(|error| with_causes(&error))
-}
-
-/// Sets the owner and mode of a new volume, or of one that the task could not use otherwise. Otherwise it keeps the
-/// task's own changes and writes nothing, because the disk may be full.
-///
-/// The IDs on disk are those that the program sees, so a service can switch between running with and without an image.
-fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
-    let directory = File::open(path)?;
-    let status = directory.metadata()?;
-    let (owner, mode) = ((status.uid(), status.gid()), status.mode() & 0o7777);
-    let used_by_image = spec.image.is_some() && make_parent_private(path)?;
-    let is_default = match mode {
-        ROOT_ONLY => std::fs::read_dir(path)?.next().is_none(),
-        MODE => !used_by_image,
-        _ => false,
-    };
-    let is_new = is_default && owner == (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-    let is_usable = match spec.ids() {
-        Some(ids) if spec.is_image_root() => owner.0 < ids.count && owner.1 < ids.count,
-        _ => owner.0 == spec.owner_in_container().0,
-    };
-    if is_usable && !is_new {
-        return Ok(());
-    }
-    let (new_owner, new_mode) = initial_access(target, spec)?;
-    if new_owner != owner && rustix::process::geteuid().is_root() {
-        std::os::unix::fs::fchown(&directory, Some(new_owner.0), Some(new_owner.1))?;
-    }
-    if new_mode != mode && (is_new || spec.image.is_none()) {
-        rustix::fs::fchmod(&directory, Mode::from_raw_mode(new_mode))?;
-    }
-    Ok(())
-}
-
-/// Returns the owner and mode of a new volume: those of the container image's directory at the mount point. If the task
-/// cannot chown, its user becomes the owner.
-fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32), u32)> {
-    let Some(image) = &spec.image else {
-        return Ok((spec.owner_in_container(), MODE));
-    };
-    let covered = image
-        .upper(&spec.sandbox)
-        .metadata(&spec.sandbox_in_container().join(target))?;
-    Ok(match covered.filter(std::fs::Metadata::is_dir) {
-        Some(covered) if spec.is_image_root() => {
-            let owner = (image.id_in_image(covered.uid()), image.id_in_image(covered.gid()));
-            (owner, covered.mode() & 0o7777)
-        }
-        Some(covered) => (spec.owner_in_container(), covered.mode() & 0o7777 | 0o700),
-        None => (spec.owner_in_container(), 0o755),
-    })
-}
-
-/// Makes the volume's parent directory root-only, which keeps the host's users out whatever mode the volume has.
-/// Returns true if the parent was root-only already.
-fn make_parent_private(volume: &Path) -> io::Result<bool> {
-    let parent = volume.parent().ok_or(io::ErrorKind::NotFound)?;
-    let was_private = std::fs::metadata(parent)?.mode() & 0o777 == ROOT_ONLY;
-    if !was_private {
-        rustix::fs::chmod(parent, Mode::from_raw_mode(ROOT_ONLY))?;
-    }
-    Ok(was_private)
-}
-
-/// Lists the directories of all volumes.
-fn list_volumes(volumes: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut level = vec![volumes.to_owned()];
-    for _ in 0..3 {
-        let mut next = Vec::new();
-        for directory in level {
-            for entry in std::fs::read_dir(directory)? {
-                let entry = entry?;
-                if entry.file_type()?.is_dir() {
-                    next.push(entry.path());
-                }
-            }
-        }
-        level = next;
-    }
-    Ok(level)
 }

@@ -1,4 +1,5 @@
-//! Housekeeping: garbage collection of sandboxes and images, and scans of directories without a kernel quota.
+//! Housekeeping: garbage collection of sandboxes and images, scans of directories without a kernel quota, and
+//! inspections of persistent volumes.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ use crate::storage::disk::du::{self, INTERVAL};
 use crate::storage::sandbox::gc;
 
 const GC_INTERVAL: Duration = Duration::from_secs(60);
+const VOLUME_INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a disk scan lasts this many times as long as the scan, which bounds the share of time spent
 /// scanning.
 const SCAN_PAUSE_FACTOR: u32 = 10;
@@ -103,7 +105,7 @@ fn log_disk_state(work_dir: &Path, is_full: bool) {
 
 /// Removes old images and sandboxes, and returns the fraction of the disk that was used before.
 fn collect(launcher: &Launcher, sandboxes: &SandboxCollector) -> Option<f64> {
-    launcher.persistent.reserve_all(&launcher.layout);
+    launcher.persistent.reserve_all();
     let measured = gc::used_fraction(launcher.layout.work_dir()).ok();
     // A disk that cannot be measured counts as empty, so that nothing is removed early.
     let used = measured.unwrap_or(0.0);
@@ -115,6 +117,15 @@ fn collect(launcher: &Launcher, sandboxes: &SandboxCollector) -> Option<f64> {
     }
     sandboxes.remove(used, &|| false)?;
     measured
+}
+
+/// Periodically looks for lost persistent volumes, and for those that are back.
+pub(crate) async fn inspect_volumes(launcher: Arc<Launcher>) {
+    loop {
+        tokio::time::sleep(VOLUME_INSPECTION_INTERVAL).await;
+        let volumes = Arc::clone(&launcher.persistent);
+        let _ = tokio::task::spawn_blocking(move || volumes.inspect_all()).await;
+    }
 }
 
 /// Periodically scans the sandboxes and volumes that have no kernel quota.
@@ -187,10 +198,7 @@ fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
         let volumes = core
             .volumes_of(&task.info.resources)
             .into_iter()
-            .filter_map(move |volume| {
-                let path = layout.volume(&volume.role, &volume.id, volume.admission, volume.created_version);
-                Some(limited(true, path.ok()?, volume.bytes))
-            });
+            .filter_map(move |volume| Some(limited(true, layout.volume(&volume).ok()?, volume.bytes)));
         sandbox.into_iter().chain(volumes).collect::<Vec<_>>()
     });
     let executors = core.executors().filter_map(|(name, executor)| {

@@ -570,7 +570,7 @@ async fn a_persistent_volume_moves_into_an_image_and_back() -> anyhow::Result<()
         lineage: 1,
         version: 1,
         resources: vec![persistent("data")],
-        destroyed: Vec::new(),
+        ..Default::default()
     };
     master.lay_out(layout).await?;
     let task = |id: &str, path: &str, command: &str| {

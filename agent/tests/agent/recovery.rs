@@ -219,6 +219,7 @@ async fn the_journal_of_an_older_release_is_taken_over() -> anyhow::Result<()> {
     }
     let fixtures = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let mut recorded: Vec<_> = std::fs::read_dir(fixtures)?.collect::<Result<_, _>>()?;
+    recorded.retain(|entry| entry.path().is_file());
     recorded.sort_by_key(std::fs::DirEntry::path);
     ensure!(!recorded.is_empty(), "no journal was recorded");
     for fixture in recorded {

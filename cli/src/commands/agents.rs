@@ -112,6 +112,17 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
         AgentsCommand::Gone(_) => operator.mark_agent_gone(id.clone()).await,
     };
     result.or_fail(&cluster)?;
+    if matches!(command, AgentsCommand::Drain { .. }) {
+        let resources = registered(&agents, &id)
+            .into_iter()
+            .flat_map(|agent| &agent.total_resources);
+        if let Some(volumes) = abbreviated_list(resources.filter_map(proffer_sdk::operations::volume_id)) {
+            eprintln!(
+                "persistent volumes stay on the agent, and `proffer service move NAME.INDEX --to AGENT` moves those of \
+                 an instance: {volumes}"
+            );
+        }
+    }
     match command {
         AgentsCommand::Drain { .. } if is_unreachable => {
             eprintln!(

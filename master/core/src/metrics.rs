@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_proto::internal::link::problem;
 use proffer_proto::v1::{AgentId, FrameworkId, TaskState};
 
 use crate::calls::LeaderState;
@@ -30,6 +31,8 @@ pub struct ClusterMetrics {
     pub at: Timestamp,
     /// Agents that do not respond but are not yet unreachable, and since when.
     pub unresponsive: Vec<(AgentId, Timestamp)>,
+    /// The number of problems of agents and their volumes, by kind.
+    pub agent_problems: BTreeMap<problem::Kind, u64>,
     pub frameworks: FrameworkCounts,
     /// The frameworks counted in [`FrameworkCounts::throttled`].
     pub throttled: Vec<FrameworkId>,
@@ -129,6 +132,9 @@ impl PendingMetrics {
                 .unresponsive
                 .extend(unresponsive_since.map(|since| (agent.id.clone(), since)));
             metrics.agents.disk_full += u64::from(agent.disk_full);
+            for problem in agent.problems(metrics.at) {
+                *metrics.agent_problems.entry(problem.kind()).or_default() += 1;
+            }
             if !matches!(agent.phase, Phase::Unreachable { .. }) {
                 add(
                     &mut metrics.capacity,

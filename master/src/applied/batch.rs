@@ -93,6 +93,7 @@ impl<'a> Batch<'a> {
                 standing: None,
                 layout: None,
                 credential: admit.credential.clone(),
+                start: admit.start,
             };
             self.put(keys::agent(id), &agent);
         }
@@ -113,6 +114,7 @@ impl<'a> Batch<'a> {
         let mut old = None;
         self.modify_agent(id, |agent| {
             agent.info = update.agent.clone();
+            agent.start = update.start.or(agent.start);
             if update.credential.is_some() && update.credential != agent.credential {
                 old = std::mem::replace(&mut agent.credential, update.credential.clone());
             }

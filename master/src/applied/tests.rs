@@ -73,10 +73,12 @@ fn change(kind: u8, number: u8, at_ms: i64) -> Change {
             agent: agent(number, "first"),
             at_ms,
             credential: (kind == 11).then(|| format!("c{number}")),
+            start: (kind == 11).then_some(1),
         }),
         1 => Body::UpdateAgent(UpdateAgent {
             agent: agent(number, "second"),
             credential: (at_ms % 2 == 0).then(|| format!("c{}", at_ms % 8)),
+            start: (at_ms % 3 == 0).then_some(at_ms as u64),
         }),
         2 => Body::MarkUnreachable(MarkUnreachable { agent_id, at_ms }),
         3 => Body::MarkReachable(MarkReachable { agent_id }),

@@ -164,10 +164,8 @@ mod tests {
                 ..Default::default()
             },
             admitted_ms: 7,
-            standing: None,
-            layout: None,
             credential: Some("c1".to_owned()),
-            unreachable_ms: None,
+            ..wire::Agent::default()
         };
         let entry = |namespace: &str, key: usize| wire::StateEntry {
             namespace: namespace.to_owned(),

@@ -1059,18 +1059,19 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "call", Message(188), Inline),
     ]),
     layout("proffer.link.v1.AgentMessage", true, &[
-        field(1, "register", Message(250), Inline),
-        field(2, "status_update", Message(253), Inline),
+        field(1, "register", Message(251), Inline),
+        field(2, "status_update", Message(255), Inline),
         field(3, "executor_message", Message(246), Inline),
         field(4, "executor_exited", Message(245), Inline),
         field(5, "pong", Message(249), Inline),
-        field(6, "unregister", Message(254), Inline),
-        field(7, "resources", Message(251), Inline),
+        field(6, "unregister", Message(258), Inline),
+        field(7, "resources", Message(252), Inline),
         field(8, "freed", Message(247), Inline),
         field(9, "layout_applied", Message(248), Inline),
         field(10, "conditions", Message(244), Inline),
     ]),
     layout("proffer.link.v1.Conditions", false, &[
+        field(2, "problems", Message(250), List(size_of::<crate::internal::proffer::link::v1::Problem>())),
     ]),
     layout("proffer.link.v1.ExecutorExited", false, &[
         field(1, "framework_id", Message(38), Inline),
@@ -1086,10 +1087,15 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "task_id", Message(101), Inline),
     ]),
     layout("proffer.link.v1.LayoutApplied", false, &[
-        field(3, "failures", Message(256), List(size_of::<crate::internal::proffer::link::v1::VolumeFailure>())),
+        field(3, "failures", Message(260), List(size_of::<crate::internal::proffer::link::v1::VolumeFailure>())),
+        field(4, "created", Message(261), List(size_of::<crate::internal::proffer::link::v1::VolumeName>())),
     ]),
     layout("proffer.link.v1.Pong", false, &[
-        field(2, "usage", Message(255), Inline),
+        field(2, "usage", Message(259), Inline),
+    ]),
+    layout("proffer.link.v1.Problem", false, &[
+        field(2, "detail", Text, Inline),
+        field(3, "volume", Message(82), Inline),
     ]),
     layout("proffer.link.v1.Register", false, &[
         field(2, "agent", Message(2), Inline),
@@ -1099,6 +1105,8 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(6, "frameworks", Message(39), List(size_of::<crate::mesos::v1::FrameworkInfo>())),
         field(7, "executors", Message(36), List(size_of::<crate::mesos::v1::ExecutorInfo>())),
         field(8, "boot_id", Text, Inline),
+        field(9, "starts", Message(254), Inline),
+        field(10, "volumes", Message(257), Inline),
     ]),
     layout("proffer.link.v1.Resources", false, &[
         field(1, "total", Message(82), List(size_of::<crate::mesos::v1::Resource>())),
@@ -1106,19 +1114,32 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.link.v1.RoleUsage", false, &[
         field(1, "role", Text, Inline),
     ]),
+    layout("proffer.link.v1.Starts", false, &[
+        field(1, "ids", Numbers, List(size_of::<u64>())),
+    ]),
     layout("proffer.link.v1.StatusUpdate", false, &[
         field(1, "framework_id", Message(38), Inline),
         field(2, "status", Message(105), Inline),
     ]),
+    layout("proffer.link.v1.StoredVolume", false, &[
+        field(1, "resources", Message(82), List(size_of::<crate::mesos::v1::Resource>())),
+    ]),
+    layout("proffer.link.v1.StoredVolumes", false, &[
+        field(3, "volumes", Message(256), List(size_of::<crate::internal::proffer::link::v1::StoredVolume>())),
+    ]),
     layout("proffer.link.v1.Unregister", false, &[
     ]),
     layout("proffer.link.v1.Usage", false, &[
-        field(4, "roles", Message(252), List(size_of::<crate::internal::proffer::link::v1::RoleUsage>())),
+        field(4, "roles", Message(253), List(size_of::<crate::internal::proffer::link::v1::RoleUsage>())),
     ]),
     layout("proffer.link.v1.VolumeFailure", false, &[
         field(1, "role", Text, Inline),
         field(2, "volume_id", Text, Inline),
         field(4, "message", Text, Inline),
+    ]),
+    layout("proffer.link.v1.VolumeName", false, &[
+        field(1, "role", Text, Inline),
+        field(2, "volume_id", Text, Inline),
     ]),
     layout("proffer.masters.v1.AddMaster", true, &[
         field(1, "master", Text, Inline),
@@ -1142,7 +1163,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.raft.v1.Founding", true, &[
         field(2, "cluster_id", Text, Inline),
         field(3, "cluster", Text, Inline),
-        field(4, "members", Message(268), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
+        field(4, "members", Message(273), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
     ]),
     layout("proffer.raft.v1.Introduction", true, &[
         field(3, "address", Text, Inline),
@@ -1154,7 +1175,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(10, "pin", Text, Inline),
     ]),
     layout("proffer.raft.v1.JoinRequest", true, &[
-        field(1, "newcomer", Message(264), Inline),
+        field(1, "newcomer", Message(269), Inline),
     ]),
     layout("proffer.raft.v1.SnapshotHead", false, &[
         field(2, "cluster_id", Text, Inline),
@@ -1162,7 +1183,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(6, "message", Text, Inline),
     ]),
     layout("proffer.raft.v1.SnapshotPiece", true, &[
-        field(1, "head", Message(266), Inline),
+        field(1, "head", Message(271), Inline),
         field(2, "data", Text, Inline),
     ]),
     layout("proffer.registry.v1.Member", false, &[
@@ -1171,13 +1192,13 @@ pub(super) static LAYOUTS: &[Layout] = &[
     ]),
     layout("proffer.state.v1.Call", true, &[
         field(1, "namespace", Text, Inline),
-        field(2, "get", Message(272), Inline),
-        field(3, "put", Message(275), Inline),
-        field(4, "delete", Message(271), Inline),
-        field(5, "list", Message(273), Inline),
+        field(2, "get", Message(277), Inline),
+        field(3, "put", Message(280), Inline),
+        field(4, "delete", Message(276), Inline),
+        field(5, "list", Message(278), Inline),
     ]),
     layout("proffer.state.v1.Calls", true, &[
-        field(1, "calls", Message(274), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
+        field(1, "calls", Message(279), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
     ]),
     layout("proffer.state.v1.Delete", false, &[
         field(1, "key", Text, Inline),
@@ -1190,7 +1211,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "after", Text, Inline),
     ]),
     layout("proffer.state.v1.NumberedCall", false, &[
-        field(2, "call", Message(269), Inline),
+        field(2, "call", Message(274), Inline),
     ]),
     layout("proffer.state.v1.Put", false, &[
         field(1, "key", Text, Inline),

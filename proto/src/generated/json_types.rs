@@ -411,5 +411,6 @@ enums! {
     crate::mesos::v1::scheduler::response::Type,
     crate::mesos::v1::scheduler::subject::Condition,
     crate::proffer::access::v1::Right,
+    crate::internal::proffer::link::v1::problem::Kind,
     crate::proffer::masters::v1::master::Role,
 }

@@ -125,6 +125,11 @@ pub struct Register {
     /// The boot id of the agent's machine, from /proc/sys/kernel/random/boot_id.
     #[prost(string, optional, tag = "8")]
     pub boot_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "9")]
+    pub starts: ::core::option::Option<Starts>,
+    /// Unset if the agent has never had a layout or a volume.
+    #[prost(message, optional, tag = "10")]
+    pub volumes: ::core::option::Option<StoredVolumes>,
 }
 impl ::prost::Name for Register {
     const NAME: &'static str = "Register";
@@ -134,6 +139,66 @@ impl ::prost::Name for Register {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.link.v1.Register".into()
+    }
+}
+/// The latest starts of the agent process in its work directory. They distinguish the copies of a directory.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Starts {
+    /// A random id for each start, oldest first. The last is that of the running process.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    /// The journal is new and has never been admitted, so it lacks the starts that the masters know.
+    #[prost(bool, optional, tag = "2", default = "false")]
+    pub is_new: ::core::option::Option<bool>,
+    /// A master has refused this journal as a copy.
+    #[prost(bool, optional, tag = "3", default = "false")]
+    pub is_copy: ::core::option::Option<bool>,
+}
+impl ::prost::Name for Starts {
+    const NAME: &'static str = "Starts";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.Starts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.Starts".into()
+    }
+}
+/// The persistent volumes that an agent has. The master adopts those that the registry lacks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredVolumes {
+    /// The last layout that the agent has accepted.
+    #[prost(int64, required, tag = "1")]
+    pub lineage: i64,
+    #[prost(uint64, required, tag = "2")]
+    pub version: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub volumes: ::prost::alloc::vec::Vec<StoredVolume>,
+}
+impl ::prost::Name for StoredVolumes {
+    const NAME: &'static str = "StoredVolumes";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.StoredVolumes".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.StoredVolumes".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredVolume {
+    /// The volume, and the reservations that grow it.
+    #[prost(message, repeated, tag = "1")]
+    pub resources: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::Resource>,
+}
+impl ::prost::Name for StoredVolume {
+    const NAME: &'static str = "StoredVolume";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.StoredVolume".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.StoredVolume".into()
     }
 }
 /// Response to Register: the agent's admission is committed.
@@ -163,6 +228,9 @@ pub struct Rejected {
     /// True when the agent id can never register again (it was marked gone): kill all tasks and forget the id.
     #[prost(bool, optional, tag = "2", default = "false")]
     pub gone: ::core::option::Option<bool>,
+    /// True when the work directory is a copy. The agent stores this, and reports it in `Starts` from then on.
+    #[prost(bool, optional, tag = "3", default = "false")]
+    pub is_copy: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Rejected {
     const NAME: &'static str = "Rejected";
@@ -362,6 +430,9 @@ pub struct Layout {
     /// Volumes whose data must be deleted, if the agent created them for a version before their destruction.
     #[prost(message, repeated, tag = "4")]
     pub destroyed: ::prost::alloc::vec::Vec<DestroyedVolume>,
+    /// The volumes that are known to exist. If one is missing, the agent reports the loss and does not create it.
+    #[prost(message, repeated, tag = "5")]
+    pub created: ::prost::alloc::vec::Vec<VolumeName>,
 }
 impl ::prost::Name for Layout {
     const NAME: &'static str = "Layout";
@@ -371,6 +442,23 @@ impl ::prost::Name for Layout {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.link.v1.Layout".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeName {
+    #[prost(string, required, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(string, required, tag = "2")]
+    pub volume_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for VolumeName {
+    const NAME: &'static str = "VolumeName";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.VolumeName".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.VolumeName".into()
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -530,11 +618,13 @@ impl ::prost::Name for Unregister {
     }
 }
 /// The agent's own health. Sent after Registered and after every change. Older masters ignore it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Conditions {
     /// The disk of the work directory is full, so the agent starts no tasks.
     #[prost(bool, optional, tag = "1", default = "false")]
     pub disk_full: ::core::option::Option<bool>,
+    #[prost(message, repeated, tag = "2")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
 }
 impl ::prost::Name for Conditions {
     const NAME: &'static str = "Conditions";
@@ -544,6 +634,87 @@ impl ::prost::Name for Conditions {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.link.v1.Conditions".into()
+    }
+}
+/// A problem of an agent that needs an operator.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Problem {
+    #[prost(enumeration = "problem::Kind", optional, tag = "1")]
+    pub kind: ::core::option::Option<i32>,
+    #[prost(string, optional, tag = "2")]
+    pub detail: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "3")]
+    pub volume: ::core::option::Option<super::super::super::mesos::v1::Resource>,
+}
+/// Nested message and enum types in `Problem`.
+pub mod problem {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unknown = 0,
+        /// A write to the work directory hangs, so the agent starts no tasks.
+        DiskStalled = 1,
+        /// The agent listens only on a loopback address, which is the detail.
+        Loopback = 2,
+        /// The data of a volume is missing or unusable. The detail says how.
+        VolumeLost = 3,
+        /// Only the master detects the following kinds.
+        /// A volume that the registry lacks does not fit into the agent's unreserved disk space.
+        VolumeStranded = 4,
+        /// A copy of the agent's work directory tries to register. The detail is its address.
+        Cloned = 5,
+        /// A machine tries to register under the agent's id without its certificate. The detail is its address.
+        Refused = 6,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "UNKNOWN",
+                Self::DiskStalled => "DISK_STALLED",
+                Self::Loopback => "LOOPBACK",
+                Self::VolumeLost => "VOLUME_LOST",
+                Self::VolumeStranded => "VOLUME_STRANDED",
+                Self::Cloned => "CLONED",
+                Self::Refused => "REFUSED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNKNOWN" => Some(Self::Unknown),
+                "DISK_STALLED" => Some(Self::DiskStalled),
+                "LOOPBACK" => Some(Self::Loopback),
+                "VOLUME_LOST" => Some(Self::VolumeLost),
+                "VOLUME_STRANDED" => Some(Self::VolumeStranded),
+                "CLONED" => Some(Self::Cloned),
+                "REFUSED" => Some(Self::Refused),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for Problem {
+    const NAME: &'static str = "Problem";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.Problem".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.Problem".into()
     }
 }
 /// The agent's total resources changed.
@@ -572,6 +743,9 @@ pub struct LayoutApplied {
     /// The volume operations that failed, as far as the agent remembers them.
     #[prost(message, repeated, tag = "3")]
     pub failures: ::prost::alloc::vec::Vec<VolumeFailure>,
+    /// The volumes of the layout that the agent has created, now or earlier.
+    #[prost(message, repeated, tag = "4")]
+    pub created: ::prost::alloc::vec::Vec<VolumeName>,
 }
 impl ::prost::Name for LayoutApplied {
     const NAME: &'static str = "LayoutApplied";

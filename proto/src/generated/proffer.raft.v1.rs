@@ -19,6 +19,9 @@ pub struct Envelope {
     /// Encoded `eraftpb.Message`s, in the order in which they were sent.
     #[prost(bytes = "vec", repeated, tag = "6")]
     pub messages: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The sender's clock, in milliseconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "7")]
+    pub sent_ms: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Envelope {
     const NAME: &'static str = "Envelope";
@@ -134,6 +137,12 @@ pub struct Introduction {
     /// The pin of its `cluster.key`, while it waits to form a group. Absent: it has no such file.
     #[prost(string, optional, tag = "10")]
     pub pin: ::core::option::Option<::prost::alloc::string::String>,
+    /// From a follower to the leader: for how long its log write has hung. Absent if its disk works.
+    #[prost(uint64, optional, tag = "11")]
+    pub disk_stalled_ms: ::core::option::Option<u64>,
+    /// From a follower to the leader: it has redirected an agent or a client since its last handshake.
+    #[prost(bool, optional, tag = "12")]
+    pub has_redirected: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Introduction {
     const NAME: &'static str = "Introduction";

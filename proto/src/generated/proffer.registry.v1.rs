@@ -122,6 +122,8 @@ pub struct AdmitAgent {
     /// Level 4. The id of the agent's certificate; no other certificate can register under this agent id.
     #[prost(string, optional, tag = "3")]
     pub credential: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(fixed64, optional, tag = "4")]
+    pub start: ::core::option::Option<u64>,
 }
 impl ::prost::Name for AdmitAgent {
     const NAME: &'static str = "AdmitAgent";
@@ -133,7 +135,7 @@ impl ::prost::Name for AdmitAgent {
         "/proffer.registry.v1.AdmitAgent".into()
     }
 }
-/// A known agent reregistered with other resources or attributes, or with its first certificate.
+/// A known agent reregistered with other resources or attributes, with its first certificate, or after a restart.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateAgent {
     #[prost(message, required, tag = "1")]
@@ -141,6 +143,9 @@ pub struct UpdateAgent {
     /// Level 4. Absent: the agent keeps the certificate that it has.
     #[prost(string, optional, tag = "2")]
     pub credential: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent: unchanged.
+    #[prost(fixed64, optional, tag = "3")]
+    pub start: ::core::option::Option<u64>,
 }
 impl ::prost::Name for UpdateAgent {
     const NAME: &'static str = "UpdateAgent";
@@ -603,6 +608,9 @@ pub struct Layout {
     /// Operations with an id whose final status is not acknowledged.
     #[prost(message, repeated, tag = "4")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
+    /// The volumes that the agent has confirmed to exist. Older masters drop them, and the agent confirms them again.
+    #[prost(message, repeated, tag = "5")]
+    pub created: ::prost::alloc::vec::Vec<CreatedVolume>,
 }
 impl ::prost::Name for Layout {
     const NAME: &'static str = "Layout";
@@ -612,6 +620,23 @@ impl ::prost::Name for Layout {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.registry.v1.Layout".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreatedVolume {
+    #[prost(string, required, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(string, required, tag = "2")]
+    pub volume_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CreatedVolume {
+    const NAME: &'static str = "CreatedVolume";
+    const PACKAGE: &'static str = "proffer.registry.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.registry.v1.CreatedVolume".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.registry.v1.CreatedVolume".into()
     }
 }
 /// A destroyed volume.
@@ -862,6 +887,10 @@ pub struct Agent {
     /// the agent.
     #[prost(string, optional, tag = "6")]
     pub credential: ::core::option::Option<::prost::alloc::string::String>,
+    /// The id of the start of the agent process that registered last. A work directory that lacks it is an old copy.
+    /// Older masters drop it.
+    #[prost(fixed64, optional, tag = "7")]
+    pub start: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Agent {
     const NAME: &'static str = "Agent";

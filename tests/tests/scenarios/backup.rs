@@ -51,15 +51,17 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
     let told: serde_json::Value = serde_json::from_str(&said)?;
     ensure!(told[0]["agents"] == 1 && told[0]["state_keys"] == 1, "{told}");
 
-    // Only later changes are lost.
+    // Only later changes are lost, and a later volume is adopted.
     succeed(&masters, &["state", "put", "notes", "now", "after"]).await?;
     let volume = ["--role", "db", "--size", "8"];
     succeed(&masters, &["reserve", &agent, "disk:64", "--role", "db"]).await?;
     succeed(
         &masters,
-        &[&["volumes", "create", &agent, "lost"], &volume[..]].concat(),
+        &[&["volumes", "create", &agent, "younger"], &volume[..]].concat(),
     )
     .await?;
+    let catalog = cluster.local().agent_work_directory(0).join("volume-catalog");
+    until("the volume", async || Ok(catalog.exists())).await?;
     let work = cluster.local().directory().join("master/work");
     let occupied = proffer(
         "",
@@ -93,6 +95,8 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
     until("the agent with its task", is_back).await?;
     let (value, _) = succeed(&masters, &["state", "get", "notes", "now"]).await?;
     ensure!(value.trim_end() == "before", "{value}");
+    let (volumes, _) = succeed(&masters, &["volumes", "ls"]).await?;
+    ensure!(volumes.contains("younger"), "{volumes}");
     // The agent has seen newer volume layouts, but must still apply this one.
     succeed(&masters, &["reserve", &agent, "disk:64", "--role", "db"]).await?;
     succeed(&masters, &[&["volumes", "create", &agent, "new"], &volume[..]].concat()).await?;

@@ -1,4 +1,4 @@
-//! Persistent volumes and reservations survive restarts of tasks, agents and masters.
+//! Persistent volumes and reservations survive restarts of tasks, agents and masters, and repairs of agents.
 
 use anyhow::{Context, ensure};
 use proffer_proto::v1::offer::Operation;
@@ -7,7 +7,7 @@ use proffer_sdk::offers::Placement;
 use proffer_sdk::{Framework, operations};
 use proffer_tests::{Cluster, TestFramework, require_isolation};
 
-use crate::shell;
+use crate::{proffer, shell, succeed, until};
 
 const ROLE: &str = "db";
 
@@ -192,5 +192,93 @@ async fn a_volume_holds_exactly_its_size_and_grows() -> anyhow::Result<()> {
     let offer = offer_of_volume(&mut framework).await?;
     let third = fill("third", &offer, &volume(3.0).0, 3);
     run(&mut framework, &offer, third).await?;
+    cluster.stop().await
+}
+
+/// Waits until `proffer status` has a finding of this kind, and returns its reason.
+async fn finding(masters: &str, kind: &str) -> anyhow::Result<String> {
+    let mut reason = None;
+    until(kind, async || {
+        let output = proffer(masters, &["status", "--json"]).await?;
+        let report: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+        let mut findings = report["findings"].as_array().into_iter().flatten();
+        reason = findings
+            .find(|found| found["kind"] == kind)
+            .map(|found| found["reason"].to_string());
+        Ok(reason.is_some() && output.status.code() == Some(7))
+    })
+    .await?;
+    reason.context("no reason")
+}
+
+/// Runs the last command that a finding prints.
+async fn run_remedy(masters: &str, reason: &str) -> anyhow::Result<()> {
+    let command = reason
+        .rsplit('`')
+        .nth(1)
+        .and_then(|command| command.strip_prefix("proffer "));
+    let arguments: Vec<&str> = command.context("no command")?.split(' ').collect();
+    succeed(masters, &arguments).await.map(drop)
+}
+
+/// Waits until the cluster is healthy, and returns the list of its volumes.
+async fn volumes_when_healthy(masters: &str) -> anyhow::Result<String> {
+    until("a healthy cluster with its agent", async || {
+        let output = proffer(masters, &["status", "--strict"]).await?;
+        Ok(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("The agent is connected"))
+    })
+    .await?;
+    Ok(succeed(masters, &["volumes", "ls"]).await?.0)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_remedies_for_a_stranded_volume_a_lost_certificate_and_a_lost_volume_work() -> anyhow::Result<()> {
+    require_isolation!();
+    let builder = Cluster::builder("volume-remedies").as_administrator().disk(100);
+    let mut cluster = builder.agent_arg("--disk-isolation=du").start().await?;
+    let masters = cluster.addresses();
+    let work = cluster.local().agent_work_directory(0);
+    volumes_when_healthy(&masters).await?;
+    let host = cluster
+        .operator()
+        .get_agents()
+        .await?
+        .agents
+        .remove(0)
+        .agent_info
+        .hostname;
+    succeed(&masters, &["reserve", &host, "disk:100", "--role", ROLE]).await?;
+    succeed(
+        &masters,
+        &["volumes", "create", &host, "table", "--role", ROLE, "--size", "8"],
+    )
+    .await?;
+    until("the volume", async || Ok(work.join("volume-catalog").exists())).await?;
+
+    // A directory from another machine, for which no disk is left.
+    cluster.agent(0).kill();
+    std::fs::create_dir_all(work.join("volumes/web/moved/5-3"))?;
+    std::fs::write(work.join("volumes/web/moved/5-3/file"), "kept")?;
+    cluster.restart_agent(0).await?;
+    ensure!(finding(&masters, "volume-stranded").await?.contains("needs 1 MiB"));
+    succeed(&masters, &["unreserve", &host, "disk:1", "--role", ROLE]).await?;
+    ensure!(volumes_when_healthy(&masters).await?.contains("moved"));
+
+    cluster.agent(0).kill();
+    std::fs::remove_file(work.join("certificate"))?;
+    let (token, _) = succeed(&masters, &["access", "join", "--token"]).await?;
+    let args = &mut cluster.agent(0).spec_mut().args;
+    args.retain(|arg| !arg.starts_with("--join-token"));
+    args.push(format!("--join-token={}", token.trim()));
+    cluster.agent(0).restart()?;
+    run_remedy(&masters, &finding(&masters, "agent-refused").await?).await?;
+    let volumes = volumes_when_healthy(&masters).await?;
+    ensure!(volumes.contains("table") && volumes.contains("moved"), "{volumes}");
+
+    std::fs::remove_dir_all(work.join("volumes/web"))?;
+    run_remedy(&masters, &finding(&masters, "volume-lost").await?).await?;
+    ensure!(!volumes_when_healthy(&masters).await?.contains("moved"));
+    cluster.expect_error("rejected this agent");
+    cluster.expect_error("a persistent volume is lost");
     cluster.stop().await
 }

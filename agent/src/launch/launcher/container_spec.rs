@@ -180,7 +180,11 @@ impl Launcher {
         token: &str,
     ) -> Vec<(&'static str, String)> {
         let address = match self.networks.get(container.as_str()) {
-            Some(network) => self.endpoint.within_network(&network, self.config.address),
+            Some(network) => {
+                let listening = Some(self.config.listen.ip()).filter(|ip| !ip.is_unspecified());
+                self.endpoint
+                    .within_network(&network, listening.unwrap_or(self.config.address))
+            }
             None => self.endpoint.address.clone(),
         };
         let timeouts = &self.config.executors;

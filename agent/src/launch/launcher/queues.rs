@@ -99,6 +99,7 @@ impl CleanupQueue {
 
 fn release(launcher: &Launcher, cleanup: &Cleanup, sandbox: Option<PathBuf>) {
     let (Cleanup::Container(container) | Cleanup::Pod(container)) = cleanup;
+    launcher.persistent.inspect_released();
     launcher.networks.disconnect_soon(container.as_str());
     let result = match cleanup {
         Cleanup::Container(_) => launcher.containerizer.forget_blocking(container),
@@ -130,7 +131,7 @@ impl VolumeQueue {
         let creator = Arc::clone(&launcher);
         tokio::task::spawn_blocking(move || {
             for desired in incoming {
-                let failures = creator.persistent.create_all(&creator.layout, &desired);
+                let failures = creator.persistent.create_all(&desired);
                 if created_sender.send((desired, failures)).is_err() {
                     return;
                 }
@@ -138,9 +139,7 @@ impl VolumeQueue {
         });
         tokio::task::spawn_blocking(move || {
             for (desired, mut failures) in to_remove {
-                let removed = launcher
-                    .persistent
-                    .remove_all(&launcher.layout, &desired, &mut failures);
+                let removed = launcher.persistent.remove_all(&desired, &mut failures);
                 let done = VolumesApplied {
                     desired,
                     failures,

@@ -23,11 +23,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use prost::Message as _;
 use rustix::fs::FallocateFlags;
 
+use super::identity;
 use super::layout::Layout;
 use super::record::Record;
 use super::state::SavedState;
@@ -45,6 +45,9 @@ const CHUNK_BYTES: u64 = 1 << 20;
 /// Shorter journals are not compacted.
 const COMPACT_BYTES_MIN: u64 = 4 << 20;
 
+const REMEDY: &str =
+    "move the file away and start the agent, which kills the tasks that run here, and keeps the persistent volumes";
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("failed to {action} {}", path.display())]
@@ -53,11 +56,9 @@ pub enum Error {
         path: PathBuf,
         source: io::Error,
     },
-    #[error("{} is not a journal of this version: it does not start with {:?}; restore it, or move it away to start \
-     with a new agent ID, which kills the tasks that run here", path.display(), String::from_utf8_lossy(MAGIC))]
+    #[error("{} is not a journal of this version: it does not start with {:?}; {REMEDY}", path.display(), String::from_utf8_lossy(MAGIC))]
     Magic { path: PathBuf },
-    #[error("{} is corrupt: synced data at byte {offset} is damaged; restore the file, or move it away to start with a \
-     new agent ID, which kills the tasks that run here", path.display())]
+    #[error("{} is corrupt: synced data at byte {offset} is damaged; {REMEDY}", path.display())]
     Corrupt {
         path: PathBuf,
         /// The offset of the damaged header or record.
@@ -76,7 +77,7 @@ impl Error {
 /// A journal that is open for appending.
 #[derive(Debug)]
 pub struct Journal {
-    file: Arc<File>,
+    file: File,
     path: PathBuf,
     temporary_path: PathBuf,
     /// The length of the valid frames.
@@ -109,7 +110,10 @@ impl Journal {
                 let offsets = read(&bytes, &path, |record| saved.apply(record))?;
                 existing = Some((file, offsets, bytes.len() as u64));
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let agent = identity::read(layout).map_err(io_error("read", &layout.identity()))?;
+                saved.agent = agent.unwrap_or_default();
+            }
             Err(error) => return Err(io_error("open", &path)(error)),
         }
         // Compaction drops the torn tail, and bounds the time that the next startup needs to replay the journal.
@@ -121,7 +125,7 @@ impl Journal {
             (written, _) => written?,
         };
         Ok(Self {
-            file: Arc::new(file),
+            file,
             path,
             temporary_path,
             len,
@@ -162,34 +166,26 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns true if the records fit in the preallocated space. Allocating more would block on the disk.
-    pub fn fits_preallocated(&self, records: &[Record]) -> bool {
-        let length = |record: &Record| (FRAME_HEADER_BYTES + record.encoded_len()) as u64;
-        self.len + records.iter().map(length).sum::<u64>() <= self.allocated
-    }
-
-    /// Returns a handle to sync the appended data, unless all is durable.
-    pub fn unsynced(&self) -> Option<Unsynced> {
-        (self.durable < self.len).then(|| Unsynced {
-            file: Arc::clone(&self.file),
-            path: self.path.clone(),
-            len: self.len,
-        })
-    }
-
-    /// Records a completed sync, and compacts the journal if it has grown far beyond its state.
+    /// Makes the appended records durable, and compacts the journal if it has grown far beyond its state.
     ///
     /// # Errors
     /// A file operation failed. The journal must not be used again.
-    pub fn synced(&mut self, synced: &Unsynced) -> Result<(), Error> {
-        self.durable = synced.len;
+    pub fn sync(&mut self) -> Result<(), Error> {
+        if self.durable == self.len {
+            return Ok(());
+        }
+        let failpoint = faults::JOURNAL_WRITTEN.reach();
+        failpoint
+            .and_then(|()| self.file.sync_data())
+            .map_err(io_error("sync", &self.path))?;
+        self.durable = self.len;
         faults::JOURNAL_SYNCED.pass();
         if self.len <= self.compact_at {
             return Ok(());
         }
         match write_compacted(&self.saved, &self.path, &self.temporary_path) {
             Ok((file, len, allocated)) => {
-                (self.file, self.len, self.durable, self.allocated) = (Arc::new(file), len, len, allocated);
+                (self.file, self.len, self.durable, self.allocated) = (file, len, len, allocated);
                 self.compact_at = compact_at(len);
             }
             Err(error) if error.is_full() => {
@@ -199,27 +195,6 @@ impl Journal {
             Err(error) => return Err(error),
         }
         Ok(())
-    }
-}
-
-/// A pending sync of the journal, which needs no lock on it.
-#[derive(Debug)]
-pub struct Unsynced {
-    file: Arc<File>,
-    path: PathBuf,
-    len: u64,
-}
-
-impl Unsynced {
-    /// Syncs the file. Appends may run concurrently.
-    ///
-    /// # Errors
-    /// The sync failed. The journal must not be used again.
-    pub fn sync(&self) -> Result<(), Error> {
-        let failpoint = faults::JOURNAL_WRITTEN.reach();
-        failpoint
-            .and_then(|()| self.file.sync_data())
-            .map_err(io_error("sync", &self.path))
     }
 }
 
@@ -389,13 +364,6 @@ mod tests {
         .into()
     }
 
-    fn sync(journal: &mut Journal) {
-        if let Some(unsynced) = journal.unsynced() {
-            unsynced.sync().unwrap();
-            journal.synced(&unsynced).unwrap();
-        }
-    }
-
     fn boots(bytes: &[u8]) -> Result<Vec<Record>, Error> {
         let mut records = Vec::new();
         read(bytes, Path::new("journal"), |record| records.push(record))?;
@@ -479,7 +447,7 @@ mod tests {
         let layout = Layout::new(directory.path());
         let mut journal = Journal::open(&layout).unwrap();
         journal.append(&mut vec![boot(3)]).unwrap();
-        sync(&mut journal);
+        journal.sync().unwrap();
         drop(journal);
         let len = Journal::open(&layout).unwrap().len as usize;
         let bytes = std::fs::read(layout.journal()).unwrap();
@@ -501,10 +469,10 @@ mod tests {
         let mut journal = Journal::open(&layout).unwrap();
         for _ in 0..200 {
             journal.append(&mut (0..20).map(|id| boot(id * 100)).collect()).unwrap();
-            sync(&mut journal);
+            journal.sync().unwrap();
         }
         journal.append(&mut vec![boot(3)]).unwrap();
-        sync(&mut journal);
+        journal.sync().unwrap();
         assert!(journal.len < COMPACT_BYTES_MIN);
         drop(journal);
         let journal = Journal::open(&layout).unwrap();

@@ -8,6 +8,8 @@
 //! ├── lock                                    0600, locked by the running agent
 //! ├── journal                                 0600, the checkpointed state: see `journal`
 //! ├── journal.new                             a compaction under way; removed at start
+//! ├── identity                                0600, the agent ID, in case the journal is lost
+//! ├── volume-catalog                          0600, the volumes that were created here: see `volume_catalog`
 //! ├── disk-of-others                          0600, the disk space that other programs used at the first start, in MiB
 //! ├── launcher                                0700, the shim binary, if <runtime dir> is mounted noexec
 //! ├── images                                  0700, the disk images of sandboxes: see `disk::image`
@@ -36,6 +38,8 @@
 //! IDs are untrusted: each becomes exactly one path component or is rejected.
 
 use std::path::{Path, PathBuf};
+
+use super::record::Volume;
 
 /// The directory in a pod's sandbox that holds its tasks' sandboxes.
 pub const TASKS: &str = "tasks";
@@ -92,6 +96,14 @@ impl Layout {
         self.work.join("journal.new")
     }
 
+    pub fn identity(&self) -> PathBuf {
+        self.work.join("identity")
+    }
+
+    pub fn volume_catalog(&self) -> PathBuf {
+        self.work.join("volume-catalog")
+    }
+
     /// The disk space that other programs used when the agent first started.
     pub fn non_agent_disk_usage(&self) -> PathBuf {
         self.work.join("disk-of-others")
@@ -144,13 +156,25 @@ impl Layout {
         ]
     }
 
-    /// The data directory of a volume created in `version` of the master's volume list. `admission` identifies the
-    /// period since the master admitted the agent.
-    pub fn volume(&self, role: &str, id: &str, admission: i64, version: u64) -> Result<PathBuf, InvalidId> {
-        let role = role.replace('%', "%25").replace('/', "%2F");
+    /// The data directory of a volume. Its name identifies the version of the layout that created the volume.
+    pub fn volume(&self, volume: &Volume) -> Result<PathBuf, InvalidId> {
+        let role = volume.role.replace('%', "%25").replace('/', "%2F");
         let role = self.volumes().join(component("role", &role)?);
-        let volume = role.join(component("disk.persistence.id", id)?);
-        Ok(volume.join(format!("{admission}-{version}")))
+        let parent = role.join(component("disk.persistence.id", volume.id_on_disk())?);
+        Ok(parent.join(format!("{}-{}", volume.admission, volume.created_version)))
+    }
+
+    /// The inverse of [`Self::volume`]. The volume has no size.
+    pub(crate) fn parse_volume(path: &Path) -> Option<Volume> {
+        let mut names = path.iter().rev().map(|name| name.to_str());
+        let (admission, version) = names.next()??.rsplit_once('-')?;
+        Some(Volume {
+            id: names.next()??.to_owned(),
+            role: names.next()??.replace("%2F", "/").replace("%25", "%"),
+            admission: admission.parse().ok()?,
+            created_version: version.parse().ok()?,
+            ..Volume::default()
+        })
     }
 
     pub fn sandboxes(&self) -> PathBuf {

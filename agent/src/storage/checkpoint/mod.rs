@@ -5,21 +5,25 @@
 //! Batches that arrive during a sync share the next sync (group commit), so hundreds of launches per second need only a
 //! few dozen syncs.
 //!
-//! Some records need to survive only an agent crash, not a reboot, so the caller need not wait for a sync. If the
-//! writer thread has no backlog, the caller writes them directly, which is cheaper than waking the thread. They are
+//! Some records need to survive only an agent crash, not a reboot, so the caller need not wait for a sync. They are
 //! synced with the next batch, or shortly after.
+//!
+//! Only the thread touches the disk, so the caller keeps running if the disk hangs, and can report that. An idle thread
+//! probes the disk with a small write.
 //!
 //! While the disk is full, the thread retries, and everything that needs the journal waits. No task starts and no
 //! update is sent, but nothing is lost, and the agent resumes by itself.
 
+mod identity;
 pub mod journal;
 pub mod layout;
 pub mod record;
 pub mod state;
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -30,7 +34,7 @@ use tokio::sync::oneshot;
 
 use journal::Journal;
 use layout::Layout;
-use record::Record;
+use record::{Record, RecordBody};
 use state::SavedState;
 
 use crate::storage::file_lock;
@@ -41,6 +45,8 @@ const FLUSH_DELAY: Duration = Duration::from_millis(50);
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A full disk is logged once per this many retries.
 const FULL_LOG_INTERVAL: u32 = 20;
+/// The idle time after which the disk is probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -75,23 +81,23 @@ pub type Tickets = UnboundedSender<Result<u64, journal::Error>>;
 /// The writing end of the journal.
 #[derive(Debug)]
 pub struct Checkpoint {
-    shared: Arc<Shared>,
     batches: mpsc::Sender<Batch>,
-    completed: Tickets,
     /// The deadline for syncing the written records.
     flush_at: Option<Instant>,
-    /// Set after a fatal error.
-    has_failed: bool,
+    busy_since: BusySince,
     /// Holds the lock of the work directory.
-    _lock: std::fs::File,
+    _lock: File,
 }
 
-/// The state shared with the writer thread.
+/// The start of the disk operation that the writer thread is in.
+type BusySince = Arc<Mutex<Option<Instant>>>;
+
+/// The state of the writer thread.
 #[derive(Debug)]
-struct Shared {
-    journal: Mutex<Journal>,
-    /// Batches that the thread has not appended yet.
-    queued: AtomicUsize,
+struct Writer {
+    journal: Journal,
+    layout: Layout,
+    busy_since: BusySince,
 }
 
 #[derive(Debug)]
@@ -113,7 +119,7 @@ impl Checkpoint {
         let sandboxes = layout.sandboxes();
         std::fs::create_dir_all(&sandboxes).map_err(prepare(&sandboxes))?;
         set_topdir_flag(&sandboxes);
-        let lock = std::fs::File::create(layout.lock()).map_err(prepare(&layout.lock()))?;
+        let lock = File::create(layout.lock()).map_err(prepare(&layout.lock()))?;
         if !file_lock::exclusive(&lock).map_err(prepare(&layout.lock()))? {
             return Err(Error::InUse {
                 path: layout.work_dir().display().to_string(),
@@ -121,47 +127,44 @@ impl Checkpoint {
         }
         let journal = Journal::open(layout)?;
         let saved = journal.saved().clone();
-        let shared = Arc::new(Shared {
-            journal: Mutex::new(journal),
-            queued: AtomicUsize::new(0),
-        });
+        identity::store(layout, &saved.agent);
+        let busy_since = BusySince::default();
+        let writer = Writer {
+            journal,
+            layout: layout.clone(),
+            busy_since: Arc::clone(&busy_since),
+        };
         let (batches, incoming) = mpsc::channel();
-        let (thread_shared, tickets) = (Arc::clone(&shared), completed.clone());
         std::thread::Builder::new()
             .name("checkpoint".into())
             .stack_size(256 << 10)
-            .spawn(move || write(&thread_shared, &incoming, &tickets))
+            .spawn(move || writer.run(&incoming, &completed))
             .map_err(Error::Thread)?;
         let checkpoint = Self {
-            shared,
             batches,
-            completed,
             flush_at: None,
-            has_failed: false,
+            busy_since,
             _lock: lock,
         };
         Ok((checkpoint, saved))
     }
 
-    /// Appends a batch. Returns true if it already has the required durability. Otherwise its ticket is sent later,
-    /// unless `durability` is `Nothing`. The writer fires the `gates` just before it sends the ticket.
-    pub fn append(&mut self, records: Vec<Record>, durability: Durability, ticket: u64, gates: Vec<Gate>) -> bool {
+    /// Appends a batch. Its ticket is sent once it has the required durability, unless that is `Nothing`. The writer
+    /// fires the `gates` just before it sends the ticket.
+    pub fn append(&mut self, records: Vec<Record>, durability: Durability, ticket: u64, gates: Vec<Gate>) {
         match durability {
             // Its sync covers all earlier writes.
             Durability::Durable => self.flush_at = None,
             Durability::Written => self.flush_at = self.flush_at.or_else(|| Some(Instant::now() + FLUSH_DELAY)),
             Durability::Nothing => {}
         }
-        let batch = Batch {
+        // The thread ends early only after it reported a failure, which stops the agent.
+        let _ = self.batches.send(Batch {
             records,
             durability,
             ticket,
             gates,
-        };
-        self.write_now(batch).unwrap_or_else(|batch| {
-            self.enqueue(batch);
-            false
-        })
+        });
     }
 
     pub fn flush_at(&self) -> Option<Instant> {
@@ -170,60 +173,63 @@ impl Checkpoint {
 
     /// Syncs the written records in the background.
     pub fn flush(&mut self) {
-        self.flush_at = None;
-        self.enqueue(Batch {
-            records: Vec::new(),
-            durability: Durability::Durable,
-            ticket: 0,
-            gates: Vec::new(),
-        });
+        self.append(Vec::new(), Durability::Durable, 0, Vec::new());
     }
 
-    /// Writes a batch that needs no sync on the caller's thread. Returns the batch if that would block on earlier
-    /// batches, the lock or free space.
-    fn write_now(&mut self, mut batch: Batch) -> Result<bool, Batch> {
-        if self.has_failed {
-            return Ok(false);
-        }
-        if batch.durability == Durability::Durable || self.shared.queued.load(Ordering::Acquire) > 0 {
-            return Err(batch);
-        }
-        let Some(mut journal) = self.shared.journal.try_lock() else {
-            return Err(batch);
-        };
-        if !journal.fits_preallocated(&batch.records) {
-            return Err(batch);
-        }
-        match journal.append(&mut batch.records) {
-            Ok(()) => {}
-            Err(error) if error.is_full() => return Err(batch),
-            Err(error) => {
-                // The driver stops on this error.
-                let _ = self.completed.send(Err(error));
-                self.has_failed = true;
-                return Ok(false);
-            }
-        }
-        for gate in batch.gates {
-            let _ = gate.send(());
-        }
-        Ok(true)
-    }
-
-    fn enqueue(&self, batch: Batch) {
-        self.shared.queued.fetch_add(1, Ordering::Relaxed);
-        // The thread ends early only after it reported a failure, which stops the agent.
-        let _ = self.batches.send(batch);
+    /// Returns how long the current disk operation has taken so far.
+    pub fn pending_for(&self) -> Duration {
+        self.busy_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
 
-impl Shared {
+impl Writer {
+    fn run(mut self, batches: &mpsc::Receiver<Batch>, completed: &Tickets) {
+        loop {
+            let received = batches.recv_timeout(PROBE_INTERVAL);
+            *self.busy_since.lock() = Some(Instant::now());
+            match received {
+                Ok(first) => {
+                    let group = std::iter::once(first).chain(batches.try_iter()).collect();
+                    if let Err(error) = self.write(group, completed) {
+                        let _ = completed.send(Err(error));
+                        return;
+                    }
+                }
+                // Only the duration matters. A disk that fails stops the agent at its next record.
+                Err(mpsc::RecvTimeoutError::Timeout) => drop(self.probe()),
+                Err(mpsc::RecvTimeoutError::Disconnected) => return drop(self.journal.sync()),
+            }
+            *self.busy_since.lock() = None;
+        }
+    }
+
+    fn write(&mut self, group: Vec<Batch>, completed: &Tickets) -> Result<(), journal::Error> {
+        let (mut records, mut waiting) = (Vec::new(), Vec::new());
+        for mut batch in group {
+            records.append(&mut batch.records);
+            waiting.extend((batch.durability > Durability::Nothing).then_some(batch));
+        }
+        let is_identity = |record: &Record| matches!(record.body, Some(RecordBody::Agent(_)));
+        let changes_identity = records.iter().any(is_identity);
+        self.append(records)?;
+        let first_durable = waiting.iter().position(|batch| batch.durability == Durability::Durable);
+        let after_sync = waiting.split_off(first_durable.unwrap_or(waiting.len()));
+        complete(waiting, completed);
+        if !after_sync.is_empty() {
+            self.journal.sync()?;
+        }
+        if changes_identity {
+            identity::store(&self.layout, &self.journal.saved().agent);
+        }
+        complete(after_sync, completed);
+        Ok(())
+    }
+
     /// Appends records, and retries for as long as the disk is full.
-    fn append(&self, mut records: Vec<Record>) -> Result<(), journal::Error> {
+    fn append(&mut self, mut records: Vec<Record>) -> Result<(), journal::Error> {
         let mut attempts = 0;
         loop {
-            let appended = self.journal.lock().append(&mut records);
-            match appended {
+            match self.journal.append(&mut records) {
                 Err(error) if error.is_full() => {
                     if attempts % FULL_LOG_INTERVAL == 0 {
                         let error = proffer_errors::with_causes(&error);
@@ -245,14 +251,20 @@ impl Shared {
         }
     }
 
-    /// Syncs the journal without holding its lock.
-    fn sync(&self) -> Result<(), journal::Error> {
-        let unsynced = self.journal.lock().unsynced();
-        if let Some(unsynced) = unsynced {
-            unsynced.sync()?;
-            self.journal.lock().synced(&unsynced)?;
-        }
-        Ok(())
+    fn probe(&self) -> io::Result<()> {
+        let file = File::options().write(true).open(self.layout.lock())?;
+        file.write_all_at(b"\n", 0)?;
+        file.sync_data()
+    }
+}
+
+fn complete(mut batches: Vec<Batch>, completed: &Tickets) {
+    // Gates go first, because their waiters take longest to get a CPU.
+    for gate in batches.iter_mut().flat_map(|batch| batch.gates.drain(..)) {
+        let _ = gate.send(());
+    }
+    for batch in batches.iter().filter(|batch| batch.ticket > 0) {
+        let _ = completed.send(Ok(batch.ticket));
     }
 }
 
@@ -260,7 +272,7 @@ impl Shared {
 /// many recently deleted ones.
 fn set_topdir_flag(directory: &Path) {
     let set_topdir_flag = || -> io::Result<()> {
-        let directory = std::fs::File::open(directory)?;
+        let directory = File::open(directory)?;
         let flags = rustix::fs::ioctl_getflags(&directory)?;
         Ok(rustix::fs::ioctl_setflags(&directory, flags | IFlags::TOPDIR)?)
     };
@@ -269,86 +281,59 @@ fn set_topdir_flag(directory: &Path) {
     }
 }
 
-fn write(shared: &Shared, batches: &mpsc::Receiver<Batch>, completed: &Tickets) {
-    while let Ok(first) = batches.recv() {
-        let group: Vec<Batch> = std::iter::once(first).chain(batches.try_iter()).collect();
-        let needs_sync = group.iter().any(|batch| batch.durability == Durability::Durable);
-        let (mut records, mut gates, mut tickets, count) = (Vec::new(), Vec::new(), Vec::new(), group.len());
-        for batch in group {
-            records.extend(batch.records);
-            if batch.durability > Durability::Nothing {
-                tickets.push(batch.ticket);
-                gates.extend(batch.gates);
-            }
-        }
-        let mut result = shared.append(records);
-        shared.queued.fetch_sub(count, Ordering::Release);
-        if result.is_ok() && needs_sync {
-            result = shared.sync();
-        }
-        if let Err(error) = result {
-            let _ = completed.send(Err(error));
-            return;
-        }
-        // Gates go first, because their waiters take longest to get a CPU.
-        for gate in gates {
-            let _ = gate.send(());
-        }
-        for ticket in tickets.into_iter().filter(|ticket| *ticket > 0) {
-            if completed.send(Ok(ticket)).is_err() {
-                return;
-            }
-        }
-    }
-    let _ = shared.sync();
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::storage::checkpoint::record::{Boot, RecordBody};
+    use crate::storage::checkpoint::record::{Agent, Boot};
 
     fn boot(id: &str) -> Vec<Record> {
         vec![RecordBody::Boot(Boot { id: id.to_owned() }).into()]
     }
 
     #[test]
-    fn what_need_only_be_written_is_there_at_once_and_never_before_what_came_earlier() {
+    fn tickets_return_in_order_and_a_flush_has_none() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
         let (tickets, mut completed) = unbounded_channel();
         let (mut checkpoint, _) = Checkpoint::open(&layout, tickets).unwrap();
-        let boot_of = |checkpoint: &Checkpoint| checkpoint.shared.journal.lock().saved().boot.clone();
-
-        assert!(checkpoint.append(boot("1"), Durability::Written, 1, Vec::new()));
-        assert_eq!(boot_of(&checkpoint).as_deref(), Some("1"));
+        checkpoint.append(boot("1"), Durability::Written, 1, Vec::new());
         assert!(checkpoint.flush_at().is_some());
-
-        let shared = Arc::clone(&checkpoint.shared);
-        let busy = shared.journal.lock();
-        assert!(!checkpoint.append(boot("2"), Durability::Durable, 2, Vec::new()));
-        assert!(checkpoint.flush_at().is_none(), "flushed with the second");
-        assert!(!checkpoint.append(boot("3"), Durability::Written, 3, Vec::new()));
-        drop(busy);
-        for ticket in [2, 3] {
+        checkpoint.flush();
+        assert!(checkpoint.flush_at().is_none());
+        checkpoint.append(boot("2"), Durability::Written, 2, Vec::new());
+        checkpoint.append(boot("3"), Durability::Durable, 3, Vec::new());
+        assert!(checkpoint.flush_at().is_none(), "flushed with the third");
+        checkpoint.append(boot("4"), Durability::Written, 4, Vec::new());
+        for ticket in 1..=4 {
             assert_eq!(completed.blocking_recv().unwrap().unwrap(), ticket);
         }
-        assert_eq!(boot_of(&checkpoint).as_deref(), Some("3"));
+        assert_eq!(Journal::open(&layout).unwrap().saved().boot.as_deref(), Some("4"));
     }
 
     #[test]
-    fn a_flush_is_made_for_nobody_who_waits() {
+    fn the_agent_id_survives_the_journal_but_not_the_certificate_too() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path());
+        std::fs::write(layout.certificate(), "").unwrap();
+        let agent = Agent {
+            id: Some("a1".into()),
+            cluster: Some("c".to_owned()),
+        };
         let (tickets, mut completed) = unbounded_channel();
         let (mut checkpoint, _) = Checkpoint::open(&layout, tickets).unwrap();
-        assert!(checkpoint.append(boot("1"), Durability::Written, 1, Vec::new()));
-        checkpoint.flush();
-        assert!(checkpoint.flush_at().is_none());
-        assert!(!checkpoint.append(boot("2"), Durability::Durable, 2, Vec::new()));
-        assert_eq!(completed.blocking_recv().unwrap().unwrap(), 2);
-        assert!(checkpoint.shared.journal.lock().unsynced().is_none());
+        checkpoint.append(
+            vec![RecordBody::Agent(agent.clone()).into()],
+            Durability::Durable,
+            1,
+            Vec::new(),
+        );
+        completed.blocking_recv().unwrap().unwrap();
+        std::fs::remove_file(layout.journal()).unwrap();
+        assert_eq!(Journal::open(&layout).unwrap().saved().agent, agent);
+        std::fs::remove_file(layout.journal()).unwrap();
+        std::fs::remove_file(layout.certificate()).unwrap();
+        assert_eq!(Journal::open(&layout).unwrap().saved().agent, Agent::default());
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! They are encoded as protobuf. The tags are the on-disk format and never change their meaning.
 
+use proffer_proto::internal::link::Starts;
 use proffer_proto::v1;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
     /// Unset if the record is of an unknown kind, written by a newer version of the agent.
-    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 60")]
+    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 60, 61")]
     pub body: Option<RecordBody>,
 }
 
@@ -60,6 +61,9 @@ pub enum RecordBody {
     /// All persistent volumes. Replaces the previous record.
     #[prost(message, tag = "60")]
     Volumes(Volumes),
+    /// The latest starts of the agent process. Replaces the previous record.
+    #[prost(message, tag = "61")]
+    Starts(Starts),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -111,6 +115,64 @@ pub struct Volume {
     /// The version of the layout that last changed it.
     #[prost(uint64, required, tag = "6")]
     pub changed_version: u64,
+    /// The volume as the layout has it, and the reservations that grow it. Empty in the records of older agents.
+    #[prost(message, repeated, tag = "7")]
+    pub resources: Vec<v1::Resource>,
+    /// True if it has existed, so it must not be created again.
+    #[prost(bool, tag = "8")]
+    pub was_created: bool,
+    /// The version that adopted it, if the layout has not listed it since its creation.
+    #[prost(uint64, optional, tag = "9")]
+    pub adopted_version: Option<u64>,
+    /// The id in its path, if it was renamed because another volume has that id.
+    #[prost(string, optional, tag = "10")]
+    pub original_id: Option<String>,
+}
+
+impl Volume {
+    pub(crate) fn id_on_disk(&self) -> &str {
+        self.original_id.as_deref().unwrap_or(&self.id)
+    }
+
+    pub(crate) fn has_name(&self, role: &str, id: &str) -> bool {
+        self.role == role && self.id == id
+    }
+
+    /// Returns true if both records describe the same directory.
+    pub(crate) fn is_same_data(&self, other: &Self) -> bool {
+        (self.admission, self.created_version) == (other.admission, other.created_version)
+            && (&self.role, self.id_on_disk()) == (&other.role, other.id_on_disk())
+    }
+
+    /// Returns its resources. If they were not recorded, returns a reservation without labels.
+    pub(crate) fn to_resources(&self) -> Vec<v1::Resource> {
+        if !self.resources.is_empty() {
+            return self.resources.clone();
+        }
+        let reservation = v1::resource::ReservationInfo {
+            r#type: Some(v1::resource::reservation_info::Type::Dynamic.into()),
+            role: Some(self.role.clone()),
+            ..Default::default()
+        };
+        let persistence = Some(v1::resource::disk_info::Persistence {
+            id: self.id.clone(),
+            principal: None,
+        });
+        let volume = Some(v1::Volume {
+            mode: v1::volume::Mode::Rw.into(),
+            container_path: "data".to_owned(),
+            ..Default::default()
+        });
+        vec![v1::Resource {
+            reservations: vec![reservation],
+            disk: Some(Box::new(v1::resource::DiskInfo {
+                persistence,
+                volume,
+                ..Default::default()
+            })),
+            ..crate::spec::scalar_resource("disk", self.bytes as f64 / f64::from(1 << 20))
+        }]
+    }
 }
 
 /// A failed operation on a volume.

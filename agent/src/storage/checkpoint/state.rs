@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use proffer_proto::internal::link::Starts;
 use proffer_proto::v1;
 
 use super::record::{
@@ -26,6 +27,7 @@ pub struct SavedState {
     pub executors: BTreeMap<ExecutorName, SavedExecutor>,
     /// The persistent volumes; `None` until the master first sends them.
     pub volumes: Option<Volumes>,
+    pub starts: Option<Starts>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -143,6 +145,7 @@ impl SavedState {
                 }
             }
             Some(RecordBody::Volumes(volumes)) => self.volumes = Some(volumes),
+            Some(RecordBody::Starts(starts)) => self.starts = Some(starts),
             Some(RecordBody::ExecutorRemoved(name)) => {
                 self.executors.remove(&name);
                 self.remove_framework_if_unused(&name.framework);
@@ -156,6 +159,7 @@ impl SavedState {
         let mut bodies = vec![RecordBody::Agent(self.agent.clone())];
         bodies.extend(self.boot.clone().map(|id| RecordBody::Boot(Boot { id })));
         bodies.extend(self.volumes.clone().map(RecordBody::Volumes));
+        bodies.extend(self.starts.clone().map(RecordBody::Starts));
         bodies.extend(self.frameworks.values().cloned().map(RecordBody::Framework));
         for (name, executor) in &self.executors {
             bodies.push(RecordBody::Executor(executor.launch.clone()));

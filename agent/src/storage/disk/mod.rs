@@ -14,7 +14,7 @@ mod image;
 mod project_quota;
 pub(crate) mod remove;
 mod shared_mount;
-mod volume_image;
+pub(crate) mod volume_image;
 
 use std::fmt;
 use std::io;
@@ -308,6 +308,14 @@ impl Disk {
         }
     }
 
+    /// Like [`Self::remove`], also for the mount of an image that no longer exists.
+    pub(crate) fn remove_volume(&self, directory: &Path) -> io::Result<()> {
+        if self.owner_of(directory).is_none() {
+            unmount(directory)?;
+        }
+        self.remove(directory)
+    }
+
     /// Returns true if a back end enforces the directory's limit. Otherwise it must be scanned.
     pub(crate) fn is_limited(&self, directory: &Path) -> bool {
         self.owner_of(directory).is_some()
@@ -335,7 +343,7 @@ fn with_parents(sandbox: &Path, create: impl Fn() -> io::Result<()>) -> io::Resu
 }
 
 /// Creates a directory without a quota.
-fn create_plain(sandbox: &Path) -> io::Result<()> {
+pub(crate) fn create_plain(sandbox: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().mode(0o700).create(sandbox)
 }
@@ -369,7 +377,7 @@ fn is_writable(directory: &Path) -> io::Result<bool> {
     Ok(!flags.contains(rustix::fs::StatVfsMountFlags::RDONLY))
 }
 
-fn is_mounted(directory: &Path) -> io::Result<bool> {
+pub(crate) fn is_mounted(directory: &Path) -> io::Result<bool> {
     let parent = directory.parent().unwrap_or(Path::new("/"));
     Ok(std::fs::symlink_metadata(directory)?.dev() != std::fs::metadata(parent)?.dev())
 }

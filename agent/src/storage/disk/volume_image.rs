@@ -56,12 +56,8 @@ impl VolumeImages {
         VolumeImages { directory, volumes }
     }
 
-    /// Returns the image path, which mirrors the volume's path.
     fn image(&self, volume: &Path) -> PathBuf {
-        let path = volume.strip_prefix(&self.volumes).unwrap_or(volume);
-        let mut path = self.directory.join(path).into_os_string();
-        path.push(".ext4");
-        path.into()
+        image_path(&self.directory, &self.volumes, volume)
     }
 
     /// Ensures that a volume is mounted, writable and preallocated.
@@ -213,6 +209,29 @@ impl BackEnd for VolumeImages {
         shared_mount::release(&self.volumes);
         self.remove_image(&image)
     }
+}
+
+/// Returns the path of a volume's image in `images`. It mirrors the volume's path in `volumes`.
+pub(crate) fn image_path(images: &Path, volumes: &Path, volume: &Path) -> PathBuf {
+    let mut path = images
+        .join(volume.strip_prefix(volumes).unwrap_or(volume))
+        .into_os_string();
+    path.push(".ext4");
+    path.into()
+}
+
+/// Returns the highest limit, in whole MiB, for which an image of this length is large enough.
+pub(crate) fn limit_of_image(length: u64) -> u64 {
+    let (mut fits, mut exceeds) = (1, (length >> 20) + 1);
+    while fits + 1 < exceeds {
+        let middle = u64::midpoint(fits, exceeds);
+        *(if image_bytes(middle << 20) <= length {
+            &mut fits
+        } else {
+            &mut exceeds
+        }) = middle;
+    }
+    fits << 20
 }
 
 /// Creates a volume's image atomically.

@@ -2,5 +2,6 @@
 
 mod back_ends;
 mod executors;
+mod lost_volumes;
 mod tasks;
 mod volumes;

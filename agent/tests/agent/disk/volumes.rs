@@ -263,9 +263,10 @@ fn a_volume_that_shrinks_gives_its_room_back() {
     disk.remove(&volume).unwrap();
 }
 
-fn volume(id: &str, mebibytes: f64, mode: Mode) -> v1::Resource {
+pub(super) fn volume(id: &str, mebibytes: f64, mode: Mode) -> v1::Resource {
     v1::Resource {
         name: "disk".into(),
+        r#type: v1::value::Type::Scalar.into(),
         scalar: Some(v1::value::Scalar { value: mebibytes }),
         reservations: vec![ReservationInfo {
             role: Some("web/etl".into()),
@@ -288,7 +289,7 @@ fn volume(id: &str, mebibytes: f64, mode: Mode) -> v1::Resource {
     }
 }
 
-fn layout(version: u64, volumes: &[(&str, f64)], destroyed: &[(&str, u64)]) -> link::Layout {
+pub(super) fn layout(version: u64, volumes: &[(&str, f64)], destroyed: &[(&str, u64)]) -> link::Layout {
     let one = |(id, size): &(&str, f64)| volume(id, *size, Mode::Rw);
     let destroyed = destroyed.iter().map(|(id, version)| link::DestroyedVolume {
         volume: volume(id, 1.0, Mode::Rw),
@@ -299,17 +300,18 @@ fn layout(version: u64, volumes: &[(&str, f64)], destroyed: &[(&str, u64)]) -> l
         version,
         resources: volumes.iter().map(one).collect(),
         destroyed: destroyed.collect(),
+        created: Vec::new(),
     }
 }
 
-fn with_volume(id: &str, command: &str, volume: v1::Resource) -> v1::TaskInfo {
+pub(super) fn with_volume(id: &str, command: &str, volume: v1::Resource) -> v1::TaskInfo {
     let mut task = shell(id, command);
     task.resources.push(volume);
     task
 }
 
 /// Returns the directory of the only volume with this ID.
-fn place(agent: &AgentProcess, id: &str) -> anyhow::Result<PathBuf> {
+pub(super) fn place(agent: &AgentProcess, id: &str) -> anyhow::Result<PathBuf> {
     let above = agent.path("work/volumes/web%2Fetl").join(id);
     let entry = fs::read_dir(&above)?.next().context("there is none")?;
     Ok(entry?.path())
@@ -437,7 +439,7 @@ async fn a_labelled_reservation_grows_a_volume_in_use_or_at_the_next_launch() ->
     let agent = AgentProcess::start_as(&master.address, &["--disk-isolation", "image"])?;
     master.registered(1).await?;
     master.lay_out(layout(1, &[("v", 4.0)], &[])).await?;
-    let command = format!("until [ -e data/go ]; do sleep 0.05; done; {FILL}");
+    let command = format!("touch data/kept; until [ -e data/go ]; do sleep 0.05; done; {FILL}");
     let launch = |id: &str| master.launch(with_volume(id, &command, volume("v", 4.0, Mode::Rw)));
     let size = async |task: &str| {
         let (task_id, volume_id) = (task.into(), "v".into());

@@ -38,6 +38,8 @@ pub struct State {
     pub exited: Vec<link::ExecutorExited>,
     /// The layouts that the agent reported as applied.
     pub applied: Vec<link::LayoutApplied>,
+    /// The agent's problems, as last reported.
+    pub problems: Vec<link::Problem>,
     /// The replies to life cycle requests.
     replies: VecDeque<lifecycle::Reply>,
     /// When each task was first reported in each state.
@@ -241,6 +243,7 @@ impl Handler for State {
                 self.replies.extend(lifecycle::Reply::decode(&message.data))
             }
             agent_message::Body::Resources(resources) => self.resources = resources.total,
+            agent_message::Body::Conditions(conditions) => self.problems = conditions.problems,
             agent_message::Body::Pong(pong) => self.pongs.push(pong.sequence),
             agent_message::Body::Unregister(_) => self.unregistered = true,
             _ => {}

@@ -28,9 +28,7 @@ pub(crate) fn handle(
     match body {
         agent_message::Body::StatusUpdate(update) => status_updates::status_update(leader, step, slot, update),
         agent_message::Body::Freed(task) => status_updates::on_resources_freed(leader, slot, &task),
-        agent_message::Body::Conditions(conditions) => {
-            agents::set_disk_full(leader, step, slot, conditions.disk_full())
-        }
+        agent_message::Body::Conditions(conditions) => agents::set_conditions(leader, step, slot, conditions),
         agent_message::Body::ExecutorMessage(message) => {
             let id = leader.agents[slot].id.clone();
             let event = scheduler_events::message(id, message.executor_id, message.data);
@@ -44,8 +42,7 @@ pub(crate) fn handle(
             agents::resize(leader, step, slot, connection, resources.total);
         }
         agent_message::Body::LayoutApplied(applied) => operation_status::on_layout_applied(leader, step, slot, applied),
-        agent_message::Body::Pong(link::Pong { usage: Some(usage), .. }) => leader.agents[slot].usage = Some(usage),
-        agent_message::Body::Pong(_) => {}
+        agent_message::Body::Pong(pong) => agents::on_pong(leader, slot, pong),
         agent_message::Body::Register(_) => {}
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use proffer_proto::internal::link;
 use proffer_proto::v1;
 use proffer_proto::v1::offer::Operation;
 
@@ -21,6 +22,8 @@ pub(crate) enum Deferred {
     Drain(drain::DrainRequest, RequestId),
     /// Removes an operation whose status was acknowledged.
     RemoveOperation(Vec<u8>),
+    /// Records the volumes that the agent had created when it applied this version of its layout.
+    ConfirmVolumes(u64, Vec<link::VolumeName>),
     Continue(Continuation),
 }
 

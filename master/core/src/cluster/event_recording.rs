@@ -36,6 +36,22 @@ pub(crate) fn for_proposal(cluster: &Cluster, step: &Step<'_>, body: &Body, prop
             let message = format!("unreachable for {} s", step.now.since(since).as_secs());
             agent_event(cluster, step, *slot, "agent-back", &message)
         }
+        (Body::SetLayout(set), Proposal::Reregister(slot, _)) => {
+            let before = cluster.agents[*slot].layout.created.len();
+            let adopted = set
+                .layout
+                .created
+                .len()
+                .checked_sub(before)
+                .filter(|adopted| *adopted > 0)?;
+            agent_event(
+                cluster,
+                step,
+                *slot,
+                "volumes-adopted",
+                &format!("{adopted} that the masters lacked"),
+            )
+        }
         (_, Proposal::MarkUnreachable(slot)) => {
             let message = match cluster.agents[*slot].phase {
                 Phase::Recovered => "did not reregister after the master was elected",

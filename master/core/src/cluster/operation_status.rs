@@ -148,6 +148,8 @@ pub(crate) fn on_layout_applied(
             send_status(cluster, step, operation, status(agent, operation));
         }
     }
+    resource_layout::confirm_volumes(cluster, step, slot, applied.version, applied.created);
+    agents::retry_adoption(cluster, step, slot);
 }
 
 fn send_status(cluster: &Cluster, step: &mut Step<'_>, operation: &wire::Operation, status: OperationStatus) {
@@ -219,14 +221,8 @@ pub(crate) fn propose_removal(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     if committed {
         let layout = resource_layout::without_operation(agent, step, &uuid);
         let change = resource_layout::to_change(cluster, slot, layout);
-        propose(cluster, step, change, Proposal::RemoveOperation(slot));
+        propose(cluster, step, change, Proposal::AmendLayout(slot));
     }
-}
-
-/// Handles the committed removal of an operation.
-pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    resource_layout::load_committed(cluster, step, slot);
-    agents::run_deferred(cluster, step, slot);
 }
 
 /// Handles RECONCILE_OPERATIONS for the named operations, or for all if none is named.

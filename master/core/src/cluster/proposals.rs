@@ -11,7 +11,7 @@ use proffer_proto::internal::registry::change::Body;
 use crate::cluster::agents::{self, Registration};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::frameworks::{self, Subscription, Update};
-use crate::cluster::{Cluster, drain, event_recording, maintenance, operation_status};
+use crate::cluster::{Cluster, drain, event_recording, maintenance, resource_layout};
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
@@ -25,7 +25,7 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) enum Proposal {
     /// A new agent.
     Admit(Box<Registration>),
-    /// A reregistering agent that was unreachable or has changed.
+    /// A reregistering agent that was unreachable, has changed, or has volumes to adopt.
     Reregister(AgentSlot, Box<Registration>),
     /// A connected agent reported new total resources.
     Resize(AgentSlot),
@@ -33,7 +33,8 @@ pub(crate) enum Proposal {
     MarkGone(AgentSlot, Option<RequestId>),
     /// A drain starts or finishes, or the agent is deactivated or reactivated.
     SetDrainState(AgentSlot, Option<RequestId>),
-    RemoveOperation(AgentSlot),
+    /// An operation is removed from a layout, or volumes are confirmed. The resources stay as they are.
+    AmendLayout(AgentSlot),
     /// The agent shuts down gracefully.
     Unregister(AgentSlot),
     /// A new framework.
@@ -87,7 +88,10 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal:
         Proposal::MarkUnreachable(agent) => agents::on_marked_unreachable(cluster, step, agent),
         Proposal::MarkGone(agent, request) => agents::on_marked_gone(cluster, step, agent, request),
         Proposal::SetDrainState(agent, request) => drain::on_committed(cluster, step, agent, request),
-        Proposal::RemoveOperation(agent) => operation_status::on_removed(cluster, step, agent),
+        Proposal::AmendLayout(agent) => {
+            resource_layout::load_committed(cluster, step, agent);
+            agents::run_deferred(cluster, step, agent);
+        }
         Proposal::Unregister(agent) => agents::on_unregistered(cluster, step, agent),
         Proposal::RegisterFramework(subscription) => frameworks::on_registered(cluster, step, *subscription),
         Proposal::Resubscribe(framework, subscription) => {
@@ -115,7 +119,7 @@ pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: P
         }
         Proposal::Reregister(agent, registration) => {
             agents::close(cluster, step, registration.connection);
-            agents::run_deferred(cluster, step, agent);
+            agents::on_proposal_dropped(cluster, step, agent);
         }
         Proposal::Resize(agent)
         | Proposal::MarkUnreachable(agent)
@@ -125,7 +129,7 @@ pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: P
             drain::on_dropped(cluster, step, agent);
             agents::on_proposal_dropped(cluster, step, agent);
         }
-        Proposal::RemoveOperation(agent) => agents::on_proposal_dropped(cluster, step, agent),
+        Proposal::AmendLayout(agent) => agents::on_proposal_dropped(cluster, step, agent),
         Proposal::RegisterFramework(subscription) => {
             cluster.streams.remove(&subscription.stream);
         }

@@ -13,6 +13,8 @@ use proffer_proto::{roles, v1};
 
 use crate::allocation::{self, agent_usage, quota};
 use crate::cluster::Cluster;
+use crate::cluster::deferred::Deferred;
+use crate::cluster::proposals::{Proposal, propose};
 use crate::state::agent::{Agent, Phase};
 use crate::state::config::PlantedBug;
 use crate::state::slots::AgentSlot;
@@ -61,7 +63,11 @@ pub(crate) fn apply_conversions(agent: &Agent, step: &Step<'_>, conversions: &[&
             .filter(|resource| resource.disk.is_some());
         destroyed.extend(all.map(|volume| wire::Destroyed { volume, version }));
     }
+    let mut created = agent.layout.created.clone();
     for conversion in conversions {
+        for (role, id) in conversion.destroyed.iter().filter_map(volume_name) {
+            created.retain(|volume| volume.role != role || volume.volume_id != id);
+        }
         converted = converted.checked_sub(&conversion.consumed.converted())? + conversion.produced.converted();
         let volumes = conversion.destroyed.to_wire().into_iter();
         destroyed.extend(volumes.map(|volume| wire::Destroyed { volume, version }));
@@ -71,7 +77,38 @@ pub(crate) fn apply_conversions(agent: &Agent, step: &Step<'_>, conversions: &[&
         resources: converted.to_wire(),
         destroyed,
         operations: live_operations(agent, step).cloned().collect(),
+        created,
     })
+}
+
+/// Records the volumes that the agent has created, so that it never creates them again if it loses its own records.
+pub(crate) fn confirm_volumes(
+    cluster: &mut Cluster,
+    step: &mut Step<'_>,
+    slot: AgentSlot,
+    version: u64,
+    created: Vec<link::VolumeName>,
+) {
+    let agent = &cluster.agents[slot];
+    let known = &agent.layout.created;
+    let new = created.iter().map(|name| wire::CreatedVolume {
+        role: name.role.clone(),
+        volume_id: name.volume_id.clone(),
+    });
+    let new: Vec<_> = new.filter(|volume| !known.contains(volume)).collect();
+    // In a later version, a name may belong to another volume. The agent confirms that version too.
+    if new.is_empty() || version != agent.layout.version {
+        return;
+    }
+    if agent.change_pending {
+        return cluster
+            .agent_queues
+            .push(slot, Deferred::ConfirmVolumes(version, created));
+    }
+    let mut layout = agent.layout.clone();
+    layout.created.extend(new);
+    let change = to_change(cluster, slot, layout);
+    propose(cluster, step, change, Proposal::AmendLayout(slot));
 }
 
 /// Returns the layout's unacknowledged operations, except those whose framework was removed.
@@ -159,11 +196,16 @@ pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
         volume: destroyed.volume.clone(),
         version: destroyed.version,
     });
+    let created = agent.layout.created.iter().map(|volume| link::VolumeName {
+        role: volume.role.clone(),
+        volume_id: volume.volume_id.clone(),
+    });
     let layout = link::Layout {
         lineage: agent.layout_epoch,
         version: agent.layout.version,
         resources: agent.layout.resources.clone(),
         destroyed: destroyed.collect(),
+        created: created.collect(),
     };
     step.effects.send_agent(connection, ToAgent::Layout(layout));
 }

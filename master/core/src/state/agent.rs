@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use proffer_proto::internal::link::problem::Kind;
 use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
@@ -13,6 +15,9 @@ use crate::state::input::ConnectionId;
 use crate::state::slots::TaskSlot;
 use crate::state::task::Orphans;
 use crate::state::time::Timestamp;
+
+/// How long a refusal is reported. A refused agent tries again every few seconds.
+const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Agent {
@@ -27,6 +32,12 @@ pub(crate) struct Agent {
     pub(crate) disconnection_recorded: bool,
     /// True if the agent reported a full disk on its current connection.
     pub(crate) disk_full: bool,
+    /// The problems that the agent reported on its current connection.
+    pub(crate) reported_problems: Vec<link::Problem>,
+    /// The latest refused registration under this agent's id, and its time.
+    pub(crate) refusal: Option<Box<(link::Problem, Timestamp)>>,
+    /// The volumes that the agent has, and that do not fit into its layout. Each includes the reservations that grow it.
+    pub(crate) stranded_volumes: Vec<Resources>,
     /// True while a registry change for this agent is pending. Further changes wait for it.
     pub(crate) change_pending: bool,
     pub(crate) total: Resources,
@@ -35,8 +46,8 @@ pub(crate) struct Agent {
     pub(crate) executors: Executors,
     pub(crate) version: String,
     pub(crate) address: String,
-    /// The last reported boot id of the machine.
-    pub(crate) boot_id: Option<String>,
+    /// The agent process that registered last with this master.
+    pub(crate) process: Process,
     /// The IP part of `address`, cached for offers.
     ip: Option<String>,
     pub(crate) capabilities: Vec<v1::agent_info::Capability>,
@@ -78,6 +89,25 @@ pub(crate) struct Link {
     pub(crate) sequence: u64,
     /// Pings sent since the agent's last message.
     pub(crate) unanswered: u32,
+    /// The sequence number of the last ping that the agent has responded to.
+    pub(crate) answered: u64,
+    /// Newest first.
+    pub(crate) rivals: Vec<Rival>,
+}
+
+/// The identity of an agent process. Older agents report only the boot id.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Process {
+    pub(crate) boot_id: Option<String>,
+    pub(crate) start: Option<u64>,
+}
+
+/// Another process that has tried to register under the id of a connected agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rival {
+    pub(crate) process: Process,
+    /// The first ping after the attempt. A response to it proves that both processes run.
+    pub(crate) ping: u64,
 }
 
 impl Agent {
@@ -121,9 +151,39 @@ impl Agent {
         !self.drain_state.deactivated()
     }
 
-    /// Returns true if the agent is active and its disk is not full.
+    /// Returns true if the agent is active and can write to its disk.
     pub(crate) fn accepts_tasks(&self) -> bool {
-        self.is_offered() && !self.disk_full
+        self.is_offered() && self.is_disk_writable()
+    }
+
+    pub(crate) fn is_disk_writable(&self) -> bool {
+        let mut kinds = self.reported_problems.iter().map(link::Problem::kind);
+        !self.disk_full && !kinds.any(|kind| kind == Kind::DiskStalled)
+    }
+
+    /// Returns the problems that need an operator.
+    pub(crate) fn problems(&self, now: Timestamp) -> impl Iterator<Item = link::Problem> {
+        let is_remote = || {
+            let address: Option<SocketAddr> = self.address.parse().ok();
+            address.is_some_and(|address| !address.ip().to_canonical().is_loopback())
+        };
+        let reported = self.reported_problems.iter();
+        let reported = reported.filter(move |problem| problem.kind() != Kind::Loopback || is_remote());
+        let refusal = self.refusal.iter();
+        let refusal = refusal.filter(move |refusal| now.since(refusal.1) < REFUSAL_REPORTED_FOR);
+        // A volume of the layout is unavailable while the agent declares too little disk.
+        let unavailable = self.layout_resources.filter(|entry| {
+            entry.key().volume_id().is_some() && self.total.iter().all(|other| other.key() != entry.key())
+        });
+        let stranded = self.stranded_volumes.iter().flat_map(Resources::to_wire);
+        let stranded = stranded.filter(|resource| resource.disk.is_some());
+        let stranded = stranded.chain(unavailable.to_wire()).map(|volume| link::Problem {
+            kind: Some(Kind::VolumeStranded.into()),
+            detail: None,
+            volume: Some(volume),
+        });
+        let problems = reported.chain(refusal.map(|refusal| &refusal.0));
+        problems.cloned().chain(stranded)
     }
 
     pub(crate) fn set_address(&mut self, address: String) {

@@ -380,13 +380,10 @@ fn an_agent_that_has_a_certificate_is_one_machine() {
            a1 <- registered as m1-A0001
            a1 <- access open
          > 1ms a1 registers cert=c2 boot=b1
-           a1 <- rejected: agent m1-A0001 is bound to another certificate: empty the work directory to join as a new agent
+           a1 <- rejected: agent m1-A0001 is bound to another certificate: restore the file `certificate`, or run `proffer agents gone m1-A0001`, after which this machine joins under a new id with its persistent volumes
            close a1
          > 2ms a1 registers boot=b1
-           a1 <- rejected: agent m1-A0001 is bound to a certificate, but this machine presented none: empty the work directory to join as a new agent
-           close a1
-         > 3ms a1 registers cert=c1 boot=b2
-           a1 <- rejected: this agent's work directory is a copy of agent m1-A0001, which runs at a1:5051: empty the work directory to join as a new agent
+           a1 <- rejected: agent m1-A0001 is bound to a certificate, but this machine presented none: restore the file `certificate`, or run `proffer agents gone m1-A0001`, after which this machine joins under a new id with its persistent volumes
            close a1
          > 4ms a1 registers cert=c1 boot=b1
            close a1
@@ -415,7 +412,7 @@ fn an_agent_keeps_its_id_when_it_gets_a_certificate() {
 }
 
 #[test]
-fn an_agent_is_not_offered_while_its_disk_is_full() {
+fn an_agent_is_not_offered_while_its_disk_is_full_or_hangs() {
     check(
         "> given 0ms f1 subscribes
          > given 0ms a1 registers cpus:4;mem:64
@@ -425,6 +422,12 @@ fn an_agent_is_not_offered_while_its_disk_is_full() {
          > 2ms f1 revives
            answer accepted
          > 3ms a1 disk ok
-           f1 <- offers o2 a1 cpus:4;mem:64",
+           f1 <- offers o2 a1 cpus:4;mem:64
+         > 4ms a1 disk hangs
+           f1 <- rescind o2
+         > problems
+           DiskStalled:
+         > 5ms a1 disk ok
+           f1 <- offers o3 a1 cpus:4;mem:64",
     );
 }

@@ -11,6 +11,8 @@
 
 mod accept;
 mod admission;
+mod adoption;
+mod agent_copies;
 mod agents;
 mod allocate;
 mod authorization;
@@ -256,6 +258,7 @@ impl World {
         writeln!(self.out, "> {line}").expect("a string");
         match line {
             "manual" => return self.manual = true,
+            "problems" => return self.show_problems(),
             "wakes" => return self.wakes = true,
             "batch" => return self.is_batching = true,
             "finish" => {
@@ -603,7 +606,11 @@ impl World {
         if verb == "registers" {
             return self.register(who, &words);
         }
-        let connection = self.agents.get(who).and_then(|agent| agent.0).expect("a connection");
+        // `attached` names the connection that the master has admitted, and not the agent's latest.
+        let attached = self.master.leader.iter().flat_map(|leader| leader.agents.values());
+        let mut attached = attached.filter(|agent| rest == "attached" && agent.info.hostname == who);
+        let attached = attached.find_map(|agent| agent.connection());
+        let connection = attached.or_else(|| self.agents.get(who)?.0).expect("a connection");
         let body = match verb {
             "disconnects" => {
                 if let Some(agent) = self.agents.get_mut(who) {
@@ -624,7 +631,14 @@ impl World {
             }),
             "applies" => {
                 let failed: Vec<String> = words.list_of("fail").map(str::to_owned).collect();
-                link::agent_message::Body::LayoutApplied(self.applied(who, &failed))
+                let created = words.list_of("created").map(|id| link::VolumeName {
+                    role: "web".to_owned(),
+                    volume_id: id.to_owned(),
+                });
+                link::agent_message::Body::LayoutApplied(link::LayoutApplied {
+                    created: created.collect(),
+                    ..self.applied(who, &failed)
+                })
             }
             "resizes" => link::agent_message::Body::Resources(link::Resources {
                 total: resources(words.words[0]),
@@ -663,6 +677,10 @@ impl World {
             }),
             "disk" => link::agent_message::Body::Conditions(link::Conditions {
                 disk_full: Some(words.words[0] == "full"),
+                problems: Vec::from_iter((words.words[0] == "hangs").then(|| link::Problem {
+                    kind: Some(link::problem::Kind::DiskStalled.into()),
+                    ..link::Problem::default()
+                })),
             }),
             "says" => link::agent_message::Body::ExecutorMessage(link::ExecutorMessage {
                 framework_id: self.id(words.words[0]).into(),
@@ -673,6 +691,15 @@ impl World {
         };
         let message = Box::new(link::AgentMessage { body: Some(body) });
         Input::AgentMessage { connection, message }
+    }
+
+    fn show_problems(&mut self) {
+        let now = Timestamp::from_millis_i64(self.now as i64);
+        let agents = self.master.leader.iter().flat_map(|leader| leader.agents.values());
+        for problem in agents.flat_map(|agent| agent.problems(now)) {
+            let volume = Resources::from_wire(problem.volume.as_slice()).expect("a volume");
+            let _ = writeln!(self.out, "  {:?}: {}{volume}", problem.kind(), problem.detail());
+        }
     }
 
     fn register(&mut self, who: &str, words: &Words<'_>) -> Input {
@@ -713,6 +740,18 @@ impl World {
                 .map(|executor| self.running(executor))
                 .collect(),
             boot_id: words.options.get("boot").map(|id| (*id).to_owned()),
+            starts: words.options.contains_key("starts").then(|| link::Starts {
+                ids: words
+                    .list_of("starts")
+                    .map(|id| id.parse().expect("a number"))
+                    .collect(),
+                is_new: Some(words.options.get("journal") == Some(&"new")),
+                is_copy: Some(words.options.get("journal") == Some(&"copy")),
+            }),
+            volumes: words
+                .options
+                .contains_key("has")
+                .then(|| self.stored_volumes(who, words)),
             ..link::Register::default()
         };
         Input::AgentRegister {
@@ -750,6 +789,23 @@ impl World {
             },
             labels: drain::labels_of(task),
             ..v1::Task::default()
+        }
+    }
+
+    /// `has=disk(web!)#v1,20+... version=3`: the agent's volumes, and the last layout that it has accepted
+    fn stored_volumes(&self, who: &str, words: &Words<'_>) -> link::StoredVolumes {
+        let id = self.ids.get(who).map(|id| v1::AgentId::from(&**id));
+        let stored = id.and_then(|id| self.master.registry.agents.get(&id));
+        let volume = |text: &str| link::StoredVolume {
+            resources: resources(&text.replace(',', ":")),
+        };
+        link::StoredVolumes {
+            lineage: stored.map_or(-1, |stored| stored.admitted_ms),
+            version: words
+                .options
+                .get("version")
+                .map_or(0, |version| version.parse().expect("a number")),
+            volumes: words.list_of("has").map(volume).collect(),
         }
     }
 

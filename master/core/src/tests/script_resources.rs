@@ -208,6 +208,7 @@ impl World {
             lineage,
             version,
             failures: failures.collect(),
+            created: Vec::new(),
         }
     }
 

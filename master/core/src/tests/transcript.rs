@@ -193,8 +193,14 @@ impl World {
             Body::Rejected(rejected) => {
                 format!(
                     "rejected{}: {}",
-                    if rejected.gone() { " as gone" } else { "" },
-                    rejected.message
+                    if rejected.gone() {
+                        " as gone"
+                    } else if rejected.is_copy() {
+                        " as a copy"
+                    } else {
+                        ""
+                    },
+                    rejected.message.split(". ").next().unwrap_or_default()
                 )
             }
             Body::Launch(launch) => {
@@ -211,11 +217,13 @@ impl World {
                 format!("launch {group}{tasks}{}", executor.unwrap_or_default())
             }
             Body::Layout(layout) => {
+                let created = layout.created.iter().map(|name| format!(" created {}", name.volume_id));
                 format!(
-                    "layout #{} [{}]{}",
+                    "layout #{} [{}]{}{}",
                     layout.version,
                     resources_text(&layout.resources),
                     destroyed(layout.destroyed.iter().map(|destroyed| &destroyed.volume)),
+                    created.collect::<String>(),
                 )
             }
             Body::Kill(kill) => {

@@ -71,7 +71,7 @@ impl Agent {
                     let applied = link::LayoutApplied {
                         lineage,
                         version,
-                        failures: Vec::new(),
+                        ..link::LayoutApplied::default()
                     };
                     self.say(Body::LayoutApplied(applied)).await?;
                 }

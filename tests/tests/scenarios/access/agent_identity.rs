@@ -61,9 +61,12 @@ async fn nobody_else_registers_as_an_agent_that_has_a_certificate() -> anyhow::R
     // A copy of the agent's own work directory, on another machine.
     let certificate = cluster.local().agent_work_directory(0).join("certificate");
     let copied = proffer_identity::Credential::from_pem(&std::fs::read_to_string(certificate)?)?;
-    let refused = message(register(channel(&address, &authority, &copied).await?, info).await?)?;
+    let channel = channel(&address, &authority, &copied).await?;
+    let attempt = async || register(channel.clone(), info.clone()).await.unwrap_or_default();
+    crate::until("the master's verdict", async || Ok(attempt().await.is_some())).await?;
+    let refused = message(attempt().await)?;
     ensure!(
-        refused.contains("this agent's work directory is a copy of agent") && refused.contains("127.0.0.1"),
+        refused.contains("this work directory is a copy of agent") && refused.contains("127.0.0.1"),
         "{refused}"
     );
 

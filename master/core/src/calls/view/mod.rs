@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use proffer_proto::internal::link;
 use proffer_proto::v1::master::call::{GetEvents, Type};
 use proffer_proto::v1::master::{Response, response};
 use proffer_proto::{Rejection, redact, v1};
@@ -110,6 +111,20 @@ impl View {
 
     pub fn heartbeat_interval(&self) -> Duration {
         self.heartbeat_interval
+    }
+
+    /// Returns the problems of agents, with their ids. Those of a volume need the permission to list its role.
+    pub fn agent_problems(&self, now: Timestamp) -> Vec<(String, link::Problem)> {
+        let is_visible = |problem: &link::Problem| {
+            let reservation = problem.volume.as_ref().and_then(|volume| volume.reservations.last());
+            reservation.is_none_or(|reservation| self.visibility.may_list(reservation.role()))
+        };
+        let agents = self.allocation.agents.values();
+        let problems = agents.flat_map(|agent| {
+            let visible = agent.problems(now).filter(is_visible);
+            visible.map(|problem| (agent.id.value.clone(), problem))
+        });
+        problems.collect()
     }
 
     /// Returns the recorded events that match the call.

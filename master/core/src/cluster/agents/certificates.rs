@@ -1,14 +1,12 @@
 //! Binding of agent certificates to agent ids.
 //!
 //! The registry binds a certificate to the id of the first agent that registers with it. After that, a machine with a
-//! different certificate, or with none, cannot register under this id. A machine with a cloned work directory has the
-//! same certificate. Such a clone is detected by its different boot id, as long as the original agent is connected.
-//! Fields named `credential` hold a certificate id.
+//! different certificate, or with none, cannot register under this id. Fields
+//! named `credential` hold a certificate id.
 
 use proffer_proto::v1::AgentId;
 
 use super::Registration;
-use crate::cluster::Cluster;
 use crate::state::step::Step;
 
 /// The first registry level (format version) that supports agent certificates.
@@ -20,26 +18,17 @@ const KEY_PREFIX_LENGTH: usize = 8;
 ///
 /// # Errors
 /// Returns the rejection message to send to the agent.
-pub(super) fn check(
-    cluster: &Cluster,
-    step: &Step<'_>,
-    id: &AgentId,
-    registration: &Registration,
-) -> Result<(), String> {
-    let presented = &registration.from.credential;
-    let Some(bound) = bound_certificate(step, id, presented.as_deref()) else {
-        return Ok(());
+pub(super) fn check(step: &Step<'_>, id: &AgentId, registration: &Registration) -> Result<(), String> {
+    let presented = registration.from.credential.as_deref();
+    let problem = match (bound_certificate(step, id, presented), presented) {
+        (Some(_), None) => "a certificate, but this machine presented none",
+        (Some(bound), Some(presented)) if bound != presented => "another certificate",
+        _ => return Ok(()),
     };
-    match presented {
-        None => Err(format!(
-            "agent {id} is bound to a certificate, but this machine presented none: empty the work directory \
-             to join as a new agent"
-        )),
-        Some(credential) if credential != bound => Err(format!(
-            "agent {id} is bound to another certificate: empty the work directory to join as a new agent"
-        )),
-        Some(_) => check_boot(cluster, id, registration),
-    }
+    Err(format!(
+        "agent {id} is bound to {problem}: restore the file `certificate`, or run `proffer agents gone {id}`, after \
+         which this machine joins under a new id with its persistent volumes"
+    ))
 }
 
 /// Returns the id of the certificate that is bound to the agent. Returns `None` if the presented certificate is signed
@@ -49,20 +38,6 @@ fn bound_certificate<'a>(step: &Step<'a>, id: &AgentId, presented: Option<&str>)
     let has_same_key =
         presented.is_none_or(|presented| presented.get(..KEY_PREFIX_LENGTH) == bound.get(..KEY_PREFIX_LENGTH));
     has_same_key.then_some(bound)
-}
-
-/// Rejects a registration with a different boot id while the agent is still connected.
-fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> Result<(), String> {
-    let agent = cluster.agent_ids.get(id).map(|&slot| &cluster.agents[slot]);
-    let attached = agent.filter(|agent| agent.connection().is_some());
-    match attached.map(|agent| (agent, &agent.boot_id, &registration.register.boot_id)) {
-        Some((agent, Some(attached_boot), Some(new_boot))) if attached_boot != new_boot => Err(format!(
-            "this agent's work directory is a copy of agent {id}, which runs at {}: empty the work directory to join \
-             as a new agent",
-            agent.address
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// Returns the certificate to bind to a new agent.

@@ -11,7 +11,7 @@ use super::{registration, timeout};
 use crate::allocation;
 use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
 use crate::cluster::{Cluster, executors, orphans, pending_accept, pending_updates, tasks};
-use crate::state::agent::{Agent, Phase};
+use crate::state::agent::{Agent, Link, Phase};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::config::PlantedBug;
 use crate::state::input::ConnectionId;
@@ -38,6 +38,7 @@ pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connec
 pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     (agent.phase, agent.disk_full) = (Phase::Disconnected, false);
+    agent.reported_problems.clear();
     timeout::on_detached(cluster);
     cluster.timers.cancel(Timer::Ping(slot));
     start_timeout(cluster, step, slot);
@@ -83,15 +84,27 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
         check_timeout(cluster, step, slot);
         return;
     }
-    link.sequence += 1;
     link.unanswered += 1;
+    send_ping(link, step);
+    let next_ping = step.now.plus(step.config.ping_interval);
+    cluster.timers.set(Timer::Ping(slot), next_ping);
+}
+
+pub(super) fn send_ping(link: &mut Link, step: &mut Step<'_>) {
+    link.sequence += 1;
     let ping = link::Ping {
         sequence: link.sequence,
         now_ms: Some(step.now.as_millis_i64()),
     };
-    step.effects.send_agent(connection, ToAgent::Ping(ping));
-    let next_ping = step.now.plus(step.config.ping_interval);
-    cluster.timers.set(Timer::Ping(slot), next_ping);
+    step.effects.send_agent(link.connection, ToAgent::Ping(ping));
+}
+
+pub(crate) fn on_pong(cluster: &mut Cluster, slot: AgentSlot, pong: link::Pong) {
+    let agent = &mut cluster.agents[slot];
+    agent.usage = pong.usage.or(agent.usage.take());
+    if let Phase::Attached(link) = &mut agent.phase {
+        link.answered = pong.sequence;
+    }
 }
 
 /// Resets the missed ping count. Any message proves that the agent is alive.

@@ -12,20 +12,22 @@
 //! tasks.
 
 mod access_policy;
+mod adoption;
 mod certificates;
+mod copies;
 mod disconnection;
 mod registration;
 mod removal;
 mod timeout;
 
-use proffer_proto::internal::registry as wire;
 use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::{Rejection, v1};
 
 use crate::allocation::{self, agent_usage, offers, quota};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
-use crate::cluster::{Cluster, drain, operation_status};
+use crate::cluster::{Cluster, drain, operation_status, resource_layout};
 use crate::state::agent::{Agent, Phase};
 use crate::state::agent_info::SharedAgentInfo;
 use crate::state::input::ConnectionId;
@@ -35,8 +37,9 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
 pub(crate) use access_policy::send as send_access_policy;
+pub(crate) use adoption::retry as retry_adoption;
 pub(crate) use disconnection::{
-    check_timeout, disconnect, on_disconnected, on_marked_unreachable, ping, reset_missed_pings,
+    check_timeout, disconnect, on_disconnected, on_marked_unreachable, on_pong, ping, reset_missed_pings,
 };
 pub(crate) use registration::{Peer, Registration, close, on_admitted, register, resume_reregistration};
 pub(crate) use removal::{mark_gone, on_marked_gone, on_unregistered, unregister};
@@ -77,13 +80,15 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     }
 }
 
-/// Handles an agent's disk status. An agent with a full disk is not offered.
-pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, is_full: bool) {
-    if cluster.agents[slot].disk_full == is_full {
+/// Handles an agent's report of its health. An agent whose disk is full or hangs is not offered.
+pub(crate) fn set_conditions(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, report: link::Conditions) {
+    let agent = &mut cluster.agents[slot];
+    let was_writable = agent.is_disk_writable();
+    (agent.disk_full, agent.reported_problems) = (report.disk_full(), report.problems);
+    if agent.is_disk_writable() == was_writable {
         return;
     }
-    cluster.agents[slot].disk_full = is_full;
-    if is_full {
+    if was_writable {
         allocation::deactivate_agent(cluster, step, slot);
     } else {
         allocation::reactivate_agent(cluster, slot);
@@ -119,7 +124,7 @@ pub(crate) fn resize(
             resources,
             ..(*agent.info).clone()
         },
-        credential: None,
+        ..wire::UpdateAgent::default()
     };
     propose(cluster, step, Body::UpdateAgent(change), Proposal::Resize(slot));
 }
@@ -177,6 +182,9 @@ pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
                 drain::handle_request(cluster, step, &id, drain_request, request)
             }
             Deferred::RemoveOperation(uuid) => operation_status::propose_removal(cluster, step, slot, uuid),
+            Deferred::ConfirmVolumes(version, created) => {
+                resource_layout::confirm_volumes(cluster, step, slot, version, created);
+            }
             Deferred::Continue(continuation) => {
                 // Keep the order: the agent stays blocked until the calls layer has run the continuation.
                 agent.change_pending = true;

@@ -1,12 +1,14 @@
 //! Agent registration and reregistration.
 
 use proffer_proto::internal::link::master_message::Body as ToAgent;
+use proffer_proto::internal::link::problem::Kind;
 use proffer_proto::internal::registry::change::Body;
 use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::resources::Resources;
 use proffer_proto::{Rejection, ids, v1};
 
-use super::{access_policy, certificates, disconnection, removal, timeout};
+use super::copies::Verdict;
+use super::{access_policy, adoption, certificates, copies, disconnection, removal, timeout};
 use crate::allocation::{self, agent_usage, evacuation, quota};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
@@ -37,6 +39,8 @@ pub(crate) struct Registration {
     pub(crate) connection: ConnectionId,
     pub(crate) register: link::Register,
     pub(super) from: Peer,
+    /// True if this registration has admitted the agent.
+    is_admission: bool,
 }
 
 /// Handles `Register`, the first message on an agent's stream.
@@ -73,6 +77,7 @@ pub(crate) fn register(
         connection,
         register,
         from,
+        is_admission: false,
     };
     dispatch(cluster, step, Box::new(registration));
 }
@@ -113,6 +118,7 @@ pub(super) fn reject(
     let rejected = link::Rejected {
         message,
         gone: Some(gone),
+        is_copy: None,
     };
     step.effects.send_agent(connection, ToAgent::Rejected(rejected));
     close(cluster, step, connection);
@@ -130,6 +136,9 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
     let connection = registration.connection;
     if !cluster.connections.contains_key(&connection) {
         return;
+    }
+    if let Some(message) = copies::earlier_refusal(&registration.register) {
+        return refuse(cluster, step, &registration, Kind::Cloned, message);
     }
     if maintenance::is_down(
         &step.registry.maintenance,
@@ -154,18 +163,47 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         reject(cluster, step, connection, message, true);
         return;
     }
-    if let Err(message) = certificates::check(cluster, step, &id, &registration) {
-        reject(cluster, step, connection, message, false);
-        return;
-    }
     match cluster.agent_ids.get(&id).copied() {
-        Some(slot) => reregister(cluster, step, slot, registration),
+        Some(slot) => match certificates::check(step, &id, &registration) {
+            Ok(()) => reregister(cluster, step, slot, registration),
+            Err(message) => refuse(cluster, step, &registration, Kind::Refused, message),
+        },
         None if cluster.admitting.contains(&id) => {
             let message = format!("agent {id} is being admitted on another stream; try again");
             reject(cluster, step, connection, message, false);
         }
         None => admit(cluster, step, id, registration),
     }
+}
+
+/// Rejects a registration under another agent's id, and notes it as a problem of that agent.
+fn refuse(cluster: &mut Cluster, step: &mut Step<'_>, registration: &Registration, kind: Kind, message: String) {
+    let (info, from) = (&registration.register.agent, &registration.from.address);
+    let slot = info.id.as_ref().and_then(|id| cluster.agent_ids.get(id).copied());
+    // A machine without the certificate is no problem of an agent that is connected.
+    if let Some(agent) = slot.map(|slot| &mut cluster.agents[slot])
+        && (kind == Kind::Cloned || agent.connection().is_none())
+    {
+        let ip = from.rsplit_once(':').map_or(&**from, |(ip, _)| ip);
+        let problem = link::Problem {
+            kind: Some(kind.into()),
+            detail: Some(if info.hostname == ip {
+                ip.to_owned()
+            } else {
+                format!("{} at {ip}", info.hostname)
+            }),
+            volume: None,
+        };
+        agent.refusal = Some(Box::new((problem, step.now)));
+    }
+    let rejected = link::Rejected {
+        message,
+        gone: Some(false),
+        is_copy: (kind == Kind::Cloned).then_some(true),
+    };
+    step.effects
+        .send_agent(registration.connection, ToAgent::Rejected(rejected));
+    close(cluster, step, registration.connection);
 }
 
 fn send_registered(step: &mut Step<'_>, connection: ConnectionId, agent_id: v1::AgentId) {
@@ -180,16 +218,17 @@ fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registrati
     if step.config.has_planted_bug(PlantedBug::AdmittedTooEarly) {
         send_registered(step, registration.connection, id.clone());
     }
-    cluster.admitting.insert(id);
     let change = wire::AdmitAgent {
         agent: registration.register.agent.clone(),
         at_ms: step.now.as_millis_i64(),
         credential: certificates::for_new_agent(step, &registration),
+        start: copies::process_of(&registration.register).start,
     };
+    cluster.admitting.insert(id);
     propose(cluster, step, Body::AdmitAgent(change), Proposal::Admit(registration));
 }
 
-pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration: Registration) {
+pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, mut registration: Registration) {
     let info = registration.register.agent.clone();
     let Some(id) = info.id.clone() else { return };
     cluster.admitting.remove(&id);
@@ -203,11 +242,20 @@ pub(crate) fn on_admitted(cluster: &mut Cluster, step: &mut Step<'_>, registrati
         agent.layout_epoch = stored.admitted_ms;
     }
     let slot = allocation::add_agent(cluster, agent);
+    registration.is_admission = true;
     if cluster.connections.contains_key(&registration.connection) {
-        attach(cluster, step, slot, registration);
+        adopt_or_attach(cluster, step, slot, Box::new(registration));
     } else {
+        abandon(cluster, step, slot, &registration);
+    }
+}
+
+/// Handles a registration whose stream was closed before it was complete.
+fn abandon(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: &Registration) {
+    match registration.is_admission {
         // The agent never learned its id, so it will register as a new one.
-        removal::propose_removal(cluster, step, slot);
+        true => removal::propose_removal(cluster, step, slot),
+        false => disconnection::start_timeout(cluster, step, slot),
     }
 }
 
@@ -221,12 +269,20 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
         }
         return;
     }
+    match copies::check(&mut cluster.agents[slot], step, &registration.register) {
+        Verdict::Admit => {}
+        Verdict::Undecided => return close(cluster, step, registration.connection),
+        Verdict::Refuse(message) => return refuse(cluster, step, &registration, Kind::Cloned, message),
+    }
     disconnection::disconnect(cluster, step, slot);
     let agent = &mut cluster.agents[slot];
     let unreachable = agent.unreachable_since().is_some();
-    let stored = step.registry.agents.get(&agent.id).map(|stored| &stored.info);
+    let stored = step.registry.agents.get(&agent.id);
     let credential = certificates::for_known_agent(step, &agent.id, &registration);
-    let changed = stored != Some(&registration.register.agent) || credential.is_some();
+    let start = copies::process_of(&registration.register).start;
+    let is_current =
+        |stored: &wire::Agent| stored.info == registration.register.agent && start.or(stored.start) == stored.start;
+    let changed = !stored.is_some_and(|stored| is_current(stored)) || credential.is_some();
     let change = if unreachable {
         Body::MarkReachable(wire::MarkReachable {
             agent_id: agent.id.clone(),
@@ -235,12 +291,26 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
         Body::UpdateAgent(wire::UpdateAgent {
             agent: registration.register.agent.clone(),
             credential,
+            start,
         })
     } else {
-        return attach(cluster, step, slot, *registration);
+        return adopt_or_attach(cluster, step, slot, registration);
     };
     agent.change_pending = true;
     propose(cluster, step, change, Proposal::Reregister(slot, registration));
+}
+
+/// Completes a registration, unless the layout must first get volumes that it lacks.
+fn adopt_or_attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
+    let adoption = adoption::plan(&cluster.agents[slot], step, &registration.register);
+    cluster.agents[slot].stranded_volumes = adoption.stranded;
+    match adoption.layout {
+        Some(layout) => {
+            let change = resource_layout::to_change(cluster, slot, layout);
+            propose(cluster, step, change, Proposal::Reregister(slot, registration));
+        }
+        None => attach(cluster, step, slot, *registration),
+    }
 }
 
 /// Continues a reregistration after a registry change was committed. Another change may be needed.
@@ -258,11 +328,14 @@ pub(crate) fn resume_reregistration(
             agent.phase = Phase::Disconnected;
             agent.was_unreachable = true;
         }
+        if stored.layout.as_ref().is_some_and(|layout| *layout != agent.layout) {
+            resource_layout::load_committed(cluster, step, slot);
+        }
     }
     if cluster.connections.contains_key(&registration.connection) {
         reregister(cluster, step, slot, Box::new(registration));
     } else {
-        disconnection::start_timeout(cluster, step, slot);
+        abandon(cluster, step, slot, &registration);
     }
     if !cluster.agents[slot].change_pending {
         super::run_deferred(cluster, step, slot);
@@ -275,11 +348,14 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
         connection,
         register,
         from,
+        ..
     } = registration;
     cluster.connections.insert(connection, Some(slot));
     let ping_at = step.now.plus(step.config.ping_interval);
     cluster.timers.set(Timer::Ping(slot), ping_at);
     let agent = &mut cluster.agents[slot];
+    agent.process = copies::process_of(&register);
+    agent.refusal.take_if(|refusal| refusal.0.kind() == Kind::Refused);
     agent.info = SharedAgentInfo::new(step, register.agent);
     agent.recompute_total();
     if agent.registered != step.now {
@@ -296,10 +372,11 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
         connection,
         sequence: 0,
         unanswered: 0,
+        answered: 0,
+        rivals: Vec::new(),
     });
     agent.version = register.version;
     agent.set_address(from.address);
-    agent.boot_id = register.boot_id;
     agent.capabilities = register.capabilities;
     allocation::sync_agent(cluster, slot);
     quota::agent_resolved(cluster, slot);

@@ -135,7 +135,10 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, terminati
                 drain::handle_request(cluster, step, &agent.id, drain_request, request)
             }
             Deferred::Continue(continuation) => cluster.ready_continuations.push_back((agent.id.clone(), continuation)),
-            Deferred::Resize(..) | Deferred::Unregister(_) | Deferred::RemoveOperation(_) => {}
+            Deferred::Resize(..)
+            | Deferred::Unregister(_)
+            | Deferred::RemoveOperation(_)
+            | Deferred::ConfirmVolumes(..) => {}
         }
     }
 }

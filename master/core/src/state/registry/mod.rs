@@ -178,6 +178,7 @@ impl Registry {
                 let agent = update.agent.id.as_ref().and_then(|id| self.agents.get_mut(id));
                 if let Some(agent) = agent.map(Arc::make_mut) {
                     agent.info = update.agent.clone();
+                    agent.start = update.start.or(agent.start);
                     if update.credential.is_some() && update.credential != agent.credential {
                         let old = std::mem::replace(&mut agent.credential, update.credential.clone());
                         self.revoke(old);
@@ -272,6 +273,7 @@ impl Registry {
             standing: None,
             layout: None,
             credential: admit.credential.clone(),
+            start: admit.start,
         };
         self.agents.insert(id, Arc::new(agent));
     }

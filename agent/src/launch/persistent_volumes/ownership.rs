@@ -1,0 +1,78 @@
+//! The owner and mode of a persistent volume's directory.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::Mode;
+
+use crate::spec::ContainerSpec;
+
+/// The mode of a volume that is mounted by a task without an image.
+const MODE: u32 = 0o750;
+/// The mode of a new volume before its first use. A volume's parent directory also gets this mode once a container with
+/// an image has used the volume.
+const ROOT_ONLY: u32 = 0o700;
+
+/// Sets the owner and mode of a new volume, or of one that the task could not use otherwise. Otherwise it keeps the
+/// task's own changes and writes nothing, because the disk may be full.
+///
+/// The IDs on disk are those that the program sees, so a service can switch between running with and without an image.
+pub(super) fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
+    let directory = File::open(path)?;
+    let status = directory.metadata()?;
+    let (owner, mode) = ((status.uid(), status.gid()), status.mode() & 0o7777);
+    let used_by_image = spec.image.is_some() && make_parent_private(path)?;
+    let is_default = match mode {
+        ROOT_ONLY => std::fs::read_dir(path)?.next().is_none(),
+        MODE => !used_by_image,
+        _ => false,
+    };
+    let is_new = is_default && owner == (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let is_usable = match spec.ids() {
+        Some(ids) if spec.is_image_root() => owner.0 < ids.count && owner.1 < ids.count,
+        _ => owner.0 == spec.owner_in_container().0,
+    };
+    if is_usable && !is_new {
+        return Ok(());
+    }
+    let (new_owner, new_mode) = initial_access(target, spec)?;
+    if new_owner != owner && rustix::process::geteuid().is_root() {
+        std::os::unix::fs::fchown(&directory, Some(new_owner.0), Some(new_owner.1))?;
+    }
+    if new_mode != mode && (is_new || spec.image.is_none()) {
+        rustix::fs::fchmod(&directory, Mode::from_raw_mode(new_mode))?;
+    }
+    Ok(())
+}
+
+/// Returns the owner and mode of a new volume: those of the container image's directory at the mount point. If the task
+/// cannot chown, its user becomes the owner.
+fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32), u32)> {
+    let Some(image) = &spec.image else {
+        return Ok((spec.owner_in_container(), MODE));
+    };
+    let covered = image
+        .upper(&spec.sandbox)
+        .metadata(&spec.sandbox_in_container().join(target))?;
+    Ok(match covered.filter(std::fs::Metadata::is_dir) {
+        Some(covered) if spec.is_image_root() => {
+            let owner = (image.id_in_image(covered.uid()), image.id_in_image(covered.gid()));
+            (owner, covered.mode() & 0o7777)
+        }
+        Some(covered) => (spec.owner_in_container(), covered.mode() & 0o7777 | 0o700),
+        None => (spec.owner_in_container(), 0o755),
+    })
+}
+
+/// Makes the volume's parent directory root-only, which keeps the host's users out whatever mode the volume has.
+/// Returns true if the parent was root-only already.
+fn make_parent_private(volume: &Path) -> io::Result<bool> {
+    let parent = volume.parent().ok_or(io::ErrorKind::NotFound)?;
+    let was_private = std::fs::metadata(parent)?.mode() & 0o777 == ROOT_ONLY;
+    if !was_private {
+        rustix::fs::chmod(parent, Mode::from_raw_mode(ROOT_ONLY))?;
+    }
+    Ok(was_private)
+}
