@@ -111,6 +111,84 @@ tests:
             exp_annotations:
               summary: '2 agents have a full disk, and start no tasks'
               description: '`proffer status` shows which ones.'
+  - name: 'agent-disk-stalled'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agent_problems{finding="agent-disk-stalled",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: agent-disk-stalled, exp_alerts: []}
+      - eval_time: 35m
+        alertname: agent-disk-stalled
+        exp_alerts:
+          - exp_labels: {severity: critical, finding: agent-disk-stalled, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 agents have a hung disk, and start no tasks'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'agent-cloned'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agent_problems{finding="agent-cloned",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: agent-cloned, exp_alerts: []}
+      - eval_time: 35m
+        alertname: agent-cloned
+        exp_alerts:
+          - exp_labels: {severity: critical, finding: agent-cloned, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 agents have a copy that tries to register'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'agent-refused'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agent_problems{finding="agent-refused",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: agent-refused, exp_alerts: []}
+      - eval_time: 35m
+        alertname: agent-refused
+        exp_alerts:
+          - exp_labels: {severity: critical, finding: agent-refused, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 agents are refused, because they lack their certificate'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'agent-loopback'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agent_problems{finding="agent-loopback",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: agent-loopback, exp_alerts: []}
+      - eval_time: 35m
+        alertname: agent-loopback
+        exp_alerts:
+          - exp_labels: {severity: warning, finding: agent-loopback, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 remote agents listen only on a loopback address'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'volume-lost'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agent_problems{finding="volume-lost",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: volume-lost, exp_alerts: []}
+      - eval_time: 35m
+        alertname: volume-lost
+        exp_alerts:
+          - exp_labels: {severity: critical, finding: volume-lost, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 persistent volumes are missing or unusable'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'volume-stranded'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agent_problems{finding="volume-stranded",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: volume-stranded, exp_alerts: []}
+      - eval_time: 35m
+        alertname: volume-stranded
+        exp_alerts:
+          - exp_labels: {severity: critical, finding: volume-stranded, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 persistent volumes do not fit on their agents'
+              description: '`proffer status` shows which ones, and what to do.'
   - name: 'network-failed'
     interval: 1m
     input_series:
@@ -188,6 +266,32 @@ tests:
           - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
             exp_annotations:
               summary: '2 frameworks hold offers that other frameworks are waiting for, or have a backlog'
+  - name: 'master-behind'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_members_behind{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: master-behind, exp_alerts: []}
+      - eval_time: 35m
+        alertname: master-behind
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 masters do not keep up with the leader'
+              description: '`proffer masters ls` shows which ones.'
+  - name: 'master-disk-stalled'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_log_write_pending_seconds{instance="n1:5050",job="proffer-master"}', values: 0x20 30x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: master-disk-stalled, exp_alerts: []}
+      - eval_time: 35m
+        alertname: master-disk-stalled
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'The disk of master n1:5050 hangs'
+              description: 'A write to its log has been pending for 30 s.'
   - name: 'master-overloaded'
     interval: 1m
     input_series:
@@ -269,6 +373,32 @@ tests:
             exp_annotations:
               summary: 'Service web fails repeatedly, or its rollout failed'
               description: '`proffer service show web` shows the reason.'
+  - name: 'service-held'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_instances_held{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-held, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-held
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Service web holds 2 instances, because starting them would lose data'
+              description: '`proffer service show web` shows what to do.'
+  - name: 'service-outdated'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_instances_outdated{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-outdated, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-outdated
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: '2 instances of service web have outdated addresses'
+              description: '`proffer service show web` shows what to do.'
   - name: 'service-restarts'
     interval: 1m
     input_series:

@@ -38,6 +38,23 @@ groups:
           summary: '{{ $value }} masters are unreachable'
           description: '`proffer masters ls` shows which ones.'
 
+      - alert: master-behind
+        expr: proffer_master_members_behind > 0
+        for: 15s
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} masters do not keep up with the leader'
+          description: '`proffer masters ls` shows which ones.'
+
+      - alert: master-disk-stalled
+        expr: proffer_master_log_write_pending_seconds > 5
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The disk of master {{ $labels.instance }} hangs'
+          description: 'A write to its log has been pending for {{ $value }} s.'
+
       - alert: master-overloaded
         expr: rate(proffer_master_queue_delay_seconds_sum[2m]) / rate(proffer_master_queue_delay_seconds_count[2m]) >= 0.25
         for: 1m
@@ -80,6 +97,54 @@ groups:
         annotations:
           summary: '{{ $value }} agents have a full disk, and start no tasks'
           description: '`proffer status` shows which ones.'
+
+      - alert: agent-disk-stalled
+        expr: proffer_master_agent_problems{finding="agent-disk-stalled"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} agents have a hung disk, and start no tasks'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: agent-cloned
+        expr: proffer_master_agent_problems{finding="agent-cloned"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} agents have a copy that tries to register'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: agent-refused
+        expr: proffer_master_agent_problems{finding="agent-refused"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} agents are refused, because they lack their certificate'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: agent-loopback
+        expr: proffer_master_agent_problems{finding="agent-loopback"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} remote agents listen only on a loopback address'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: volume-lost
+        expr: proffer_master_agent_problems{finding="volume-lost"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} persistent volumes are missing or unusable'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: volume-stranded
+        expr: proffer_master_agent_problems{finding="volume-stranded"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} persistent volumes do not fit on their agents'
+          description: '`proffer status` shows which ones, and what to do.'
 
       - alert: network-failed
         expr: proffer_master_agents_network_failed > 0
@@ -165,6 +230,23 @@ groups:
         annotations:
           summary: Service {{ $labels.service }} fails repeatedly, or its rollout failed
           description: '`proffer service show {{ $labels.service }}` shows the reason.'
+
+      - alert: service-held
+        expr: proffer_services_instances_held > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Service {{ $labels.service }} holds {{ $value }} instances, because starting them would lose data'
+          description: '`proffer service show {{ $labels.service }}` shows what to do.'
+
+      - alert: service-outdated
+        expr: proffer_services_instances_outdated > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} instances of service {{ $labels.service }} have outdated addresses'
+          description: '`proffer service show {{ $labels.service }}` shows what to do.'
 
       - alert: service-restarts
         # Three restarts in ten minutes. The loss of one agent does not reach half of the instances of a large service.

@@ -120,8 +120,7 @@ async fn responses(operator: &mut OperatorClient) -> Result<Responses, CallError
         schedule: operator.get_maintenance_schedule().await?,
         maintenance: operator.get_maintenance_status().await?,
         events: if_supported(operator.get_events(0, None, Duration::ZERO).await)?.events,
-        // Older masters do not have this call.
-        workloads: operator.get_subjects().await.unwrap_or_default(),
+        workloads: if_supported(operator.get_subjects().await)?,
         metrics: if_supported(operator.submit(metrics).await)?
             .get_metrics
             .unwrap_or_default()
@@ -130,10 +129,11 @@ async fn responses(operator: &mut OperatorClient) -> Result<Responses, CallError
     })
 }
 
-/// Replaces the response by an empty one if the master rejects the call, as version 0.1.0 does.
+/// Replaces the response by an empty one if the master does not know the type of call. Older masters have no code for
+/// that, but name the field.
 fn if_supported<T: Default>(response: Result<T, CallError>) -> Result<T, CallError> {
     match response {
-        Err(error) if error.is_rejection() => Ok(T::default()),
+        Err(CallError::Rejected(reason)) if reason.starts_with("`type` is ") => Ok(T::default()),
         response => response,
     }
 }

@@ -76,7 +76,7 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
         Kind::Demand => "nothing that it asked for (REQUEST) fits",
         Kind::DemandMet => "all that it asked for (REQUEST) was launched",
         Kind::AgentDraining => "the agents are draining or drained",
-        Kind::AgentDeactivated => "the agents are deactivated, or their disks are full",
+        Kind::AgentDeactivated => "the agents are deactivated, or their disks are full or hang",
         Kind::AgentDisconnected => "the agents are disconnected",
         Kind::AgentUnreachable => "the agents are unreachable",
         Kind::AgentNotBack => "the agents have not reregistered since the election",

@@ -5,6 +5,7 @@
 //! reported only after it has lasted for a grace period, which hides transient problems. A condition with an unknown
 //! start time is reported immediately.
 
+mod agent_problems;
 mod agents;
 mod frameworks;
 mod masters;
@@ -17,6 +18,7 @@ mod workloads;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::model::{Millis, Model};
+pub use agent_problems::AGENT_PROBLEMS;
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,15 +33,23 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 23] = [
+pub const KINDS: [(&str, Severity); 33] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
+    ("master-behind", Severity::Warn),
+    ("master-disk-stalled", Severity::Bad),
     ("master-overloaded", Severity::Warn),
     ("mixed-versions", Severity::Note),
     ("agents-returning", Severity::Warn),
     ("agent-away", Severity::Bad),
     ("agent-disk-full", Severity::Bad),
+    ("agent-disk-stalled", Severity::Bad),
+    ("agent-cloned", Severity::Bad),
+    ("agent-refused", Severity::Bad),
+    ("agent-loopback", Severity::Warn),
+    ("volume-lost", Severity::Bad),
+    ("volume-stranded", Severity::Bad),
     ("network-failed", Severity::Bad),
     ("drain-slow", Severity::Warn),
     ("framework-away", Severity::Bad),
@@ -49,6 +59,8 @@ pub const KINDS: [(&str, Severity); 23] = [
     ("space-low", Severity::Warn),
     ("service-short", Severity::Warn),
     ("service-failing", Severity::Bad),
+    ("service-held", Severity::Bad),
+    ("service-outdated", Severity::Warn),
     ("service-restarts", Severity::Warn),
     ("job-failed", Severity::Bad),
     ("job-behind", Severity::Bad),
@@ -176,6 +188,7 @@ pub fn evaluate(model: &Model, now: Millis, rules: &[IgnoreRule]) -> Findings {
     masters::check(model, now, &mut filter, &mut list);
     if model.leader.is_some() {
         agents::check(model, now, &mut filter, &mut list);
+        agent_problems::check(model, &mut filter, &mut list);
         list.extend(versions::check(model, &mut filter));
         frameworks::check(model, now, &mut filter, &mut list);
         roles::check(model, now, &mut filter, &mut list);
@@ -287,13 +300,13 @@ pub fn headline(model: &Model, findings: &Findings) -> Headline {
         1 => "1 task is running".to_owned(),
         tasks => format!("{} tasks are running", count(tasks)),
     };
-    let unreachable = model.masters.iter().filter(|master| master.is_unreachable()).count();
-    let line = match (model.masters.len(), unreachable) {
+    let out_of_sync = model.masters.iter().filter(|master| !master.is_in_sync()).count();
+    let line = match (model.masters.len(), out_of_sync) {
         (0 | 1, _) => format!("{agents}, and {tasks}."),
         (_, 0) => format!("{agents}, {tasks}, and all masters are in sync."),
         (total, _) => format!(
             "{agents}, {tasks}, and {} of {total} masters are in sync.",
-            total - unreachable
+            total - out_of_sync
         ),
     };
     Headline { title, line }

@@ -1,5 +1,6 @@
 //! The cluster model behind the pages: plain rows, built from the operator API's responses.
 
+mod masters;
 mod statuses;
 mod task_list;
 mod workload;
@@ -9,6 +10,7 @@ use std::ops::{Add, AddAssign};
 
 use proffer_proto::v1::TaskState;
 
+pub use masters::Master;
 pub use statuses::Statuses;
 pub use task_list::TaskList;
 pub use workload::{BATCH_JOB, Instance, SERVICE, STREAMING_JOB, Workload, WorkloadMetric};
@@ -144,31 +146,6 @@ impl std::iter::Sum for Amounts {
     }
 }
 
-/// A master of the group.
-#[derive(Debug, Clone, Default)]
-pub struct Master {
-    /// Its `host:port`.
-    pub address: String,
-    /// Its raft role: `voter`, `learner` or `leaving`.
-    pub role: &'static str,
-    pub is_leader: bool,
-    pub version: String,
-    /// The highest registry level that it supports.
-    pub level: u32,
-    /// True if the leader has heard from it recently. Only the leader knows this.
-    pub is_reachable: Option<bool>,
-    /// The number of log entries by which it lags.
-    pub lag_entries: Option<u64>,
-    /// When it became unreachable, if that was observed.
-    pub unreachable_since: Option<Millis>,
-}
-
-impl Master {
-    pub(crate) fn is_unreachable(&self) -> bool {
-        self.is_reachable == Some(false)
-    }
-}
-
 /// The state of an agent, from worst to best.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AgentState {
@@ -204,6 +181,7 @@ pub struct Agent {
     pub since: Option<Millis>,
     /// True if its disk is full, in any state.
     pub disk_full: bool,
+    pub problems: Vec<proffer_proto::internal::link::Problem>,
     /// The drain's maximum grace period, if one was set.
     pub grace: Option<Millis>,
     /// When it registered.

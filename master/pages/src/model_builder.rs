@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
 
+use proffer_proto::internal::link::Problem;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::masters::MastersList;
-use proffer_proto::masters::master::Role as RaftRole;
 use proffer_proto::permissions;
 use proffer_proto::v1::allocator::inverse_offer_status::Status as InverseOfferStatus;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
@@ -54,6 +54,8 @@ pub struct Responses {
     pub events: Vec<get_events::Event>,
     /// GET_METRICS.
     pub metrics: Vec<Metric>,
+    /// The problems of agents, with their ids. Only the leader has them.
+    pub agent_problems: Vec<(String, Problem)>,
     /// True if the caller cannot list all roles, so that fair shares cannot be computed.
     pub hides_roles: bool,
 }
@@ -124,7 +126,7 @@ impl Model {
             cluster: masters.cluster.clone(),
             leader: leader.map(|leader| leader.address.clone()),
             term: masters.term,
-            masters: masters.masters.iter().map(master).collect(),
+            masters: Master::read_all(now, masters, &Metrics::new()),
             ..Self::default()
         }
     }
@@ -149,6 +151,7 @@ impl Model {
             elected,
             workloads: responses.workloads.iter().map(workload).collect(),
             events: responses.events.iter().map(event).collect(),
+            masters: Master::read_all(now, &responses.masters, &metrics),
             ..Self::from_masters(now, &responses.masters)
         };
         for metric in &responses.metrics {
@@ -167,6 +170,7 @@ impl Model {
         }
         read_agents(&mut model, state);
         read_health(&mut model.agents, &metrics, metrics_time);
+        read_problems(&mut model.agents, &responses.agent_problems);
         read_frameworks(&mut model, state, &responses.metrics);
         read_roles(&mut model, responses);
         read_tasks(&mut model, tasks);
@@ -219,24 +223,6 @@ impl Amounts {
     }
 }
 
-fn master(master: &proffer_proto::masters::Master) -> Master {
-    Master {
-        address: master.address.clone(),
-        role: match master.role() {
-            RaftRole::Voter => "voter",
-            RaftRole::Learner => "learner",
-            RaftRole::Leaving => "leaving",
-            RaftRole::Unknown => "unknown",
-        },
-        is_leader: master.leads,
-        version: master.version.clone(),
-        level: master.level,
-        is_reachable: if master.leads { Some(true) } else { master.reachable },
-        lag_entries: master.behind_entries.filter(|_| !master.leads),
-        unreachable_since: None,
-    }
-}
-
 fn event(event: &get_events::Event) -> Event {
     Event {
         number: event.number,
@@ -279,6 +265,16 @@ fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, metrics_time: Option
         } else if agent.disk_full && agent.state == AgentState::Active {
             agent.state = AgentState::DiskFull;
         }
+    }
+}
+
+fn read_problems(agents: &mut [Agent], problems: &[(String, Problem)]) {
+    let mut by_agent: HashMap<&str, Vec<Problem>> = HashMap::new();
+    for (id, problem) in problems {
+        by_agent.entry(id).or_default().push(problem.clone());
+    }
+    for agent in agents {
+        agent.problems = by_agent.remove(&*agent.id).unwrap_or_default();
     }
 }
 

@@ -387,7 +387,7 @@ fn master(index: u32) -> Master {
         level: 4,
         is_reachable: Some(true),
         lag_entries: (index != 1).then_some(0),
-        unreachable_since: None,
+        ..Master::default()
     }
 }
 

@@ -211,6 +211,7 @@ fn services_and_jobs_are_told_of_when_it_has_lasted() {
         .iter_mut()
         .find(|metric| metric.name == "ready");
     ready.unwrap().value = 0.0;
+    model.workloads[0].since = Some(NOW - 20_000);
     assert_eq!(
         findings(&model, NOW)[0].severity,
         Severity::Bad,
@@ -293,4 +294,42 @@ fn alert_rules_have_the_names_of_findings() {
     let names = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let names: BTreeSet<&str> = names.filter(|name| *name != "target-down").collect();
     assert_eq!(names, KINDS.map(|(kind, _)| kind).into());
+}
+
+#[test]
+fn a_lost_volume_names_the_command_that_gives_it_up() {
+    use proffer_proto::internal::link::{Problem, problem};
+    use proffer_proto::v1::resource::{DiskInfo, ReservationInfo, disk_info};
+
+    let mut model = healthy(4, 40);
+    let service = model.workloads[0].clone();
+    let instance = format!("{}.2", service.name);
+    let ids = [format!("{instance}.set.0"), "my table".to_owned()];
+    model.agents[1].problems = Vec::from(ids.clone().map(|id| Problem {
+        kind: Some(problem::Kind::VolumeLost.into()),
+        detail: Some("/x is missing".to_owned()),
+        volume: Some(proffer_proto::v1::Resource {
+            reservations: vec![ReservationInfo {
+                role: Some(service.role.clone()),
+                ..Default::default()
+            }],
+            disk: Some(Box::new(DiskInfo {
+                persistence: Some(disk_info::Persistence { id, principal: None }),
+                ..Default::default()
+            })),
+            ..Default::default()
+        }),
+    }));
+    let found = findings(&model, NOW);
+    let replace = format!("`proffer service replace {instance} --destroy-volumes`.");
+    let destroy = format!(
+        "`proffer volumes destroy {} 'my table' --role {}`.",
+        model.agents[1].id, service.role
+    );
+    assert!(
+        found[0].reason.ends_with(&replace) && found[1].reason.ends_with(&destroy),
+        "{found:?}"
+    );
+    let rule = format!("volume-lost={}", ids[0]).parse().unwrap();
+    assert_eq!(evaluate(&model, NOW, &[rule]).list, found[1..]);
 }

@@ -9,9 +9,15 @@ use crate::text::{count, name, quoted};
 
 /// The findings (detected problems) that schedulers may report. Each entry has the kind, the grace period in
 /// milliseconds before it is reported, and the text for a finding that combines several workloads.
-const WORKLOAD_FINDINGS: [(&str, Millis, &str); 8] = [
+const WORKLOAD_FINDINGS: [(&str, Millis, &str); 10] = [
     ("service-failing", 0, "services are failing, or their rollouts failed"),
     ("service-short", 60_000, "services have too few instances"),
+    ("service-held", 10_000, "services hold changes that would lose data"),
+    (
+        "service-outdated",
+        15_000,
+        "services have instances with outdated addresses",
+    ),
     ("service-restarts", 0, "services restart frequently"),
     ("job-failed", 0, "jobs have failed"),
     ("job-behind", 60_000, "jobs are lagging or not running"),
@@ -30,6 +36,9 @@ const WAITING_JOB_STATE: &str = "waits";
 /// lagging job.
 const WAITING_JOB_GRACE: Millis = 10_000;
 
+/// The grace period of a service that is down.
+const OUTAGE_GRACE: Millis = 20_000;
+
 /// If more workloads than this have the same kind of finding, they are combined into one finding.
 const LISTED_MAX: usize = 3;
 
@@ -38,6 +47,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
         let affected = model.workloads.iter().filter(|workload| workload.finding == kind);
         let grace = |workload: &Workload| match workload.kind == STREAMING_JOB && workload.state == WAITING_JOB_STATE {
             true => WAITING_JOB_GRACE,
+            false if is_down(workload) => grace.min(OUTAGE_GRACE),
             false => grace,
         };
         let affected: Vec<&Workload> = affected
@@ -112,10 +122,13 @@ fn combined_finding(kind: &'static str, plural_text: &str, affected: &[&Workload
     }
 }
 
-/// Raises the severity for a service that is below its minimum of ready instances.
 fn severity(default: Severity, workload: &Workload) -> Severity {
-    match (workload.metric("ready"), workload.metric("minimum")) {
-        (Some(ready), Some(minimum)) if ready < minimum => Severity::Bad,
-        _ => default,
-    }
+    if is_down(workload) { Severity::Bad } else { default }
+}
+
+/// Returns true for a service that is below its minimum of ready instances, or is short and has none.
+fn is_down(workload: &Workload) -> bool {
+    let minimum = workload.metric("minimum").unwrap_or_default();
+    let minimum = minimum.max((workload.finding == "service-short").into());
+    workload.metric("ready").is_some_and(|ready| ready < minimum)
 }

@@ -67,6 +67,7 @@ fn describe(event: &Event) -> (Option<Icon>, String) {
         "agent-away" => (Some(Icon::Warn), "is unresponsive"),
         "agent-unreachable" => (Some(Icon::Bad), "is unreachable"),
         "agent-back" => (None, "reconnected"),
+        "volumes-adopted" => (None, "brought back volumes"),
         "agent-left" => (None, "left the cluster"),
         "agent-gone" => (Some(Icon::Away), "is gone"),
         "agent-draining" => (None, "is draining"),

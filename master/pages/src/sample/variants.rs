@@ -1,5 +1,8 @@
 //! Sample clusters for specific tests.
 
+use proffer_proto::internal::link::Problem;
+use proffer_proto::internal::link::problem::Kind;
+
 use super::{NOW, healthy, troubled};
 use crate::Model;
 use crate::model::{AgentState, FrameworkState, QueueDelay};
@@ -16,6 +19,8 @@ pub fn with_every_finding() -> Vec<Model> {
     let mut clusters = vec![
         troubled(400, 4000),
         with(|model| model.leader = None),
+        with(|model| model.masters[1].behind_since = Some(NOW - HOUR)),
+        with(|model| model.masters[1].disk_stalled_since = Some(NOW - HOUR)),
         with(|model| model.masters[1].version = "0.1.4+0a1b2c3d".to_owned()),
         with(|model| model.agents[3].version = "0.1.4+0a1b2c3d".to_owned()),
         with(|model| model.masters[1].is_reachable = Some(false)),
@@ -44,8 +49,20 @@ pub fn with_every_finding() -> Vec<Model> {
             research.used.insert("gpus".to_owned(), 4000);
         }),
     ];
+    for (kind, _) in crate::findings::AGENT_PROBLEMS {
+        let mut model = healthy(40, 400);
+        let is_about_volume = matches!(kind, Kind::VolumeLost | Kind::VolumeStranded);
+        model.agents[3].problems.push(Problem {
+            kind: Some(kind.into()),
+            detail: Some("detail".to_owned()),
+            volume: is_about_volume.then(Default::default),
+        });
+        clusters.push(model);
+    }
     for kind in [
         "service-short",
+        "service-held",
+        "service-outdated",
         "service-failing",
         "service-restarts",
         "job-failed",

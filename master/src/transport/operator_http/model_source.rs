@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use proffer_http::HttpError;
+use proffer_master_core::Timestamp;
 use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
 use proffer_pages::model::Millis;
@@ -61,6 +62,7 @@ impl ModelSource {
             workloads: read(Type::GetSubjects).get_subjects.unwrap_or_default().subjects,
             events,
             metrics,
+            agent_problems: view.agent_problems(Timestamp::from_millis_i64(now())),
             hides_roles: !view.visibility().lists_all(),
         };
         let state = GetState {

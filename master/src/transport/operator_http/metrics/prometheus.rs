@@ -3,8 +3,8 @@
 use proffer_http::metrics::{Page, process};
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
+use proffer_proto::masters::Master;
 use proffer_proto::masters::master::Role;
-use proffer_proto::masters::{Master, MastersList};
 use proffer_proto::v1::TaskState;
 
 use super::roles;
@@ -38,7 +38,7 @@ pub(super) fn page(context: &Context, master_metrics: &MasterMetrics, visibility
         "Always 1; the label is the version of the program",
     )
     .by([("version", context.description.version)], 1u8);
-    masters(text, context, &master_metrics.masters);
+    masters(text, context, master_metrics);
     queues(text, context, master_metrics);
     log(text, context);
     if let Some(cluster) = &master_metrics.cluster {
@@ -51,7 +51,8 @@ pub(super) fn page(context: &Context, master_metrics: &MasterMetrics, visibility
     page
 }
 
-fn masters(page: &mut Page, context: &Context, group: &MastersList) {
+fn masters(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
+    let group = &master_metrics.masters;
     page.gauge("proffer_master_has_leader", "Whether this master knows the leader")
         .is(u8::from(context.handle.leader().is_some()));
     page.gauge("proffer_master_leads", "Whether this master is the leader")
@@ -73,7 +74,23 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
         "proffer_master_members_spare",
         "Number of masters that can fail without losing quorum; leader only",
     )
-    .is(spare(&group.masters));
+    .is(spare(master_metrics));
+    let behind = master_metrics
+        .unhealthy
+        .iter()
+        .filter(|member| member.behind_for.is_some());
+    page.gauge(
+        "proffer_master_members_behind",
+        "Number of masters that take ten seconds or more to store a committed entry; leader only",
+    )
+    .is(behind
+        .filter(|member| {
+            group
+                .masters
+                .iter()
+                .any(|master| master.id == member.id && master.reachable())
+        })
+        .count());
     let is_unreachable = |master: &&Master| master.role() == Role::Voter && !master.reachable();
     page.gauge(
         "proffer_master_members_away",
@@ -90,10 +107,15 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
 }
 
 /// Returns how many voters can fail without losing quorum.
-fn spare(masters: &[Master]) -> usize {
+fn spare(master_metrics: &MasterMetrics) -> usize {
+    let (masters, unhealthy) = (&master_metrics.masters.masters, &master_metrics.unhealthy);
     let voters: Vec<&Master> = masters.iter().filter(|master| master.role() == Role::Voter).collect();
-    let reachable = voters.iter().filter(|master| master.reachable()).count();
-    reachable.saturating_sub(voters.len() / 2 + 1)
+    let is_in_sync = |master: &&&Master| master.reachable() && unhealthy.iter().all(|member| member.id != master.id);
+    voters
+        .iter()
+        .filter(is_in_sync)
+        .count()
+        .saturating_sub(voters.len() / 2 + 1)
 }
 
 fn queues(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
@@ -127,6 +149,11 @@ fn queues(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
 
 fn log(page: &mut Page, context: &Context) {
     let totals = context.handle.log_totals();
+    page.gauge(
+        "proffer_master_log_write_pending_seconds",
+        "Time for which the current log write has been pending; 0 if there is none",
+    )
+    .is(context.handle.log_progress().pending_for().as_secs_f64());
     page.histogram(
         "proffer_master_log_write_duration_seconds",
         "Duration of a log write, including its sync",
@@ -164,6 +191,14 @@ fn agents(page: &mut Page, cluster: &Cluster) {
         "Number of agents that start no tasks because their disks are full",
     )
     .is(agents.disk_full);
+    let mut problems = page.gauge(
+        "proffer_master_agent_problems",
+        "Number of problems of agents and their persistent volumes, by the name of the finding",
+    );
+    for (kind, finding) in proffer_pages::findings::AGENT_PROBLEMS {
+        let count = cluster.agent_problems.get(&kind).copied().unwrap_or_default();
+        problems.by([("finding", finding)], count);
+    }
     page.gauge(
         "proffer_master_agents_network_failed",
         "Number of agents whose default network is broken",

@@ -4,6 +4,7 @@
 
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
+use proffer_pages::model::Master;
 use proffer_pages::model_builder::metric;
 use proffer_proto::v1::{FrameworkId, TaskState};
 use proffer_units::unix_time;
@@ -56,6 +57,7 @@ pub(super) fn metrics(
         .chain(resources(cluster))
         .chain(extensions(cluster, visibility, throttled))
         .chain(queue_delays(context))
+        .chain(unhealthy_masters(master_metrics))
         .collect()
 }
 
@@ -69,6 +71,17 @@ fn queue_delays(context: &Context) -> Vec<Named> {
         }
     }
     metrics
+}
+
+/// Returns for how long each master has lagged, or has had a stalled disk.
+fn unhealthy_masters(master_metrics: &MasterMetrics) -> impl Iterator<Item = Named> {
+    let durations = master_metrics.unhealthy.iter().flat_map(|member| {
+        [
+            (Master::behind_metric(member.id), member.behind_for),
+            (Master::disk_stalled_metric(member.id), member.disk_stalled_for),
+        ]
+    });
+    durations.filter_map(|(name, duration)| Some((name, duration?.as_millis() as f64)))
 }
 
 fn tasks(cluster: &Cluster) -> Vec<Named> {
