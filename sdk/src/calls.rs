@@ -30,8 +30,9 @@ pub enum CallError {
     /// The master no longer knows this subscription, or is no longer the leader. Subscribe again.
     #[error("not subscribed: {0}")]
     NotSubscribed(String),
-    /// There was no response, so the call may or may not have arrived. Subscribe again and reconcile.
-    #[error("disconnected from the master: {0}")]
+    /// The master or agent did not respond, so the call may or may not have arrived. A scheduler subscribes again and
+    /// reconciles.
+    #[error("disconnected: {0}")]
     Disconnected(String),
 }
 

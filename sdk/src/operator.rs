@@ -216,6 +216,7 @@ fn submit_with_timeout(
 #[derive(Debug, Clone)]
 pub struct AgentClient {
     client: AgentOperatorClient<Channel>,
+    address: String,
     /// `Bearer` followed by the agent's own token.
     authorization: Option<MetadataValue<Ascii>>,
     /// Used if `authorization` is unset.
@@ -226,26 +227,38 @@ impl AgentClient {
     /// Connects to the agent at `host:port` without a credential. If the cluster requires authentication, only the
     /// health check is allowed.
     pub async fn connect(address: &str) -> Result<Self, CallError> {
-        let channel = open(address, "agent", CONNECT_TIMEOUT, None).await;
-        channel
-            .map(|channel| Self::from_channel(channel, None))
-            .map_err(|error| CallError::Disconnected(error.reason))
+        Self::open(address, None).await
     }
 
     /// Connects to the agent at `host:port`, and authenticates with scoped tokens from the masters if required.
     pub async fn connect_with(address: &str, tokens: AgentTokens) -> Result<Self, CallError> {
-        let connector = tokens.connector().await?;
-        let channel = open(address, "agent", CONNECT_TIMEOUT, connector).await;
-        channel
-            .map(|channel| Self::from_channel(channel, Some(tokens)))
-            .map_err(|error| CallError::Disconnected(error.reason))
+        Self::open(address, Some(tokens)).await
     }
 
-    fn from_channel(channel: Channel, tokens: Option<AgentTokens>) -> Self {
-        AgentClient {
+    async fn open(address: &str, tokens: Option<AgentTokens>) -> Result<Self, CallError> {
+        let connector = match &tokens {
+            Some(tokens) => tokens.connector().await?,
+            None => None,
+        };
+        let channel = open(address, "agent", CONNECT_TIMEOUT, connector).await;
+        let channel = channel.map_err(|error| agent_unreachable(address, &error.reason))?;
+        Ok(AgentClient {
             client: AgentOperatorClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX),
+            address: address.to_owned(),
             authorization: None,
             tokens,
+        })
+    }
+
+    fn error(&self, status: &tonic::Status) -> CallError {
+        match CallError::from_status(status) {
+            CallError::Disconnected(cause) if status.code() == tonic::Code::Unavailable => {
+                agent_unreachable(&self.address, &cause)
+            }
+            CallError::Disconnected(cause) => {
+                CallError::Disconnected(format!("the call to the agent at {} failed ({cause})", self.address))
+            }
+            error => error,
         }
     }
 
@@ -264,7 +277,7 @@ impl AgentClient {
         let result = self.client.submit(request).await;
         result
             .map(tonic::Response::into_inner)
-            .map_err(|status| CallError::from_status(&status))
+            .map_err(|status| self.error(&status))
     }
 
     /// Sends `LAUNCH_NESTED_CONTAINER_SESSION` or `ATTACH_CONTAINER_OUTPUT`, and returns the output stream. The stream
@@ -274,7 +287,7 @@ impl AgentClient {
         let result = self.client.output(request).await;
         result
             .map(tonic::Response::into_inner)
-            .map_err(|status| CallError::from_status(&status))
+            .map_err(|status| self.error(&status))
     }
 
     /// Sends `ATTACH_CONTAINER_INPUT`. The first call names the container, and the rest carry its input. Returns when
@@ -285,7 +298,7 @@ impl AgentClient {
     ) -> Result<(), CallError> {
         let request = self.request(agent::call::Type::AttachContainerInput, calls).await?;
         let result = self.client.input(request).await;
-        result.map(drop).map_err(|status| CallError::from_status(&status))
+        result.map(drop).map_err(|status| self.error(&status))
     }
 
     async fn request<T>(&self, kind: agent::call::Type, message: T) -> Result<tonic::Request<T>, CallError> {
@@ -360,6 +373,11 @@ impl AgentClient {
         let response = self.get(agent::call::Type::GetAgent).await?;
         response.get_agent.ok_or_else(|| missing("get_agent"))
     }
+}
+
+fn agent_unreachable(address: &str, cause: &str) -> CallError {
+    let cause = cause.strip_prefix(&format!("{address}: ")).unwrap_or(cause);
+    CallError::Disconnected(format!("the agent at {address} is unreachable ({cause})"))
 }
 
 fn bearer(token: &str) -> Result<MetadataValue<Ascii>, CallError> {

@@ -317,12 +317,9 @@ pub(crate) async fn connect_to_agent(
         .ok_or_else(|| Failure::not_found(format!("the task's agent {} is not connected", task.agent_id)))?;
     let address = agents::address(agent);
     let connected = AgentClient::connect_with(&address, tokens.clone()).await;
-    connected.map_err(|error| match error.is_rejection() {
-        true => session::token_failure(error),
-        false => Failure::unreachable(format!(
-            "agent {} does not respond at {address}: {error}",
-            task.agent_id
-        )),
+    connected.map_err(|error| match error {
+        CallError::Disconnected(cause) => Failure::unreachable(cause + &session::loopback_hint(agent)),
+        error => session::token_failure(error),
     })
 }
 

@@ -6,6 +6,7 @@
 
 pub(crate) mod stdio;
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use proffer_proto::access::Right;
@@ -13,12 +14,13 @@ use proffer_proto::exit::Exit;
 use proffer_proto::v1::agent::call::{self, AttachContainerInput, attach_container_input};
 use proffer_proto::v1::agent::process_io::{Control, Data, control, data};
 use proffer_proto::v1::agent::{Call, ProcessIo, process_io};
+use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{ContainerId, Task, TtyInfo};
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, AgentTokens};
 
 use self::stdio::{Stream, WriteError};
-use super::{ClusterArgs, ensure_active, logs, state_name};
+use super::{ClusterArgs, agents, ensure_active, logs, state_name};
 use crate::exit::Failure;
 
 /// The target task, and the token for its agent.
@@ -73,7 +75,7 @@ pub(crate) async fn has_scoped_token(tokens: &AgentTokens) -> Result<bool, Failu
 pub(crate) fn token_failure(error: CallError) -> Failure {
     match error {
         CallError::Rejected(text) => Failure::rejected(text),
-        other => Failure::unreachable(other),
+        CallError::NotSubscribed(cause) | CallError::Disconnected(cause) => Failure::unreachable(cause),
     }
 }
 
@@ -127,7 +129,27 @@ async fn container_of(agent: &mut AgentClient, task: &Task) -> Result<ContainerI
 pub(crate) fn agent_failure(error: CallError) -> Failure {
     match error {
         CallError::Rejected(text) | CallError::NotSubscribed(text) => Failure::rejected(text),
-        other => Failure::unreachable(format!("the request to the agent failed: {other}")),
+        CallError::Disconnected(cause) => Failure::unreachable(cause),
+    }
+}
+
+/// Builds the failure for an agent that accepts no connection.
+pub(crate) fn agent_unreachable(agent: &Agent, cause: impl std::fmt::Display) -> Failure {
+    let (address, hint) = (agents::address(agent), loopback_hint(agent));
+    Failure::unreachable(format!("the agent at {address} is unreachable ({cause}){hint}"))
+}
+
+/// Returns the remedy for an agent that has a loopback address as its host name, but registered from another address.
+pub(crate) fn loopback_hint(agent: &Agent) -> String {
+    let is_loopback = |ip: IpAddr| ip.to_canonical().is_loopback();
+    match (
+        agent.agent_info.hostname.parse(),
+        agents::address(agent).parse::<SocketAddr>(),
+    ) {
+        (Ok(host), Ok(address)) if is_loopback(host) && !is_loopback(address.ip()) => {
+            format!("; it listens on {host} only: restart it with `--listen {address}`")
+        }
+        _ => String::new(),
     }
 }
 
@@ -210,4 +232,23 @@ pub(crate) fn write_output(message: Result<Option<ProcessIo>, String>) -> Option
 pub(crate) fn exit_code(wait_status: i32) -> u8 {
     let code = Exit::from_wait_status(wait_status).map(Exit::shell_code);
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_remote_agent_on_loopback_gets_the_remedy() {
+        let hint = |hostname: &str, address: &str| {
+            let mut agent = Agent::default();
+            (agent.agent_info.hostname, agent.pid) = (hostname.to_owned(), Some(format!("agent@{address}")));
+            loopback_hint(&agent)
+        };
+        assert!(hint("127.0.0.1", "10.0.0.7:5051").ends_with("`--listen 10.0.0.7:5051`"));
+        assert_eq!(
+            hint("127.0.0.2", "127.0.0.1:5051") + &hint("node1", "10.0.0.7:5051"),
+            ""
+        );
+    }
 }

@@ -90,7 +90,11 @@ impl AgentTokens {
         let Some(credential) = credential.map_err(|error| CallError::Rejected(error.to_string()))? else {
             return Ok(None);
         };
-        let certificate = self.fetch(None).await?.credential;
+        let certificate = self.fetch(None).await.map_err(|error| match error {
+            CallError::Disconnected(reason) => masters_unreachable(&reason),
+            error => error,
+        });
+        let certificate = certificate?.credential;
         Ok(certificate.map(|certificate| credential.to_agent(&certificate)))
     }
 
@@ -122,10 +126,7 @@ impl AgentTokens {
             // The cached token still works while the masters are unreachable, because agents verify tokens on their
             // own.
             (Err(CallError::Disconnected(_)), Some((_, token))) => Ok(token),
-            (Err(CallError::Disconnected(reason)), None) => {
-                let text = format!("failed to get a token for the agent from the masters ({reason})");
-                Err(CallError::Disconnected(text))
-            }
+            (Err(CallError::Disconnected(reason)), None) => Err(masters_unreachable(&reason)),
             (Err(error), _) => Err(error),
         }
     }
@@ -145,6 +146,12 @@ impl AgentTokens {
     fn cached(&self) -> MutexGuard<'_, TokenCache> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn masters_unreachable(reason: &str) -> CallError {
+    CallError::Disconnected(format!(
+        "failed to get a token for the agent from the masters ({reason})"
+    ))
 }
 
 #[cfg(test)]
