@@ -315,12 +315,12 @@ mod tests {
         // Nothing, or progress and confirmations.
         "agents drain, agents deactivate, agents reactivate, agents gone, maintenance schedule, maintenance unschedule, \
          maintenance start, maintenance stop, frameworks rm, weights set, reserve, unreserve, volumes create, volumes destroy, \
-         volumes grow, volumes shrink, kill, login, logout, context use, context rm, context rename, \
+         volumes grow, volumes shrink, volumes export, volumes import, kill, login, logout, context use, context rm, context rename, \
          access rm, access grant, access revoke, access require-auth, access allow-anonymous, \
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
-         job cancel, job retry, job download",
+         job cancel, job retry, job download, service move",
         // The output of a program or script, or a screen.
         "run, logs, exec, attach, service logs, service exec, job logs, stream logs, stream try, top",
         // One token, address, or text in a format of its own.

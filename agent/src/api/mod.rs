@@ -5,3 +5,4 @@ pub(crate) mod mesos_paths;
 pub(crate) mod server;
 pub(crate) mod sessions;
 pub(crate) mod statistics;
+mod volume_archive;

@@ -16,6 +16,7 @@ mod revocation;
 mod state;
 mod streams;
 mod usage;
+mod volumes;
 
 use std::sync::Arc;
 
@@ -93,6 +94,9 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
         )
         .route("/files/command", get(files::command))
         .route("/files/debug", get(files::debug))
+        .route("/volumes/export", get(volumes::export))
+        .route("/volumes/import", put(volumes::import))
+        .route("/volumes/digest", get(volumes::digest))
         .with_state(api.clone());
     grpc.into_axum_router()
         .reset_fallback()
@@ -149,7 +153,8 @@ async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
     let text = format!(
         "there is nothing at {path}; accepted: /api/v1, /health, /livez, /readyz, /version, /state, /flags, /containers, \
          /monitor/statistics, /monitor/usage, /metrics, /metrics/snapshot, /files/browse, /files/read, /files/download, /files/follow, \
-         /files/acknowledge, /files/upload, /files/command, /files/debug"
+         /files/acknowledge, /files/upload, /files/command, /files/debug, /volumes/export, /volumes/import, \
+         /volumes/digest"
     );
     (StatusCode::NOT_FOUND, text).into_response()
 }

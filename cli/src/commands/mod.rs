@@ -323,6 +323,15 @@ pub(crate) fn name_and_value(text: &str) -> Result<(String, String), &'static st
     Ok((name.to_owned(), value.to_owned()))
 }
 
+/// Percent-encodes a name for a path segment or a query value.
+pub(crate) fn percent_encoded(name: &str) -> String {
+    let encoded = name.bytes().map(|byte| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    });
+    encoded.collect()
+}
+
 /// Reads a text file, or standard input for `-`.
 pub(crate) fn read_file_or_stdin(file: &Path) -> io::Result<String> {
     match file == Path::new("-") {

@@ -1,4 +1,13 @@
-//! `proffer volumes`: lists, creates, resizes and destroys persistent volumes.
+//! `proffer volumes`: lists, creates, resizes, exports, imports and destroys persistent volumes.
+
+mod client;
+#[cfg(feature = "services")]
+mod copy;
+mod export;
+mod import;
+mod progress;
+
+use std::path::PathBuf;
 
 use proffer_proto::permissions::shell_word;
 use proffer_proto::resources::Resources;
@@ -8,8 +17,12 @@ use proffer_proto::v1::{Resource, master::Call, value};
 use proffer_sdk::operations;
 use serde::Serialize;
 
+use self::client::VolumeClient;
+pub(crate) use self::client::VolumeRef;
+#[cfg(feature = "services")]
+pub(crate) use self::copy::copy;
 use super::reservations::reserved;
-use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, agents, print_list};
+use super::{ClusterArgs, ListArgs, OnCluster, OrFail, OutputArgs, agents, print_list};
 use crate::exit::Failure;
 use crate::output::columns;
 
@@ -57,6 +70,21 @@ pub(crate) enum VolumesCommand {
         #[arg(long, value_name = "MIB")]
         by: f64,
     },
+    /// Write the files of a persistent volume as a tar archive. No task may use the volume.
+    Export(OnCluster<export::ExportArgs>),
+    /// Fill a persistent volume from a tar archive. No task may use the volume.
+    Import(OnCluster<import::ImportArgs>),
+}
+
+/// The arguments that `export` and `import` share.
+#[derive(Debug, clap::Args)]
+struct TransferArgs {
+    #[command(flatten)]
+    volume: VolumeArgs,
+    /// File with the agent's token. By default authenticated callers get a scoped token from the masters; other callers
+    /// use the agent's own token file, which root can read on that machine.
+    #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
+    token_file: Option<PathBuf>,
 }
 
 /// Identifies a volume.
@@ -99,12 +127,20 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
         | VolumesCommand::Destroy { cluster, volume }
         | VolumesCommand::Grow { cluster, volume, .. }
         | VolumesCommand::Shrink { cluster, volume, .. } => (cluster, volume),
+        VolumesCommand::Export(OnCluster { cluster, args }) => (cluster, &args.transfer.volume),
+        VolumesCommand::Import(OnCluster { cluster, args }) => (cluster, &args.transfer.volume),
     };
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(cluster)?;
     let agent_id = agents::find(&agents, &target.agent)?;
     let agent = agents::registered(&agents, &agent_id);
     let volume = || find(agent, target);
+    let reference = VolumeRef {
+        agent_id: agent_id.value.clone(),
+        role: target.role.clone(),
+        id: target.volume.clone(),
+    };
+    let client = |token_file| VolumeClient::new(cluster, &agents, &reference, token_file);
     let mut call = Call::default();
     match &command {
         VolumesCommand::Create { size, path, .. } => {
@@ -143,6 +179,12 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
                 volume: volume()?,
                 subtract: value::Scalar { value: *by },
             });
+        }
+        VolumesCommand::Export(OnCluster { args, .. }) => {
+            return export::run(&client(args.transfer.token_file.as_deref())?, args).await;
+        }
+        VolumesCommand::Import(OnCluster { args, .. }) => {
+            return import::run(&client(args.transfer.token_file.as_deref())?, args).await;
         }
         VolumesCommand::Ls(_) => {}
     }

@@ -59,11 +59,11 @@ pub(crate) fn with_timeout(request: Request<Incoming>) -> Request<axum::body::Bo
     }
 }
 
-/// Returns true for a gRPC stream, or for a RecordIO stream that feeds a container's standard input.
+/// Returns true for a gRPC stream, a RecordIO stream that feeds a container's standard input, or a volume's archive.
 fn is_stream(request: &Request<Incoming>) -> bool {
     let (path, content_type) = (request.uri().path(), request.headers().get(header::CONTENT_TYPE));
     let is_recordio = content_type.is_some_and(|value| value == "application/recordio");
-    REQUEST_STREAMS.contains(&path) || is_recordio && path.ends_with("/api/v1")
+    REQUEST_STREAMS.contains(&path) || is_recordio && path.ends_with("/api/v1") || path == "/volumes/import"
 }
 
 struct TimeoutBody {

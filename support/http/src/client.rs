@@ -4,6 +4,8 @@
 //! timeout, and a size limit for buffered bodies. See [`crate::pool`] for servers outside the cluster.
 
 use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,11 +15,13 @@ use http::request::Builder;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::BoxBody;
+use hyper::body::{Body as HttpBody, Frame};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::tls::{self, Connector};
@@ -165,7 +169,7 @@ impl Request {
         let (limit, bytes_max) = (self.response_timeout, self.body_bytes_max);
         let connection = self.connect().await?;
         let response = async {
-            let mut stream = self.exchange(connection).await?;
+            let mut stream = self.exchange(connection, None).await?;
             let body = stream.rest(bytes_max).await?;
             Ok(Answer {
                 status: stream.status,
@@ -183,8 +187,17 @@ impl Request {
     pub async fn open(self) -> Result<Stream, ClientError> {
         let limit = self.response_timeout;
         let connection = self.connect().await?;
-        let response = tokio::time::timeout(limit, self.exchange(connection)).await;
+        let response = tokio::time::timeout(limit, self.exchange(connection, None)).await;
         response.unwrap_or(Err(ClientError::NoAnswer(limit)))
+    }
+
+    /// Streams the request body from a channel, and then the response body. There is no response timeout.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub async fn upload(self, chunks: mpsc::Receiver<Bytes>) -> Result<Stream, ClientError> {
+        let connection = self.connect().await?;
+        self.exchange(connection, Some(Body::new(ChannelBody(chunks)))).await
     }
 
     async fn connect(&self) -> Result<Box<dyn Duplex>, ClientError> {
@@ -204,12 +217,28 @@ impl Request {
         connected.unwrap_or(Err(ClientError::NoConnection(limit)))
     }
 
-    async fn exchange(self, connection: Box<dyn Duplex>) -> Result<Stream, ClientError> {
-        let request = self.head.body(self.body.into()).map_err(ClientError::Impossible)?;
+    async fn exchange(self, connection: Box<dyn Duplex>, streamed: Option<Body>) -> Result<Stream, ClientError> {
+        let body = streamed.unwrap_or_else(|| self.body.into());
+        let request = self.head.body(body).map_err(ClientError::Impossible)?;
         let response = send_once(TokioIo::new(connection), request).await;
         let (head, body) = response.map_err(ClientError::Broken)?.into_parts();
         let status = head.status;
         Ok(Stream { status, body })
+    }
+}
+
+/// A request body that ends when its channel is closed.
+struct ChannelBody(mpsc::Receiver<Bytes>);
+
+impl HttpBody for ChannelBody {
+    type Data = Bytes;
+    type Error = std::convert::Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        self.0.poll_recv(context).map(|chunk| chunk.map(Frame::data).map(Ok))
     }
 }
 
@@ -280,6 +309,11 @@ pub struct Stream {
 }
 
 impl Stream {
+    /// Returns the number of unread bytes, if the server has announced the body's length.
+    pub fn remaining_bytes(&self) -> Option<u64> {
+        self.body.size_hint().exact()
+    }
+
     /// Returns the next chunk of the body, or `None` at its end.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ pub use self::sparse::Sparse;
 
 const BLOCK_BYTES: u64 = 512;
 /// The size limit of a long name, and of all pax headers of one entry together.
-const EXTENSION_BYTES_MAX: u64 = 1 << 20;
+pub const EXTENSION_BYTES_MAX: u64 = 1 << 20;
 /// The limit on data after the end marker, where tar pads its last record.
 const TRAILER_BYTES_MAX: u64 = 16 << 20;
 
@@ -81,6 +81,8 @@ pub struct Reader<R> {
     padding: u64,
     /// The input may end within the padding.
     is_padding_optional: bool,
+    /// The input must have an end marker, and only zeros after it.
+    is_strict: bool,
     is_finished: bool,
 }
 
@@ -91,7 +93,16 @@ impl<R: Read> Reader<R> {
             remaining: 0,
             padding: 0,
             is_padding_optional: false,
+            is_strict: false,
             is_finished: false,
+        }
+    }
+
+    /// Creates a reader that detects an archive that is truncated between two entries, or has a zeroed header.
+    pub fn strict(input: R) -> Self {
+        Reader {
+            is_strict: true,
+            ..Reader::new(input)
         }
     }
 
@@ -123,8 +134,14 @@ impl<R: Read> Reader<R> {
 
     /// Reads the input to its end, because decompressors verify their checksums only there.
     pub fn finish(mut self) -> io::Result<()> {
-        let rest = io::copy(&mut (&mut self.input).take(TRAILER_BYTES_MAX), &mut io::sink())?;
-        match rest {
+        let mut trailer = Vec::new();
+        (&mut self.input).take(TRAILER_BYTES_MAX).read_to_end(&mut trailer)?;
+        match trailer.len() as u64 {
+            // The second block of the end marker.
+            ..BLOCK_BYTES if self.is_strict => Err(truncated()),
+            _ if self.is_strict && trailer.iter().any(|byte| *byte != 0) => Err(io::Error::other(
+                "the tar archive is damaged: it has data after its end marker",
+            )),
             TRAILER_BYTES_MAX => Err(io::Error::other(
                 "the tar archive has too much data after its end marker",
             )),

@@ -3,7 +3,8 @@
 //! There are two kinds of token. The *agent token* is the secret in the agent's `--token-file`. A *scoped token* is a
 //! short-lived token from the masters, which grants one permission for one executor, one framework or the whole agent.
 //!
-//! If the cluster allows anonymous access, any caller may read everything, and the agent token allows exec and attach.
+//! If the cluster allows anonymous access, any caller may read everything but persistent volumes. The agent token
+//! allows exec, attach and the transfer of volumes.
 //! If the cluster requires authentication, a caller needs a scoped token. The agent token then still works, but only
 //! from the agent's machine.
 //!
@@ -24,7 +25,7 @@ use proffer_proto::v1::agent::call::Type;
 use proffer_proto::v1::agent::response::GetContainers;
 use tonic::Status;
 
-use super::{Api, files};
+use super::{Api, files, volumes};
 use crate::api::sessions::split_container_id;
 use crate::auth::caller::Caller;
 use crate::auth::exchange::Principal;
@@ -33,6 +34,7 @@ use crate::storage::sandbox::files::owner_of;
 
 /// The prefix of all credentials that the masters issue. The agent token does not have it.
 const CREDENTIAL_PREFIX: &str = "pfr_";
+const VOLUME_ENDPOINTS: &str = "/volumes/";
 const TLS_REQUIRED: &str =
     "this port requires TLS and a scoped token: use the `proffer` command, which gets one from the masters";
 const TOKEN_REQUIRED: &str = "this agent requires a scoped token from the masters: use the `proffer` command with a credential, or on this \
@@ -194,6 +196,7 @@ fn required_for_path(uri: &Uri) -> (Option<Right>, CallTarget) {
         "/version" => (None, CallTarget::Agent),
         "/flags" => (Some(Right::Operate), CallTarget::Agent),
         "/files/upload" => (Some(Right::Exec), target_of_uri(uri)),
+        _ if path.starts_with(VOLUME_ENDPOINTS) => (Some(Right::Exec), volume_of_uri(uri)),
         _ if path.starts_with("/files/") => (Some(Right::Read), target_of_uri(uri)),
         _ => (Some(Right::List), CallTarget::Agent),
     }
@@ -215,6 +218,14 @@ fn target_of_uri(uri: &Uri) -> CallTarget {
     parameters.map_or(CallTarget::Agent, |Query(parameters)| sandbox(parameters.path()))
 }
 
+/// Returns the scope of a request for a persistent volume. Its token names the endpoint in place of the framework, and
+/// `ROLE/ID` in place of the executor.
+fn volume_of_uri(uri: &Uri) -> CallTarget {
+    let parameters = Query::<volumes::QueryParameters>::try_from_uri(uri).ok();
+    let volume = parameters.and_then(|Query(parameters)| parameters.scope());
+    volume.map_or(CallTarget::Agent, |volume| CallTarget::executor(uri.path(), &volume))
+}
+
 fn sandbox(path: &str) -> CallTarget {
     let owner = owner_of(path).map(|(framework, executor)| CallTarget::executor(framework, executor));
     owner.unwrap_or(CallTarget::Agent)
@@ -227,6 +238,12 @@ impl Api {
         permissions: CallerPermissions,
         uri: &Uri,
     ) -> Result<CallerPermissions, Status> {
+        if let CallerPermissions::Anonymous(authorization) = &permissions
+            && uri.path().starts_with(VOLUME_ENDPOINTS)
+        {
+            self.agent_token
+                .check(authorization.as_ref().map(HeaderValue::as_bytes))?;
+        }
         let (right, target) = required_for_path(uri);
         let permissions = self.exchange_credential(&permissions, right, &target).await?;
         permissions.check_path(uri).map(|()| permissions)
@@ -421,6 +438,25 @@ mod tests {
         let of_all = scoped_token(Right::List, "", "");
         assert!(may(&of_all, "/state") && may(&of_all, "/metrics") && !may(&of_all, "/flags"));
         assert!(may(&scoped_token(Right::Operate, "", ""), "/flags"));
+    }
+
+    #[test]
+    fn a_volume_token_covers_one_endpoint_of_one_volume() {
+        let (export, token) = (
+            "/volumes/export?role=a/b&id=c",
+            scoped_token(Right::Exec, "/volumes/export", "a/b/c"),
+        );
+        assert!(may(&token, export) && may(&scoped_token(Right::Exec, "", ""), export));
+        for other in [
+            "/volumes/import?role=a/b&id=c",
+            "/volumes/export?role=a/b&id=d",
+            "/volumes/export?role=a&id=b/c",
+            "/volumes/export?role=a/b&id=c&role=d",
+            "/files/upload?path=/frameworks/f/executors/c/runs/latest",
+        ] {
+            assert!(!may(&token, other), "{other}");
+        }
+        assert!(!may(&scoped_token(Right::Read, "", ""), export) && !may(&scoped_token(Right::Exec, "f", ""), export));
     }
 
     #[test]

@@ -53,7 +53,7 @@ impl AgentToken {
     pub(crate) fn check(&self, header: Option<&[u8]>) -> Result<(), Status> {
         let Some(presented) = header.and_then(|header| header.strip_prefix(b"Bearer ")) else {
             return Err(Status::unauthenticated(
-                "authorization: exec and attach need `Bearer` and the agent's token, which is in the file that \
+                "authorization: exec, attach and volume transfers need `Bearer` and the agent's token, which is in the file that \
                  the agent's flag `token-file` names",
             ));
         };

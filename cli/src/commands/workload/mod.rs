@@ -7,6 +7,7 @@ pub(crate) mod logs;
 mod scheduler_choice;
 
 use super::ClusterArgs;
+pub(crate) use super::percent_encoded;
 
 /// Selects a scheduler. The flags are those of `proffer service`; the other commands convert their own to this type.
 #[derive(Debug, Clone, clap::Args)]
@@ -25,15 +26,6 @@ pub(crate) struct SchedulerArgs {
     /// The noun for the scheduler's workloads, for error messages.
     #[arg(skip = "service")]
     pub(crate) noun: &'static str,
-}
-
-/// Percent-encodes a name for a path segment or a query value.
-pub(crate) fn percent_encoded(name: &str) -> String {
-    let encoded = name.bytes().map(|byte| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    });
-    encoded.collect()
 }
 
 /// Iterates over a JSON array in a scheduler's response. Any other value has no items.

@@ -8,3 +8,4 @@ mod leaks;
 mod matrix;
 mod pages;
 mod services;
+mod volumes;

@@ -1,6 +1,9 @@
 //! Authorization of *scoped tokens*: short-lived tokens that let a caller use the API of one agent, for example to read
 //! a task's logs. The API calls such a token a `Pass`. This module only decides whether to issue it; the gRPC server
 //! then signs it.
+//!
+//! A token for a persistent volume names the agent's endpoint, such as `/volumes/export`, in place of the framework, and
+//! `ROLE/ID` in place of the executor. No framework or executor has a slash in its id.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +23,8 @@ use crate::state::effect::Answer;
 use crate::state::registry::Registry;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
+
+const VOLUME_ENDPOINTS: &str = "/volumes/";
 
 /// Authorizes a request for a scoped token. For an authenticated caller, the response's `credential` is the id of the
 /// agent's certificate, which binds the token to that agent.
@@ -99,6 +104,9 @@ fn check_scope(leader: &LeaderState, step: &Step<'_>, caller: &Caller, request: 
     let Some(id) = request.framework_id.as_deref().map(FrameworkId::from) else {
         return Err(forbidden(caller, right, ALL));
     };
+    if id.value.starts_with(VOLUME_ENDPOINTS) {
+        return check_volume(registry, caller, request);
+    }
     let slot = leader.framework_ids.get(&id).copied();
     let target = match (slot, registry.completed_info(&id)) {
         (Some(slot), _) => FrameworkAccess::new(registry, caller, &leader.frameworks[slot]),
@@ -129,6 +137,16 @@ fn check_scope(leader: &LeaderState, step: &Step<'_>, caller: &Caller, request: 
         }
         denial => target.deny(right, &denial, "pass"),
     })
+}
+
+/// Checks the permission for the role of a volume. `run` suffices, because the caller could launch a task with the volume.
+fn check_volume(registry: &Registry, caller: &Caller, request: &PassRequest) -> Result<(), Answer> {
+    let (right, permissions) = (request.right(), Permissions::of(&registry.access, caller));
+    let role = request.executor_id().rsplit_once('/').map_or(ALL, |(role, _)| role);
+    match permissions.may(right, role) || permissions.may(Right::Run, role) {
+        true => Ok(()),
+        false => Err(forbidden(caller, right, role)),
+    }
 }
 
 /// Returns the roles of an executor and its tasks, including completed ones. A token covers every run of the executor

@@ -52,8 +52,10 @@ impl Outcome {
 pub(super) async fn send(world: &World, column: Column, row: &Row, request: &str) -> Outcome {
     let sent = async {
         match row.transport {
-            Transport::Http(port) => http(world, token_at(world, column, port).await, port, row, request).await,
-            Transport::Grpc(port) => grpc(world, token_at(world, column, port).await, port, request).await,
+            Transport::Http(port) => {
+                http(world, token_at(world, column, port, request).await, port, row, request).await
+            }
+            Transport::Grpc(port) => grpc(world, token_at(world, column, port, request).await, port, request).await,
             Transport::Command => command(world, column.caller(world), row, request).await,
         }
     };
@@ -65,19 +67,23 @@ pub(super) async fn send(world: &World, column: Column, row: &Row, request: &str
 /// The token that a caller presents at a port.
 ///
 /// At an agent, it is the best scoped token that the masters issue to the caller: for the whole agent, for team a's
-/// task, for team b's task, or for `list` instead of the needed permission. A caller that gets none presents its own
+/// volume or task, for team b's, or for `list` instead of the needed permission. A caller that gets none presents its own
 /// token.
-async fn token_at(world: &World, column: Column, port: Port) -> Option<String> {
+async fn token_at(world: &World, column: Column, port: Port, request: &str) -> Option<String> {
     let caller = column.caller(world);
     if let (Port::Agent(needed), Column::Lister | Column::Other | Column::Own) = (port, column) {
+        let scopes = match request.split([' ', '?']).find(|word| word.starts_with("/volumes/")) {
+            Some(endpoint) => ["a/apple-volume", "b/apple-volume"].map(|volume| (endpoint, volume)),
+            None => [&world.task_of_a, &world.task_of_b].map(|task| (&*task.framework, &*task.id)),
+        };
         let mut access = caller.access();
         for right in [needed, Right::List] {
-            for task in [None, Some(&world.task_of_a), Some(&world.task_of_b)] {
+            for scope in [None].into_iter().chain(scopes.map(Some)) {
                 let request = PassRequest {
                     agent_id: world.agent_id.clone(),
                     right: Some(right.into()),
-                    framework_id: task.map(|task| task.framework.clone()),
-                    executor_id: task.map(|task| task.id.clone()),
+                    framework_id: scope.map(|(framework, _)| framework.to_owned()),
+                    executor_id: scope.map(|(_, executor)| executor.to_owned()),
                 };
                 if let Ok(pass) = access.pass(request).await {
                     return pass.token;
