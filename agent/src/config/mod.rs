@@ -393,6 +393,8 @@ pub struct Config {
     pub hostname: String,
     /// The IP address of the host, which tasks share.
     pub address: IpAddr,
+    /// The addresses of this host that `hostname` resolved to at startup.
+    pub published_addresses: Vec<IpAddr>,
     pub allowed_hosts: Vec<String>,
     /// The port in offers, if it differs from the listening port.
     pub advertise_port: Option<u16>,
@@ -540,8 +542,13 @@ impl Config {
             false => PathBuf::from("/run/proffer").join(&instance),
         });
         let names = [advertise.as_ref().map(|(host, _)| host.as_str()), Some(&hostname)];
+        let published_addresses = address::published_addresses(&hostname);
+        if advertise.is_none() {
+            address::warn_of_loopback(args.listen, &args.master);
+        }
         Ok(Self {
-            address: address::detect_address(names, listen_ip, &args.master),
+            address: address::detect_address(names, &published_addresses, listen_ip, &args.master),
+            published_addresses,
             allowed_hosts: args.allowed_hosts.into_iter().filter(|name| !name.is_empty()).collect(),
             masters: args.master,
             join_token: args.join_token,

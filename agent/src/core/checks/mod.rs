@@ -96,6 +96,8 @@ struct TaskChecks {
     current: CheckState,
     /// The state last reported to the framework.
     reported: CheckState,
+    /// The message of the general check's last update.
+    reported_message: String,
 }
 
 #[derive(Debug)]
@@ -193,6 +195,7 @@ impl Checks {
             failures: 0,
             current: state.clone(),
             reported: state,
+            reported_message: String::new(),
         };
         if task.health.is_some() || task.status.is_some() {
             self.tasks.insert(name.clone(), task);
@@ -355,8 +358,16 @@ fn report_change(
     let Some(task) = core.checks.tasks.get_mut(name) else {
         return;
     };
-    if task.current == task.reported || unacknowledged >= UNACKNOWLEDGED_UPDATES_MAX {
+    // A general check that gets no response has the same status as one that has not run. Its error is reported unless
+    // the task is still starting.
+    let has_new_error = (kind, result.outcome) == (CheckKind::Status, ProbeOutcome::Nothing)
+        && now >= task.started_at.after(STARTING_MAX)
+        && result.message != task.reported_message;
+    if task.current == task.reported && !has_new_error || unacknowledged >= UNACKNOWLEDGED_UPDATES_MAX {
         return;
+    }
+    if kind == CheckKind::Status {
+        task.reported_message.clone_from(&result.message);
     }
     task.reported = task.current.clone();
     effects.push(checkpoint(name, task));

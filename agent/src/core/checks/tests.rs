@@ -80,6 +80,26 @@ fn changes_of_health_are_told_and_repeated_failure_kills() {
 }
 
 #[test]
+fn a_check_without_a_response_reports_its_error_once_the_task_has_started() {
+    let transcript = run("0 attach
+         0 registered
+         0 launch t rare
+         0 started c1 42
+         0 ack t u1
+         1000 tick
+         1000 checked c1 status 1 late
+         10000 tick
+         10000 checked c1 status 3 late
+         10000 ack t u2
+         70000 tick
+         70000 checked c1 status 4 late");
+    let (starting, started) = transcript.split_once("> 10000 tick").unwrap();
+    assert!(started.contains("check c1 status 4"), "{transcript}");
+    let updates = |text: &str| text.matches("(late)").count();
+    assert_eq!((updates(starting), updates(started)), (0, 1), "{transcript}");
+}
+
+#[test]
 fn a_program_that_is_starting_is_asked_every_second() {
     let transcript = run("0 attach
          0 registered

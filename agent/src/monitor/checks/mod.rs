@@ -8,7 +8,7 @@ mod tests;
 mod tls;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,8 +56,8 @@ impl Output {
 /// The host whose ports a network probe connects to.
 #[derive(Debug, Clone, Copy, Default)]
 struct Host<'a> {
-    /// The agent's IP address.
-    address: Option<IpAddr>,
+    /// The agent's IP address, the addresses of its host name, and the one that it listens on.
+    addresses: &'a [IpAddr],
     /// The cgroups of the agent's containers.
     hierarchy: Option<&'a Hierarchy>,
 }
@@ -86,8 +86,15 @@ async fn run_probe(launcher: &Launcher, request: &CheckRequest, output: &Output)
         _ => &NETWORK_PROBES,
     };
     let _permit = permits.acquire().await;
+    let config = &launcher.config;
+    let addresses = [
+        &[config.address],
+        &config.published_addresses[..],
+        &[config.listen.ip()],
+    ]
+    .concat();
     let host = Host {
-        address: Some(launcher.config.address),
+        addresses: &addresses,
         hierarchy: launcher.containerizer.hierarchy(),
     };
     let probe = async {
@@ -121,27 +128,36 @@ async fn with_timeout(limit: Duration, probe: impl Future<Output = Result>) -> (
     }
 }
 
-/// Connects to a task's port, and returns the address that accepted. A task in the host's network may listen on
-/// 127.0.0.1 or on the agent's address, so both are tried. An agent with its own loopback address tries that first,
-/// because 127.0.0.1 is shared with other agents.
+/// Connects to a task's port, and returns the address that accepted. The error lists every attempt.
 async fn connect((ip, port): (IpAddr, u16), host: Host<'_>) -> std::result::Result<(TcpStream, SocketAddr), String> {
-    let (first, second) = match host.address.filter(|own| ip == Ipv4Addr::LOCALHOST && *own != ip) {
-        Some(own) if own.is_loopback() => (own, Some(ip)),
-        own => (ip, own),
-    };
-    let first = SocketAddr::new(first, port);
-    let problem = match connect_to(first, host.hierarchy).await {
-        Ok(stream) => return Ok((stream, first)),
-        Err(problem) => problem,
-    };
-    // An advertised address may belong to a router.
-    match second
+    let mut problems = Vec::new();
+    for address in candidates(ip, host.addresses)
+        .into_iter()
         .map(|ip| SocketAddr::new(ip, port))
-        .filter(|second| is_local(*second))
     {
-        Some(second) => Ok((connect_to(second, host.hierarchy).await.map_err(|_| problem)?, second)),
-        None => Err(problem),
+        // An advertised address may belong to a router.
+        if address.ip() == ip || is_local(address) {
+            match connect_to(address, host.hierarchy).await {
+                Ok(stream) => return Ok((stream, address)),
+                Err(problem) => problems.push(problem),
+            }
+        }
     }
+    Err(problems.join("; "))
+}
+
+/// Returns the addresses to try for a probe of `ip`. A task in the host's network may listen on loopback or on an address
+/// of the host. An agent with its own loopback address tries that first, because 127.0.0.1 is shared with other agents.
+fn candidates(ip: IpAddr, own: &[IpAddr]) -> Vec<IpAddr> {
+    let applies = |own: &&IpAddr| ip.is_loopback() && !own.is_unspecified() && (ip.is_ipv4() || own.is_ipv6());
+    let first = own.first().filter(applies).filter(|own| own.is_loopback());
+    let mut candidates = Vec::new();
+    for candidate in first.into_iter().chain([&ip]).chain(own.iter().filter(applies)) {
+        if !candidates.contains(candidate) {
+            candidates.push(*candidate);
+        }
+    }
+    candidates
 }
 
 /// Fails if a process outside all containers holds the port, because the task then cannot have bound it.

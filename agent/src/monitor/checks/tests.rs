@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::grpc::{HealthCheckRequest, HealthCheckResponse};
-use super::{Host, Output, connect, grpc, http, with_timeout};
+use super::{Host, Output, candidates, connect, grpc, http, with_timeout};
 use crate::core::checks::ProbeOutcome;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -224,7 +224,7 @@ async fn a_pause_of_the_agent_does_not_fail_a_check() {
 async fn a_task_may_listen_on_the_agents_address_or_on_localhost() {
     let own = IpAddr::from([127, 38, 0, 2]);
     let host = Host {
-        address: Some(own),
+        addresses: &[own],
         hierarchy: None,
     };
     let local = tokio::net::TcpListener::bind((HOST, 0)).await.unwrap();
@@ -233,5 +233,19 @@ async fn a_task_may_listen_on_the_agents_address_or_on_localhost() {
     let _own = tokio::net::TcpListener::bind((own, port)).await.unwrap();
     assert_eq!(connect((HOST, port), host).await.unwrap().1.ip(), own);
     let problem = connect((HOST, nobody().await), host).await.unwrap_err();
-    assert!(problem.contains("127.38.0.2"), "{problem}");
+    assert!(
+        problem.contains("127.38.0.2") && problem.contains("127.0.0.1"),
+        "{problem}"
+    );
+}
+
+#[test]
+fn a_probe_of_loopback_also_tries_the_published_addresses() {
+    let tried = |ip: &str| {
+        let own = ["10.0.0.1", "10.0.0.1", "127.0.1.1", "2001:db8::1", "0.0.0.0"].map(|ip| ip.parse().unwrap());
+        format!("{:?}", candidates(ip.parse().unwrap(), &own))
+    };
+    assert_eq!(tried("127.0.0.1"), "[127.0.0.1, 10.0.0.1, 127.0.1.1, 2001:db8::1]");
+    assert_eq!(tried("::1"), "[::1, 2001:db8::1]");
+    assert_eq!(tried("10.77.0.2"), "[10.77.0.2]", "the task has its own network");
 }

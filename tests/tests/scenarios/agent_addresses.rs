@@ -1,0 +1,83 @@
+//! The addresses at which an agent and its tasks are reached from other hosts.
+
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use proffer_tests::site::{Layout, Site};
+use proffer_tests::until;
+
+const LAYOUT: Layout = Layout {
+    name: "agent-addresses",
+    hosts: &[("control", &["m1", "s1"]), ("worker", &["a1"])],
+    master_flags: &[],
+};
+
+const SERVICE: &str = "
+id: ring
+command: exec /usr/bin/python3 -m http.server --bind {{host}} {{port.http}}
+cpus: 0.1
+mem: 64
+ports: [{name: http}]
+readiness: {tcp: {port: http}}
+";
+
+const SILENT_SERVICE: &str = "
+id: silent
+command: exec sleep 1000
+cpus: 0.1
+mem: 32
+ports: [{name: http}]
+readiness: {http: {port: http, path: /}}
+";
+
+/// Restarts the agent with other addresses, and returns its log.
+async fn restart(site: &mut Site, flags: &[&str]) -> anyhow::Result<String> {
+    let args = &mut site.process("a1").spec_mut().args;
+    args.retain(|arg| !arg.starts_with("--listen") && !arg.starts_with("--hostname"));
+    args.extend(flags.iter().map(|flag| (*flag).to_owned()));
+    site.restart("a1").await?;
+    Ok(std::fs::read_to_string(site.process("a1").log_file())?)
+}
+
+#[test]
+fn checks_use_the_host_name_and_an_agent_on_loopback_is_reported() -> anyhow::Result<()> {
+    LAYOUT.run(async |site| {
+        let namespace = format!("--net={}", site.hosts.namespace_file("worker").display());
+        let add = [&namespace, "ip", "address", "add", "10.66.0.1/32", "dev", "lo"];
+        ensure!(Command::new("nsenter").args(add).status()?.success());
+        // This is no IP address to Proffer, and the resolver expands it to 10.66.0.1 without a DNS server.
+        restart(site, &["--listen=0.0.0.0:5051", "--hostname=10.66.1"]).await?;
+        let (user, file) = (site.user.clone(), site.data.join("service.yaml"));
+        let shows = async |args: &[&str], text: &str| Ok(user.run(args).await?.text().contains(text));
+        until("the new host name", async || shows(&["agents"], "10.66.1").await).await?;
+        for (service, flags) in [(SILENT_SERVICE, &[][..]), (SERVICE, &["--wait", "60"])] {
+            std::fs::write(&file, service)?;
+            let file = file.display().to_string();
+            user.succeed(&[&["service", "run", &file], flags].concat()).await?;
+        }
+        let has_error = async || shows(&["why", "silent"], "failed to connect to 10.66.0.1:").await;
+        until("the probe's error", has_error).await?;
+
+        let (log, address) = (restart(site, &[]).await?, site.address("a1", 5051));
+        let remedy = format!("`--listen {address}`");
+        let warning = log.lines().find(|line| line.contains("listens on loopback"));
+        ensure!(warning.context("the agent warns")?.contains(&remedy), "{log}");
+        let (logs, exec) = (
+            ["service", "logs", "ring.0"],
+            ["service", "exec", "ring.0", "--", "true"],
+        );
+        for command in [&logs[..], &exec] {
+            until("the remedy", async || shows(command, &remedy).await).await?;
+            let output = user.run(command).await?;
+            let is_named = output
+                .stderr
+                .contains(&format!("the agent at {address} is unreachable"));
+            ensure!(
+                output.code == 3 && is_named && !output.stderr.contains("master"),
+                "{output:?}"
+            );
+        }
+        restart(site, &["--listen", &address]).await?;
+        user.retry(&logs).await.map(drop)
+    })
+}
