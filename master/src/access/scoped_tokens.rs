@@ -8,22 +8,24 @@ use std::time::Duration;
 
 use proffer_identity::{Authority, ScopedToken};
 use proffer_proto::access::{PassAnswer, PassRequest};
-use proffer_units::unix_time;
 
 const TOKEN_TTL: Duration = Duration::from_secs(60);
 
 /// Signs the token that the core has authorized. Returns `response` unchanged if no token is needed. Returns `None` if
 /// a name or id, such as the framework id, is too long to fit in a token.
+///
+/// The token expires by the leader's clock, also if a follower issues it, because agents know only that clock.
 pub fn issue(
     authority: Option<&Authority>,
     caller: &str,
     request: &PassRequest,
     response: PassAnswer,
+    leader_time: Duration,
 ) -> Option<PassAnswer> {
     let (Some(authority), Some(agent), Some(right)) = (authority, &response.credential, request.right) else {
         return Some(response);
     };
-    let expiry = unix_time::now() + TOKEN_TTL;
+    let expiry = leader_time + TOKEN_TTL;
     let scoped = ScopedToken {
         caller: caller.to_owned(),
         agent: agent.clone(),

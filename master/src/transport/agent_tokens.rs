@@ -53,7 +53,13 @@ impl AgentTokens {
         let Some(answer::Body::Pass(grant)) = response else {
             return Err(status::unexpected());
         };
-        let issued = issue(self.authority.as_deref(), name, &pass_request, grant);
+        let issued = issue(
+            self.authority.as_deref(),
+            name,
+            &pass_request,
+            grant,
+            self.handle.leader_time(),
+        );
         issued.ok_or_else(|| Status::invalid_argument(TOO_LONG))
     }
 
