@@ -88,6 +88,7 @@ fn round(agents: u32, ruled: bool) -> Times {
                 gates: ReadinessGates::of(&spec),
                 ports: Vec::new(),
                 sidecars: Vec::new(),
+                addresses: Default::default(),
             }
         })
         .collect();

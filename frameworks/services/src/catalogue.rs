@@ -218,6 +218,9 @@ pub struct Instance {
     /// The output of its last failed check. Requires the `read` permission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_output: Option<String>,
+    /// The error of its last failed check, while it is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_error: Option<String>,
     /// The ports that its task tried to bind without having them, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_binds: Option<String>,
@@ -235,6 +238,34 @@ pub struct Instance {
     /// Its persistent volumes, which pin it to their agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes: Option<VolumeLocation>,
+    /// Why the scheduler does not start or replace it, in order to protect data, and what to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<String>,
+    /// The address of another service or a peer that it holds and that no longer exists, and what to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_address: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "move")]
+    pub moving: Option<MoveStatus>,
+}
+
+/// The progress of an instance's move to another agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct MoveStatus {
+    /// The id that the commit must name.
+    pub id: String,
+    pub stage: MoveStage,
+    /// The target's volumes, in the order of the instance's own.
+    pub to: VolumeLocation,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveStage {
+    /// The target's volumes do not exist yet.
+    Reserving,
+    Stopping,
+    /// The instance stays stopped until a client has copied the data and commits the move.
+    Copying,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -465,6 +496,17 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
     let task = slot.task.as_ref();
     let assignment = service.assignment(id.index);
     let host = task.map(|task| &task.agent.hostname);
+    let moving = volume_set
+        .and_then(|set| set.move_target.as_deref())
+        .map(|target| MoveStatus {
+            id: target.id.clone(),
+            stage: match (target.exists, task) {
+                (false, _) => MoveStage::Reserving,
+                (true, Some(_)) => MoveStage::Stopping,
+                (true, None) => MoveStage::Copying,
+            },
+            to: volume_location(target),
+        });
     Instance {
         index: id.index,
         state: if slot.is_terminating() { State::Ending } else { state },
@@ -485,12 +527,31 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
         last_exit: slot.last_exit.clone(),
         last_exit_ms: slot.last_exit_at,
         check_output: None,
+        check_error: None,
         refused_binds: None,
         progress: slot.progress.clone(),
         image: task.and_then(|task| Some(slot.image_of(task.version)?.to_owned())),
-        pending_reason: None,
+        pending_reason: moving.as_ref().map(|moving| move_reason(id, moving)),
         sidecars: task.map(|task| sidecars(slot, task)).unwrap_or_default(),
         volumes: volume_set.map(volume_location),
+        held: None,
+        old_address: None,
+        moving,
+    }
+}
+
+fn move_reason(id: &InstanceId, moving: &MoveStatus) -> String {
+    let VolumeLocation { host, agent_id, .. } = &moving.to;
+    let cancel = format!("`proffer service move {id} --cancel`");
+    match moving.stage {
+        MoveStage::Reserving => {
+            format!("it moves to {host} when that agent offers enough resources; {cancel} cancels the move")
+        }
+        MoveStage::Stopping => format!("it moves to {host} when it has stopped"),
+        MoveStage::Copying => format!(
+            "it is stopped while its volumes are copied to {host}; if the copy was interrupted, run \
+             `proffer service move {id} --to {agent_id}` or {cancel}"
+        ),
     }
 }
 

@@ -13,8 +13,11 @@
 //! POST   /v1/services/{id}/scale       {"instances": 3}
 //! POST   /v1/services/{id}/restart     restarts all instances
 //! POST   /v1/services/{id}/rollback    {"version": 2}, or no body for the previous version
+//! POST   /v1/services/{id}/replace     replaces all instances at once; with ?destroy_volumes=true
 //! POST   /v1/services/{id}/instances/{index}/restart
 //! POST   /v1/services/{id}/instances/{index}/replace    with ?destroy_volumes=true; DELETE cancels
+//! POST   /v1/services/{id}/instances/{index}/move       with ?to=AGENT_ID; DELETE cancels
+//! POST   /v1/services/{id}/instances/{index}/move/commit    with ?id=MOVE_ID, after the copy
 //! GET    /v1/discovery                 ready instances and a change index; supports long polling
 //! GET    /v1/endpoints                 the ports of ready instances; ?service=<id> for one service
 //! GET    /v1/catalogue                 a snapshot of all services and their instances
@@ -50,6 +53,7 @@ use crate::catalogue::Catalogue;
 use crate::discovery;
 use crate::metrics;
 use crate::plan::InstanceId;
+use crate::scheduler::MoveAction;
 use crate::spec::ServiceSpec;
 use crate::versions::Change;
 use crate::{ChangeError, InstanceChange, Remote, RequestError};
@@ -98,6 +102,12 @@ pub(crate) fn router(remote: Remote) -> Router {
             "/v1/services/{id}/instances/{index}/replace",
             post(replace_instance).delete(cancel_replacement),
         )
+        .route("/v1/services/{id}/replace", post(replace_all))
+        .route(
+            "/v1/services/{id}/instances/{index}/move",
+            post(begin_move).delete(cancel_move),
+        )
+        .route("/v1/services/{id}/instances/{index}/move/commit", post(commit_move))
         .route("/v1/endpoints", get(endpoints))
         .route(
             "/v1/catalogue",
@@ -218,6 +228,18 @@ type InstancePath = Path<(String, u32)>;
 struct ReplaceParams {
     #[serde(default)]
     destroy_volumes: bool,
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Deserialize)]
+struct MoveParams {
+    /// The id of the target agent.
+    #[serde(default)]
+    to: String,
+    /// The id of the move.
+    #[serde(default)]
+    id: String,
 }
 
 async fn restart_instance(Authorized(remote): Authorized, path: InstancePath, params: ChangeParams) -> Response {
@@ -228,9 +250,57 @@ async fn replace_instance(
     Authorized(remote): Authorized,
     path: InstancePath,
     params: ChangeParams,
-    Query(ReplaceParams { destroy_volumes }): Query<ReplaceParams>,
+    Query(ReplaceParams { destroy_volumes, force }): Query<ReplaceParams>,
 ) -> Response {
-    change_instance(&remote, path, InstanceChange::Replace { destroy_volumes }, params).await
+    change_instance(
+        &remote,
+        path,
+        InstanceChange::Replace { destroy_volumes, force },
+        params,
+    )
+    .await
+}
+
+async fn replace_all(
+    Authorized(remote): Authorized,
+    Path(id): Path<String>,
+    params: ChangeParams,
+    Query(ReplaceParams { destroy_volumes, .. }): Query<ReplaceParams>,
+) -> Response {
+    change_instance(
+        &remote,
+        Path((id, 0)),
+        InstanceChange::Reset { destroy_volumes },
+        params,
+    )
+    .await
+}
+
+async fn begin_move(
+    Authorized(remote): Authorized,
+    Path((id, index)): InstancePath,
+    params: Query<MoveParams>,
+) -> Response {
+    let result = remote.begin_move(&InstanceId::new(&id, index), &params.to).await;
+    instance_response(&remote, result.map(|()| json!({})))
+}
+
+async fn commit_move(
+    Authorized(remote): Authorized,
+    Path((id, index)): InstancePath,
+    Query(params): Query<MoveParams>,
+) -> Response {
+    let result = remote
+        .change_move(&InstanceId::new(&id, index), MoveAction::Commit(params.id))
+        .await;
+    instance_response(&remote, result.map(|()| json!({})))
+}
+
+async fn cancel_move(Authorized(remote): Authorized, Path((id, index)): InstancePath) -> Response {
+    let result = remote
+        .change_move(&InstanceId::new(&id, index), MoveAction::Cancel)
+        .await;
+    instance_response(&remote, result.map(|()| json!({})))
 }
 
 async fn cancel_replacement(Authorized(remote): Authorized, path: InstancePath, params: ChangeParams) -> Response {
@@ -244,7 +314,11 @@ async fn change_instance(
     params: ChangeParams,
 ) -> Response {
     let instance = InstanceId::new(&id, index);
-    match remote.change_instance(&instance, change, params.version).await {
+    instance_response(remote, remote.change_instance(&instance, change, params.version).await)
+}
+
+fn instance_response(remote: &Remote, result: Result<impl serde::Serialize, RequestError>) -> Response {
+    match result {
         Ok(accepted) => (StatusCode::ACCEPTED, Json(accepted)).into_response(),
         Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
         Err(error) => failure_response(error),

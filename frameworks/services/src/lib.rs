@@ -17,6 +17,7 @@
 //! | [`autoscaler`] | pure: the number of instances that a load calls for |
 //! | [`plan`] | pure: the reconciliation state machine: launches, kills, restarts and rolling updates |
 //! | [`placement`] | pure: the choice of an agent, and offer constraints |
+//! | [`inventory`] | pure: the volumes that agents have, and their comparison with the scheduler's records |
 //! | [`preview`] | pure: the dry run of a change |
 //! | `scheduler` | the SDK event loop: offers, task updates and change requests |
 //! | [`store`] | persistent state |
@@ -42,6 +43,7 @@ mod http_api;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
+pub mod inventory;
 mod metrics;
 pub mod per_agent;
 pub mod placeholders;

@@ -14,7 +14,7 @@ const OVERFLOW_LABEL: &str = "other services";
 /// Name, help text and value.
 type ServiceGauge = (&'static str, &'static str, fn(&ServiceStatus) -> u64);
 
-const GAUGES: [ServiceGauge; 6] = [
+const GAUGES: [ServiceGauge; 8] = [
     (
         "proffer_services_instances_wanted",
         "Desired number of instances",
@@ -39,6 +39,28 @@ const GAUGES: [ServiceGauge; 6] = [
         |service| {
             let looping = service.instances.iter().filter(|instance| instance.crash_looping);
             looping.count() as u64
+        },
+    ),
+    (
+        "proffer_services_instances_held",
+        "Number of instances whose start or replacement is held to protect data",
+        |service| {
+            service
+                .instances
+                .iter()
+                .filter(|instance| instance.held.is_some())
+                .count() as u64
+        },
+    ),
+    (
+        "proffer_services_instances_outdated",
+        "Number of instances that hold an address that no longer exists",
+        |service| {
+            service
+                .instances
+                .iter()
+                .filter(|instance| instance.old_address.is_some())
+                .count() as u64
         },
     ),
     (

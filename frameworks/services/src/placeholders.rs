@@ -3,6 +3,7 @@
 //! `{{name}}` expands to a value, and `{{{{` to two braces. Names are checked when a specification is parsed, so an
 //! accepted template always expands. Values are fixed at launch. `docs/services-specification.md` lists them.
 
+mod held_addresses;
 mod member_format;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use std::net::IpAddr;
 use proffer_proto::Rejection;
 
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
+pub use held_addresses::{AddressSource, AddressUse};
 use member_format::MemberFormat;
 
 /// The maximum number of addresses in `{{service.NAME.PORT}}`.
@@ -56,12 +58,17 @@ pub struct References {
     /// True if `{{peers.NAME}}`, the addresses of the other instances' port NAME, is used.
     pub peers: bool,
     pub services: BTreeSet<ServicePort>,
+    /// The addresses that an instance gets at its launch, and so holds until it restarts.
+    pub held: BTreeMap<AddressSource, AddressUse>,
 }
 
 impl References {
     /// Adds the references of a template.
-    pub(crate) fn add(&mut self, template: &str) {
+    pub(crate) fn add(&mut self, template: &str, is_fixed_at_launch: bool) {
         for placeholder in placeholders(template) {
+            if is_fixed_at_launch {
+                self.hold(&placeholder);
+            }
             match placeholder {
                 Placeholder::Members(_) => self.members = true,
                 Placeholder::Peers(_) => self.peers = true,

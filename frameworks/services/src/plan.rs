@@ -28,6 +28,7 @@ use crate::spec::{ScaleDown, ServiceSpec};
 pub mod agent_outage;
 mod blue_green;
 mod counters;
+mod generation;
 mod instance;
 pub mod min_ready;
 pub mod restart_backoff;
@@ -39,9 +40,10 @@ mod task_group;
 pub mod volume_sets;
 
 pub use blue_green::SECOND_SIDE_START;
+pub use generation::Generation;
 pub use instance::{CheckResults, InstanceId, Launch, LaunchedSidecar, Millis, ReadinessGates};
 pub use rollout::{Rollout, RolloutState};
-pub use service::{Gate, READINESS_TIMEOUT, Service, StopBlocker, StopCause};
+pub use service::{Gate, READINESS_TIMEOUT, Service, StartHold, StopBlocker, StopCause, Voters};
 pub use slot::{Phase, Slot};
 pub use stop_request::{InstanceAction, StopRequest};
 pub use task_group::TaskGroup;
@@ -84,6 +86,8 @@ pub enum Input {
     Killing(String),
     /// The existing or planned persistent volumes of an instance.
     VolumeSet(Box<VolumeSet>),
+    /// An agent has volumes that belong to an instance, and that its record lacks or places elsewhere.
+    Adopted(Box<VolumeSet>),
     /// The obsolete persistent volumes with this [`VolumeSet`] id were destroyed.
     Destroyed(String),
     /// A service's restart count from previous schedulers.
@@ -100,6 +104,13 @@ pub enum Input {
     Task(TaskUpdate),
     /// Services that began (true) or ceased (false) to wait for the address of another service.
     AwaitsAddress(BTreeMap<String, bool>),
+    /// The tasks of a service that must be replaced, because they hold addresses that no longer exist.
+    OldAddresses {
+        service: String,
+        task_ids: BTreeSet<String>,
+    },
+    /// Current launches, with assumed addresses in place of those that were not recorded.
+    AddressesAssumed(Vec<Launch>),
     /// The liveness of the agents that have instances.
     AgentLiveness(AgentLiveness),
     /// The scheduler was disconnected or stalled for this long. The time does not count towards any timeout.
@@ -195,7 +206,7 @@ pub enum Effect {
     },
     /// Store a changed volume set.
     SaveVolumeSet(Box<VolumeSet>),
-    /// Store launches whose agents have a new host name or attributes.
+    /// Store changed launches.
     SaveLaunches(Vec<Launch>),
     /// Delete a stored volume set.
     DeleteVolumeSet(String),
@@ -360,6 +371,21 @@ impl Plan {
                 }
             }
             Input::VolumeSet(volume_set) => self.volume_sets.insert(now, *volume_set, effects),
+            Input::Adopted(volume_set) => self.adopt_volumes(*volume_set, effects),
+            Input::OldAddresses { service: id, task_ids } => {
+                if let Some(service) = self.services.get_mut(&id) {
+                    service.set_old_addresses(now, task_ids);
+                    self.reconcile_all_slots(now, &id, effects);
+                }
+            }
+            Input::AddressesAssumed(launches) => {
+                for launch in &launches {
+                    if let Some(service) = self.services.get_mut(&launch.instance.service) {
+                        service.assume_addresses(launch);
+                    }
+                }
+                effects.push(Effect::SaveLaunches(launches));
+            }
             Input::Drain(agent_id) => {
                 if self.draining.insert(agent_id) {
                     self.apply_draining(now, effects);
@@ -470,11 +496,22 @@ impl Plan {
     fn update_member_lists(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         for id in std::mem::take(&mut self.volume_sets.changed) {
             if let Some(service) = self.services.get_mut(&id)
-                && service.update_member_list(now, &self.volume_sets)
+                && service.update_member_list(now, &self.volume_sets) | service.update_start_holds(&self.volume_sets)
             {
                 self.advance_rollout(now, &id, effects);
             }
         }
+    }
+
+    /// Records adopted volumes, and kills a task of the instance that runs with others.
+    fn adopt_volumes(&mut self, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
+        let InstanceId { service, index } = &volume_set.instance;
+        if let Some(service) = self.services.get_mut(service)
+            && service.slots.get(index).and_then(Slot::agent_id) != Some(&volume_set.agent.agent_id)
+        {
+            service.kill(*index, effects);
+        }
+        self.volume_sets.adopt(volume_set, effects);
     }
 
     /// Applies changes in agent liveness to all services.
@@ -710,7 +747,10 @@ impl Plan {
             self.abandon(abandoned, effects);
         }
         if let Some(service) = self.services.get_mut(id) {
+            service.record_joins(now, &mut self.volume_sets, effects);
+            service.update_start_holds(&self.volume_sets);
             let abandoned = service.advance_stops(now, &mut self.volume_sets, effects);
+            service.update_start_holds(&self.volume_sets);
             service.advance_serial_start(&self.volume_sets);
             self.abandon(abandoned, effects);
         }
@@ -751,7 +791,7 @@ impl Plan {
 
     /// Revives offers when an instance becomes missing, and suppresses them when none is.
     fn request_offers(&mut self, now: Millis, effects: &mut Vec<Effect>) {
-        let mut needs_revive = self.volume_sets.find_growing(&self.services);
+        let mut needs_revive = self.volume_sets.find_changing(&self.services);
         let mut missing = false;
         for service in self.services.values_mut() {
             needs_revive |= service.request_offers(now);

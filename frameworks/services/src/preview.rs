@@ -25,7 +25,7 @@ mod per_agent;
 
 pub use crate::diff::Difference;
 pub use impact::{Preemption, QuotaUse};
-pub use pending_reasons::{needs_masters, pending_reasons};
+pub use pending_reasons::{check_move, needs_masters, pending_reasons};
 
 /// The result of a dry run.
 #[derive(Clone, Debug, PartialEq, Serialize)]

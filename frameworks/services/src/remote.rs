@@ -18,7 +18,8 @@ use crate::discovery::{self, Directory};
 use crate::plan::InstanceId;
 use crate::preview::{self, Preview, Scope};
 use crate::scheduler::{
-    self, Accepted, ChangeError, InstanceAccepted, InstanceChange, InstanceRequest, Message, Request,
+    self, Accepted, ChangeError, InstanceAccepted, InstanceChange, InstanceRequest, Message, MoveAction, MoveRequest,
+    Request,
 };
 use crate::spec::ServiceSpec;
 use crate::store::StoreError;
@@ -176,6 +177,28 @@ impl Remote {
             .await
     }
 
+    /// Begins the move of an instance to an agent, or does nothing if it has begun or finished.
+    pub(crate) async fn begin_move(&self, instance: &InstanceId, agent_id: &str) -> Result<(), RequestError> {
+        let catalogue = self.catalogue();
+        let status = catalogue.services.get(&instance.service);
+        let status = status.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
+        self.caller
+            .require(Right::Run, &status.role)
+            .map_err(ChangeError::from)?;
+        let cluster = fetch_cluster(&mut OperatorClient::new(self.masters.clone())).await?;
+        let agent = preview::check_move(status, instance.index, agent_id, &catalogue, &cluster)?;
+        self.change_move(instance, MoveAction::Begin(agent)).await
+    }
+
+    pub(crate) async fn change_move(&self, instance: &InstanceId, action: MoveAction) -> Result<(), RequestError> {
+        let request = || MoveRequest {
+            instance: instance.clone(),
+            action: action.clone(),
+            caller: self.caller.clone(),
+        };
+        self.call_authorized(|reply| Message::Move(request(), reply)).await
+    }
+
     /// Performs a dry run of a specification.
     pub async fn preview(&self, spec: &ServiceSpec) -> Result<Preview, RequestError> {
         spec.validate()?;
@@ -218,7 +241,7 @@ impl Remote {
             let missing = status
                 .instances
                 .iter_mut()
-                .filter(|instance| !instance.ready || instance.silent);
+                .filter(|instance| (!instance.ready || instance.silent) && instance.held.is_none());
             missing.for_each(|instance| instance.pending_reason = Some(reasons.clone()));
         } else if let Some(cluster) = cluster {
             let mut reasons = preview::pending_reasons(&status, &catalogue, &cluster, self.scope(&status.role), now);

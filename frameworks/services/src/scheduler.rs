@@ -16,12 +16,14 @@ use tokio::time::Instant;
 
 use crate::agent_metadata::AgentsById;
 use crate::catalogue::{Catalogue, SchedulerStats};
+use crate::inventory::Inventory;
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, ObservedState, Plan};
 use crate::store::{Recovered, Store, StoreError};
 use crate::versions::{Change, Versions};
 
 mod admission;
+mod adoption;
 mod agent_liveness;
 mod autoscaling;
 mod change;
@@ -29,11 +31,14 @@ mod check_output;
 mod connection_draining;
 mod demand;
 mod generated_values;
+mod holds;
 mod instance_requests;
 mod launching;
 mod load_sampling;
 mod maintenance;
 mod message;
+mod moves;
+mod old_addresses;
 mod pending_actions;
 mod publishing;
 mod references;
@@ -60,7 +65,7 @@ use stalls::StallDetector;
 pub(crate) use stalls::heartbeats;
 
 pub use message::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
-pub(crate) use message::{InstanceRequest, Message, Request};
+pub(crate) use message::{InstanceRequest, Message, MoveAction, MoveRequest, Request};
 pub(crate) use task::shape;
 
 /// The delay before a failed write is retried.
@@ -105,6 +110,11 @@ pub struct Services {
     commands: task_commands::TaskCommands,
     pending_kills: stop_reason::PendingKills,
     volume_sizes: volume_growth::VolumeSizes,
+    /// The volumes that agents have. `None` from each disconnection until the next poll.
+    inventory: Option<Inventory>,
+    /// For each service, since when its next placement has waited for the offer of a better agent.
+    placement_waits: BTreeMap<String, Millis>,
+    old_addresses: old_addresses::OldAddresses,
     /// The offer constraints last sent to the master.
     constraints: Option<OfferConstraints>,
     timer: Option<(Millis, AbortHandle)>,
@@ -199,6 +209,9 @@ impl Services {
             commands: task_commands::TaskCommands::default(),
             pending_kills: stop_reason::PendingKills::new(),
             volume_sizes: BTreeMap::new(),
+            inventory: None,
+            placement_waits: BTreeMap::new(),
+            old_addresses: BTreeMap::new(),
             constraints: None,
             timer: None,
             published_at: 0,
@@ -371,7 +384,7 @@ impl Scheduler for Services {
     async fn reregistered(&mut self, context: &mut Context<Message>) {
         self.update_roles(context).await;
         // A new subscription begins without demand.
-        if self.missing().next().is_some() || self.plan.volume_sets().growing().next().is_some() {
+        if self.missing().next().is_some() || self.plan.volume_sets().changing().next().is_some() {
             self.request_offers(context);
         }
         self.repair_state(context).await;
@@ -381,6 +394,7 @@ impl Scheduler for Services {
     async fn disconnected(&mut self, context: &mut Context<Message>) {
         // The master sends the inverse offers again.
         self.inverse_offers.clear();
+        self.inventory = None;
         self.reset_roles(context);
         self.step(context, Input::Tick);
     }
@@ -389,6 +403,7 @@ impl Scheduler for Services {
         self.undrain_offered_agents(context, &offers);
         let framework_id = context.framework_id().map(|id| id.value.clone()).unwrap_or_default();
         let mut decisions = self.place(&framework_id, &offers);
+        self.await_best_agents(context, &mut offers, &decisions);
         self.prepare(context, &mut offers, std::mem::take(&mut decisions.prepared))
             .await;
         if decisions.placed.is_empty() {
@@ -477,6 +492,12 @@ impl Scheduler for Services {
                 self.publish(context);
                 let _ = reply.send(result);
             }
+            Message::Move(request, reply) => {
+                let result = self.move_instance(context, request).await;
+                self.publish(context);
+                let _ = reply.send(result);
+            }
+            Message::Inventory(inventory) => self.apply_inventory(context, inventory),
             Message::DrainedTasks(task_ids) => self.step(context, Input::DrainedTasks(task_ids)),
             Message::Admit(caller, spec, reply) => {
                 let id = spec.id.clone();
@@ -501,6 +522,8 @@ impl Scheduler for Services {
                     self.publish_and_arm_timer(context);
                 }
                 self.poll_volume_sizes(context);
+                self.check_addresses(context);
+                self.expire_placement_state();
                 self.retry_volume_set(context);
                 self.update_roles(context).await;
             }

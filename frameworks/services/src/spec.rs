@@ -51,7 +51,7 @@ pub use constraints::{CONSTRAINTS_MAX, Constraint, Operator};
 pub use files::{FILES_BYTES_MAX, FileMode, FileSpec, OnChange};
 pub use generated::{GENERATED_MAX, GeneratedKind};
 pub use init::{INIT_MAX, InitStep, Once};
-pub use lifecycle::{AFTER_READY_MAX, AfterReadyStep, MembersPolicy, StartOrder};
+pub use lifecycle::{AFTER_READY_MAX, AfterReadyStep, MembersPolicy, OnAddressChange, StartOrder};
 pub use network::{DEFAULT_NETWORK, PORT_MAPPINGS_MAX, PortMapping, Protocol};
 pub use partition::Partition;
 pub use persistence::{Persistence, ScaleDown};
@@ -157,6 +157,8 @@ pub struct ServiceSpec {
     /// The reaction to a change of a secret that the service uses.
     #[serde(skip_serializing_if = "OnChange::is_ignore")]
     pub on_secret_change: OnChange,
+    #[serde(skip_serializing_if = "OnAddressChange::is_restart")]
+    pub on_address_change: OnAddressChange,
     /// Host paths and persistent volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeSpec>,
@@ -316,6 +318,9 @@ impl ServiceSpec {
             generated: fields.optional("generated", generated::ACCEPTED).unwrap_or_default(),
             on_secret_change: fields
                 .optional("on_secret_change", OnChange::ACCEPTED)
+                .unwrap_or_default(),
+            on_address_change: fields
+                .optional("on_address_change", "restart, report or ignore")
                 .unwrap_or_default(),
             volumes: fields.list("volumes", VolumeSpec::read),
             persistence: fields.nested("persistence", Persistence::read).unwrap_or_default(),
@@ -478,6 +483,7 @@ impl ServiceSpec {
             annotations: BTreeMap::new(),
             generated: BTreeMap::new(),
             on_secret_change: OnChange::Ignore,
+            on_address_change: OnAddressChange::Restart,
             files: spec.files.iter().map(FileSpec::restart_relevant).collect(),
             volumes: spec.volumes_without_sizes(),
             backoff: Backoff::default(),

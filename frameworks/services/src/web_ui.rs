@@ -100,6 +100,26 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> Subject {
             format!("{id} is stopping: {remaining} instances remain."),
         );
     }
+    let first_reason = |reason: fn(&Instance) -> &Option<String>| {
+        let mut instances = service.instances.iter();
+        instances.find_map(|instance| Some(format!("{id}.{}: {}", instance.index, reason(instance).as_ref()?)))
+    };
+    if let Some(reason) = first_reason(|instance| &instance.held) {
+        let condition = if ready == 0 {
+            Condition::Bad
+        } else {
+            Condition::Troubled
+        };
+        return Subject {
+            finding: Some("service-held".to_owned()),
+            reason: Some(reason),
+            ..summary(
+                condition,
+                "held",
+                format!("An instance of {id} is held to protect its data."),
+            )
+        };
+    }
     let silent = service.instances.iter().find(|instance| instance.silent);
     let silent = silent.map(|instance| match &service.outage {
         Some(outage) => {
@@ -132,6 +152,17 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> Subject {
             count => format!("{count} instances of {id} are in a crash loop."),
         };
         return failed("crash loop", text, first.last_exit.as_deref().unwrap_or_default());
+    }
+    if let Some(reason) = first_reason(|instance| &instance.old_address) {
+        return Subject {
+            finding: Some("service-outdated".to_owned()),
+            reason: Some(reason),
+            ..summary(
+                Condition::Troubled,
+                "outdated",
+                format!("{id} uses an address that no longer exists."),
+            )
+        };
     }
     let restarting = service
         .instances
@@ -178,7 +209,13 @@ fn waits_for(id: &str, service: &ServiceStatus) -> Option<String> {
     let actions = service.pending.iter().map(|action| (action.index, &action.reason));
     let instances = service.instances.iter();
     let instances = instances.filter_map(|instance| Some((Some(instance.index), instance.pending_reason.as_ref()?)));
-    match actions.chain(instances).next() {
+    // A stopped instance with volumes, as on a drained agent, is often what the actions wait for.
+    let stopped = service
+        .instances
+        .iter()
+        .filter(|instance| instance.state == State::Missing && instance.volumes.is_some());
+    let stopped = stopped.filter_map(|instance| Some((Some(instance.index), instance.pending_reason.as_ref()?)));
+    match stopped.chain(actions).chain(instances).next() {
         Some((Some(index), reason)) => Some(format!("{id}.{index}: {reason}")),
         Some((None, reason)) => Some(format!("{id}: {reason}")),
         None => {

@@ -20,6 +20,7 @@ mod identity;
 mod maintenance;
 mod manifests;
 mod ordered_changes;
+mod repairs;
 mod scaling;
 mod sidecars;
 mod standby;

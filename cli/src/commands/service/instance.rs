@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_pages::text::plain;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -14,72 +15,119 @@ use crate::exit::Failure;
 use crate::output;
 
 /// Polling interval for the status of an instance.
-const INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReplaceArgs {
-    /// Instance, such as `db.2`.
+    /// Instance, such as `db.2`, or with `--all` a service.
     #[arg(value_name = "ID.N")]
     instance: InstanceSelector,
     /// Confirm that the data of the instance is destroyed; required if it has persistent volumes.
     #[arg(long)]
     destroy_volumes: bool,
+    /// Replace all instances at once, so that the service starts over without data.
+    #[arg(long)]
+    all: bool,
+    /// Replace a member even if members without data could then outvote those with data.
+    #[arg(long, conflicts_with = "all")]
+    force: bool,
     /// Cancel a replacement that still waits.
-    #[arg(long, conflicts_with_all = ["destroy_volumes", "wait"])]
+    #[arg(long, conflicts_with_all = ["destroy_volumes", "wait", "all", "force"])]
     cancel: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
 
 pub(super) async fn restart(client: &SchedulerClient, id: &str, index: u32, args: &ChangeArgs) -> Result<(), Failure> {
-    let accepted = client
-        .request("POST", &route(id, index, "restart", false, args), None)
-        .await?;
+    let route = format!("{}/restart{}", instance_path(id, index), query(&[], args));
+    let accepted = client.request("POST", &route, None).await?;
     output::text(&format!("{id}.{index}: restart requested\n"))?;
-    wait(client, id, index, &accepted, args).await
+    wait(client, id, Some(index), &accepted, args.wait).await
 }
 
 pub(super) async fn replace(client: &SchedulerClient, args: &ReplaceArgs) -> Result<(), Failure> {
-    let id = &args.instance.service;
-    let Some(index) = args.instance.index else {
-        return Err(Failure::usage(format!(
-            "the instance index is missing; name one instance, such as {id}.0"
-        )));
+    let InstanceSelector { service: id, index } = &args.instance;
+    let subject = match (index, args.all) {
+        (Some(index), false) => instance_path(id, *index),
+        (None, true) => path(id),
+        (Some(_), true) => {
+            return Err(Failure::usage(format!(
+                "--all replaces every instance; name the service {id}"
+            )));
+        }
+        (None, false) => return Err(missing_index(id)),
     };
-    let route = route(id, index, "replace", args.destroy_volumes, &args.change);
+    let flags = [("destroy_volumes", args.destroy_volumes), ("force", args.force)];
+    let (route, name) = (
+        format!("{subject}/replace{}", query(&flags, &args.change)),
+        name(id, *index),
+    );
     if args.cancel {
         client.request("DELETE", &route, None).await?;
-        return Ok(output::text(&format!("{id}.{index}: replacement cancelled\n"))?);
+        return Ok(output::text(&format!("{name}: replacement cancelled\n"))?);
     }
     let accepted = client.request("POST", &route, None).await?;
-    output::text(&format!("{id}.{index}: replacement requested\n"))?;
-    wait(client, id, index, &accepted, &args.change).await
+    output::text(&format!("{name}: replacement requested\n"))?;
+    let service = client.request("GET", &path(id), None).await?;
+    if let Some(reason) = selected(&service, *index).find_map(|instance| instance["held"].as_str()) {
+        output::text(&format!("{name}: {}\n", plain(reason)))?;
+    }
+    wait(client, id, *index, &accepted, args.change.wait).await
 }
 
-fn route(id: &str, index: u32, action: &str, destroy_volumes: bool, args: &ChangeArgs) -> String {
+pub(super) fn missing_index(id: &str) -> Failure {
+    Failure::usage(format!(
+        "the instance index is missing; name one instance, such as {id}.0"
+    ))
+}
+
+pub(super) fn instance_path(id: &str, index: u32) -> String {
+    format!("{}/instances/{index}", path(id))
+}
+
+fn name(id: &str, index: Option<u32>) -> String {
+    index.map_or_else(|| id.to_owned(), |index| format!("{id}.{index}"))
+}
+
+/// The instance with this index, or all instances.
+pub(super) fn selected(service: &Value, index: Option<u32>) -> impl Iterator<Item = &Value> {
+    items(&service["instances"]).filter(move |instance| index.is_none_or(|index| instance["index"] == index))
+}
+
+fn query(flags: &[(&str, bool)], args: &ChangeArgs) -> String {
     let version = args.if_version.map(|version| format!("version={version}"));
-    let confirmation = destroy_volumes.then(|| "destroy_volumes=true".to_owned());
-    let query: Vec<String> = version.into_iter().chain(confirmation).collect();
+    let flags = flags
+        .iter()
+        .filter(|(_, is_set)| *is_set)
+        .map(|(name, _)| format!("{name}=true"));
+    let query: Vec<String> = version.into_iter().chain(flags).collect();
     let separator = if query.is_empty() { "" } else { "?" };
-    format!("{}/instances/{index}/{action}{separator}{}", path(id), query.join("&"))
+    format!("{separator}{}", query.join("&"))
 }
 
-/// With `--wait`, waits until the instance is ready again. `old` has its task id and volumes before the request.
-async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args: &ChangeArgs) -> Result<(), Failure> {
-    let Some(seconds) = args.wait else { return Ok(()) };
-    let started = Instant::now();
+/// With a timeout in `seconds`, waits until one or all instances are ready again. `old` has the task id and the volumes
+/// before the request.
+pub(super) async fn wait(
+    client: &SchedulerClient,
+    id: &str,
+    index: Option<u32>,
+    old: &Value,
+    seconds: Option<u64>,
+) -> Result<(), Failure> {
+    let Some(seconds) = seconds else { return Ok(()) };
+    let (started, name) = (Instant::now(), name(id, index));
     loop {
         let service = client.request("GET", &path(id), None).await?;
-        let Some(instance) = items(&service["instances"]).find(|instance| instance["index"] == index) else {
-            return Err(Failure::failed(format!("{id}.{index} was removed by a scale-down")));
-        };
-        if has_completed(instance, old) {
-            return Ok(output::text(&format!("{id}.{index}: ready\n"))?);
+        if index.is_some() && selected(&service, index).next().is_none() {
+            return Err(Failure::failed(format!("{name} was removed by a scale-down")));
+        }
+        if selected(&service, index).all(|instance| has_completed(instance, old)) {
+            return Ok(output::text(&format!("{name}: ready\n"))?);
         }
         if started.elapsed() >= Duration::from_secs(seconds) {
             let why: String = wait_reasons(&service).iter().map(|why| format!("; {why}")).collect();
             return Err(Failure::failed(format!(
-                "{id}.{index}: timed out after {seconds} s waiting for the new task to be ready; the request stays in \
+                "{name}: timed out after {seconds} s waiting for the new task to be ready; the request stays in \
                  effect{why}"
             )));
         }
@@ -89,7 +137,7 @@ async fn wait(client: &SchedulerClient, id: &str, index: u32, old: &Value, args:
 
 /// Returns true if the instance is ready with a new task, and after a replacement also with new volumes.
 fn has_completed(instance: &Value, old: &Value) -> bool {
-    let keeps_volumes = old["volumes"].is_array() && instance["volumes"]["volumes"] == old["volumes"];
+    let keeps_volumes = items(&old["volumes"]).any(|volume| instance["volumes"]["volumes"][0] == *volume);
     instance["ready"] == true && instance["task_id"] != old["task_id"] && !keeps_volumes
 }
 

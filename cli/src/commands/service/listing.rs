@@ -92,6 +92,7 @@ struct InstanceRow<'a> {
     waits_for: OptionalText,
     check_output: OptionalText,
     refused_binds: OptionalText,
+    old_address: OptionalText,
     /// The service's version and update status, repeated in every row.
     service_version: &'a Value,
     update: &'a Value,
@@ -143,6 +144,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             waits_for: optional(text(&instance["waits_for"])),
             check_output: optional(text(&instance["check_output"])),
             refused_binds: optional(text(&instance["refused_binds"])),
+            old_address: optional(text(&instance["old_address"])),
         }
     });
     if output.output == Format::Table {
@@ -158,7 +160,8 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             super::scaling::notes(service),
             wait_reasons(service),
             check_outputs(service),
-            refused_binds(service),
+            instance_notes(service, "refused_binds", ""),
+            instance_notes(service, "old_address", ":"),
             images(service),
             sidecars(service),
             volumes(service),
@@ -191,11 +194,11 @@ fn check_outputs(service: &Value) -> Vec<String> {
     lines.take(INSTANCES_MAX).collect()
 }
 
-/// Describes the refused binds of the first few instances.
-fn refused_binds(service: &Value) -> Vec<String> {
+/// Prints a text field of the first few instances that have it, after the instance's name and `separator`.
+fn instance_notes(service: &Value, field: &str, separator: &str) -> Vec<String> {
     let lines = items(&service["instances"]).filter_map(|instance| {
         let name = instance_name(service, instance);
-        Some(format!("{name} {}", plain(instance["refused_binds"].as_str()?)))
+        Some(format!("{name}{separator} {}", plain(instance[field].as_str()?)))
     });
     lines.take(INSTANCES_MAX).collect()
 }
@@ -256,13 +259,20 @@ pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     };
     let instances = items(&service["instances"]);
     let mut subjects = std::iter::once(service).chain(instances.clone());
-    if output.output == Format::Table && !subjects.any(|subject| subject["waits_for"].is_string()) {
+    if output.output == Format::Table
+        && !subjects.any(|subject| subject["waits_for"].is_string() || subject["old_address"].is_string())
+    {
         let (ready, wanted) = (&service["ready"], wanted(service).unwrap_or_default());
         let summary = format!("{ready} of {wanted} instances of {id} are ready");
-        lines([summary].into_iter().chain(refused_binds(service)))?;
+        lines(
+            [summary]
+                .into_iter()
+                .chain(instance_notes(service, "refused_binds", "")),
+        )?;
         return Ok(());
     }
-    let rows = instances.flat_map(|instance| [row(instance, "waits_for"), row(instance, "refused_binds")]);
+    let rows =
+        instances.flat_map(|instance| ["waits_for", "old_address", "refused_binds"].map(|field| row(instance, field)));
     let of_service = service["waits_for"].as_str().map(|why| WaitReasonRow {
         instance: id.clone(),
         why: why.to_owned(),

@@ -9,6 +9,7 @@ mod instance;
 pub(super) mod listing;
 mod local;
 pub(super) mod manifests;
+mod moves;
 mod render;
 pub(super) mod run;
 mod scaling;
@@ -118,6 +119,8 @@ pub(crate) enum ServiceCommand {
     },
     /// Replace one instance with one that has empty volumes, possibly on another agent.
     Replace(OnScheduler<instance::ReplaceArgs>),
+    /// Move one instance with its volumes to another agent.
+    Move(OnScheduler<moves::MoveArgs>),
     /// Roll back to an earlier version.
     Rollback {
         #[command(flatten)]
@@ -278,6 +281,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         ServiceCommand::Replace(OnScheduler { scheduler, args }) => {
             instance::replace(&SchedulerClient::find(&scheduler).await?, &args).await
         }
+        ServiceCommand::Move(OnScheduler { scheduler, args }) => moves::run(&scheduler, &args).await,
         ServiceCommand::Rollback {
             scheduler,
             id,

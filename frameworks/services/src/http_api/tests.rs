@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use proffer_proto::access::{Grant, Grants, Right};
-use proffer_proto::v1::master::response::{GetFrameworks, get_frameworks};
+use proffer_proto::v1::master::response::{GetAgents, GetFrameworks, get_agents, get_frameworks};
 use proffer_proto::v1::scheduler::call;
-use proffer_proto::v1::{FrameworkInfo, Offer, TaskInfo, TaskState, TaskStatus, master};
+use proffer_proto::v1::{AgentInfo, FrameworkInfo, Offer, TaskInfo, TaskState, TaskStatus, master};
 use proffer_sdk::testing::{self, FakeMaster};
 use tempfile::TempDir;
 use tower::ServiceExt as _;
@@ -87,6 +87,29 @@ impl Bench {
 
     fn status(&self, id: &str) -> crate::ServiceStatus {
         self.services.remote().catalogue().services[id].clone()
+    }
+
+    /// Adds the agent to the masters' list, once a service with volumes waits for that.
+    async fn list_agent(&self, id: &str) {
+        let waits = |catalogue: &Catalogue| catalogue.services[id].instances[0].pending_reason.is_some();
+        self.until(waits).await;
+        let agent = get_agents::Agent {
+            agent_info: AgentInfo {
+                id: Some("a1".into()),
+                ..AgentInfo::default()
+            },
+            active: true,
+            ..Default::default()
+        };
+        let answer = master::Response {
+            get_agents: Some(GetAgents {
+                agents: vec![agent],
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        self.master.answer_operator(master::call::Type::GetAgents, answer);
+        self.until(|catalogue| !waits(catalogue)).await;
     }
 
     async fn launch_on(&mut self, role: &str) -> Vec<TaskInfo> {
@@ -317,6 +340,7 @@ async fn a_move_needs_both_roles_and_leaves_no_volumes_behind() {
 
     let db = "command: x, volumes: [{path: data, persistent: {size: 8}}]";
     bench.put(&anna(), "db", db).await;
+    bench.list_agent("db").await;
     let task = bench.launch_on("a").await.remove(0);
     let mut reservations = task.resources.iter().flat_map(|resource| &resource.reservations);
     assert_eq!(reservations.next().unwrap().role(), "a");

@@ -116,10 +116,16 @@ fn invalid_placeholders_are_rejected_with_their_field() {
 #[test]
 fn references_name_members_peers_and_services() {
     let mut references = References::default();
-    references.add("{{{{members}} {{peers.http}} {{service.db.sql}} {{service.db.sql.port}}");
+    references.add(
+        "{{{{members}} {{peers.http}} {{service.db.sql}} {{service.db.sql.port}}",
+        true,
+    );
     assert_eq!((references.members, references.peers), (false, true));
     assert_eq!(references.services, [service_port("db", "sql")].into());
-    references.add(r#"{{members "{host}"}}"#);
+    references.add(r#"{{members "{host}"}} {{service.db.http}}"#, false);
+    let held = references.held.iter().map(|(source, used)| (source.to_string(), *used));
+    let expected = [("service.db.sql", AddressUse::First), ("peers.http", AddressUse::List)];
+    assert!(held.eq(expected.map(|(source, used)| (source.to_owned(), used))));
     assert!(references.members);
     assert!(generated_names("{{generated.a}}{{host}}{{generated.b}}").eq(["a", "b"]));
 }

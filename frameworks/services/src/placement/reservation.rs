@@ -23,7 +23,7 @@ use crate::plan::volume_sets::VolumeSet;
 use crate::spec::PortSpec;
 
 /// The reservation label that holds the id of the reserving framework.
-const FRAMEWORK_LABEL: &str = "proffer/framework";
+pub(crate) const FRAMEWORK_LABEL: &str = "proffer/framework";
 
 /// The offers of one agent for one role.
 #[derive(Clone, Copy, Debug)]

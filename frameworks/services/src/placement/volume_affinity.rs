@@ -13,7 +13,7 @@ use proffer_sdk::operations;
 
 use crate::agent_metadata::PortAssignment;
 use crate::plan::volume_sets::{GROWTH_MIB_MIN, PersistentVolume, VolumeSet};
-use crate::spec::{Mode, PortSpec, ServiceSpec, VolumeSpec};
+use crate::spec::{Mode, PortSpec, ServiceSpec, VolumeSource, VolumeSpec};
 
 use super::AgentMetadata;
 use super::reservation::{self, AgentOffers, ReservationBuilder};
@@ -79,6 +79,40 @@ pub fn place(
         ports: change.volume_set.ports.iter().map(|port| port.port).collect(),
     };
     Some((change, placement))
+}
+
+/// Reserves the resources and creates the volumes of a move's target, or confirms that they exist. The target gets each
+/// volume of the source, in the same order and with at least the same size.
+pub fn prepare_move(
+    agent: AgentOffers<'_>,
+    spec: &ServiceSpec,
+    shape: &TaskShape,
+    source: &VolumeSet,
+) -> Option<VolumeChange> {
+    let volumes = source.volumes.iter().map(|volume| VolumeSpec {
+        source: VolumeSource::Persistent(crate::spec::PersistentVolume {
+            size: volume.wanted_size(spec).unwrap_or(volume.size),
+        }),
+        path: volume.path.clone(),
+        mode: Mode::Rw,
+    });
+    let spec = ServiceSpec {
+        volumes: volumes.collect(),
+        ..spec.clone()
+    };
+    let (
+        VolumeChange {
+            mut volume_set,
+            operations,
+        },
+        _,
+    ) = place(agent, &spec, shape, source.move_target.as_ref()?)?;
+    volume_set.exists = operations.is_empty();
+    let volume_set = VolumeSet {
+        move_target: Some(Box::new(volume_set)),
+        ..source.clone()
+    };
+    Some(VolumeChange { volume_set, operations })
 }
 
 /// Reserves the ports that an update adds, even while the instance runs, so that the service's other instances can list

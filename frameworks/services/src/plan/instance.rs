@@ -1,5 +1,6 @@
 //! Instance and task ids, and the record of a launch.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -73,6 +74,9 @@ pub struct Launch {
     pub ports: Vec<PortAssignment>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<LaunchedSidecar>,
+    /// The addresses of other services and peers that its templates expanded to, by placeholder.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +115,7 @@ impl Launch {
             gates: ReadinessGates::default(),
             ports: Vec::new(),
             sidecars: Vec::new(),
+            addresses: BTreeMap::new(),
         }
     }
 

@@ -7,8 +7,10 @@
 mod member_list;
 mod ordered_stops;
 mod per_agent;
+mod quorum;
 mod rolling_update;
 mod serial_start;
+mod start_holds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +29,8 @@ use super::slot::AbandonedTask;
 use super::{CheckResults, DesiredService, Effect, Launch, Millis, ObservedState, Phase, Slot, TaskUpdate, millis};
 
 pub use ordered_stops::{Gate, READINESS_TIMEOUT, StopBlocker, StopCause};
+pub use quorum::Voters;
+pub use start_holds::StartHold;
 
 /// The desired and actual state of one service.
 #[derive(Clone, Debug)]
@@ -56,6 +60,9 @@ pub struct Service {
     /// For a serial start: the highest index that has had a task.
     highest_started: Option<u32>,
     dependencies: member_list::Dependencies,
+    start_holds: start_holds::StartHolds,
+    /// When the next empty member counts as joined, if it stays ready.
+    next_join_at: Option<Millis>,
 }
 
 /// The effect of a task update on its instance.
@@ -91,6 +98,8 @@ impl Service {
             stops: ordered_stops::OrderedStops::default(),
             highest_started: None,
             dependencies: member_list::Dependencies::of(&desired.spec),
+            start_holds: start_holds::StartHolds::default(),
+            next_join_at: None,
         }
     }
 
@@ -174,7 +183,8 @@ impl Service {
     fn surge(&self) -> u32 {
         // A paused update keeps its surge, because those instances may be the only ready ones.
         let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
-        let uses_other_side = self.blue_green.awaits_switch() || is_blue_green && self.draining.is_empty();
+        let replaces_in_place = !self.draining.is_empty() || self.dependencies.follows_addresses;
+        let uses_other_side = self.blue_green.awaits_switch() || is_blue_green && !replaces_in_place;
         let needs_no_surge = self.removed || self.rollout.state == RolloutState::Done || uses_other_side;
         if needs_no_surge || self.outdated() == 0 && !self.needs_surge() {
             return 0;
@@ -229,7 +239,7 @@ impl Service {
         let times = [due, timer, self.rollout.deadline(now), self.blue_green.retires_at()];
         let times = times
             .into_iter()
-            .chain([self.stops.wake_at(now), self.next_join_deadline(now)]);
+            .chain([self.stops.wake_at(now), self.next_join_deadline(now), self.next_join_at]);
         times.flatten().filter(|time| *time > now).min()
     }
 
@@ -255,6 +265,7 @@ impl Service {
         self.rollout.min_ready = min_ready;
         self.spec = desired.spec;
         self.update_references();
+        self.dependencies.follows_addresses &= !updated;
         self.version = desired.version;
         self.instance_version = desired.instance_version;
         self.removed = false;
@@ -525,7 +536,7 @@ impl Service {
 
     fn summary(&self, index: u32, slot: &Slot) -> SlotSummary {
         let current = slot.version() == Some(self.instance_version) && !self.is_draining(slot);
-        let current = current && !self.dependencies.stale.contains(&index);
+        let current = current && !self.dependencies.is_outdated(index, slot);
         let is_silent = self.is_silent(slot);
         let ready = slot.is_ready() && !is_silent;
         let timers = [self.abandon_at(slot), slot.failures_expire_at(&self.spec.backoff)];
@@ -539,7 +550,7 @@ impl Service {
         }
         SlotSummary {
             missing: match slot.phase {
-                Phase::Missing { .. } if self.waits_to_start(index) => None,
+                Phase::Missing { .. } if self.waits_to_start(index) || self.start_hold(index).is_some() => None,
                 // The old version's specification is gone, and the new version does not belong on the serving side.
                 Phase::Missing { due } if !(self.blue_green.awaits_switch() && self.blue_green.serves(index)) => {
                     Some(due)

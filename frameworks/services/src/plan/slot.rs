@@ -81,6 +81,8 @@ pub struct Slot {
     pub(super) ready_since: Option<Millis>,
     /// True if its task has ever been ready.
     pub(super) has_been_ready: bool,
+    /// True if its last task terminated because the scheduler killed it.
+    pub(super) was_stopped: bool,
     /// Why its last task terminated.
     pub last_exit: Option<String>,
     /// When its last task terminated.
@@ -216,7 +218,7 @@ impl Slot {
     /// Stops waiting for an unreachable task.
     pub(super) fn abandon(&mut self, now: Millis) -> Option<AbandonedTask> {
         self.phase = Phase::Missing { due: now };
-        self.killing = false;
+        (self.killing, self.was_stopped) = (false, false);
         let task_group = std::mem::take(&mut self.task_group);
         let checks = std::mem::take(&mut self.checks);
         let mut launch = self.task.take()?;
@@ -268,7 +270,7 @@ impl Slot {
                 self.last_exit_at = Some(now);
                 self.task = None;
                 self.task_group = TaskGroup::default();
-                self.killing = false;
+                self.was_stopped = std::mem::take(&mut self.killing);
                 Phase::Missing { due: now + wait }
             }
         };

@@ -17,6 +17,9 @@ pub struct StopRequest {
     /// True if the instance was ready at the time of the request. Its data then counts as a live replica, and is
     /// destroyed only while all other instances of the replicated service are ready.
     pub was_ready: bool,
+    /// True if all instances are replaced together, so that the service starts over without data.
+    #[serde(default, rename = "reset", skip_serializing_if = "std::ops::Not::not")]
+    pub is_reset: bool,
 }
 
 /// A user's request for one instance.
@@ -39,5 +42,7 @@ mod tests {
         let request: StopRequest = serde_json::from_str(stored).unwrap();
         assert_eq!(request.action, InstanceAction::Replace);
         assert_eq!(serde_json::to_string(&request).unwrap(), stored);
+        let reset = r#"{"index":1,"action":"replace","volume_set":"f3","was_ready":false,"reset":true}"#;
+        assert!(serde_json::from_str::<StopRequest>(reset).unwrap().is_reset);
     }
 }

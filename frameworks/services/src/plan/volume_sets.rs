@@ -11,6 +11,9 @@
 //! A set is *chosen* when the scheduler has selected an agent and requested the volumes, which may or may not exist
 //! yet. A running task or an offer shows that they exist.
 //!
+//! During a *move* the set contains the set that is prepared on the other agent. That one takes its place when the data
+//! has been copied, and becomes obsolete if the move is cancelled.
+//!
 //! If a service uses the placeholder `{{members}}` (the list of its instances' addresses), its instances are pinned to
 //! their agents even without volumes. Their sets are then empty. An empty set holds no data, so it becomes obsolete
 //! when its agent is drained or lost, and at a scale-down.
@@ -23,7 +26,7 @@ use crate::agent_metadata::{AgentMetadata, AgentsById, PortAssignment};
 use crate::generated::GeneratedValues;
 use crate::spec::{PortSpec, ScaleDown, ServiceSpec};
 
-use super::{Effect, InstanceId, Millis, Phase, Service, millis};
+use super::{Effect, Generation, InstanceId, Millis, Phase, Service, millis};
 
 /// The period in which the scheduler requests offers to destroy obsolete volumes. It begins when they become
 /// obsolete, or when the scheduler starts. Later, volumes are destroyed only if they happen to be offered.
@@ -69,6 +72,12 @@ pub struct VolumeSet {
     /// new service with the same id inherits them with the volumes.
     #[serde(default, skip_serializing_if = "GeneratedValues::is_empty")]
     pub generated: GeneratedValues,
+    /// True until a new member of a replicated service has joined the others, and so has their data.
+    #[serde(default, rename = "empty", skip_serializing_if = "std::ops::Not::not")]
+    pub is_empty: bool,
+    /// The volumes on another agent to which the instance is being moved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_target: Option<Box<VolumeSet>>,
     /// True once the volumes are known to exist.
     #[serde(default, rename = "made")]
     pub exists: bool,
@@ -94,6 +103,8 @@ impl VolumeSet {
             is_unused: false,
             member_list: None,
             generated: GeneratedValues::default(),
+            is_empty: false,
+            move_target: None,
             exists: false,
             obsolete: false,
             obsolete_at_ms: None,
@@ -103,6 +114,15 @@ impl VolumeSet {
     /// The id of the instance's reservation, which is also the prefix of its volume ids.
     pub fn reservation_id(&self) -> String {
         format!("{}.{}", self.instance, self.id)
+    }
+
+    pub fn generation(&self) -> Generation {
+        Generation::of(&self.id)
+    }
+
+    /// Returns true if the target of a move exists, so that the instance must stop for the copy.
+    pub fn awaits_copy(&self) -> bool {
+        self.move_target.as_ref().is_some_and(|target| target.exists)
     }
 
     pub fn port(&self, name: &str) -> Option<u16> {
@@ -189,8 +209,10 @@ pub struct VolumeSets {
     /// The instances without a task whose agent timeout was suspended, because they waited for other members or
     /// services. The value is the end of that wait, or `None` while it lasts.
     holds: BTreeMap<InstanceId, Option<Millis>>,
-    /// The running instances whose volumes must grow.
-    growing: BTreeSet<InstanceId>,
+    /// The instances that need offers to grow their volumes, or to create the target of a move.
+    changing: BTreeSet<InstanceId>,
+    /// For each instance, the creation time of the latest generation that has become obsolete.
+    retired: BTreeMap<InstanceId, Millis>,
 }
 
 impl VolumeSets {
@@ -213,9 +235,30 @@ impl VolumeSets {
         self.obsolete.values()
     }
 
-    /// The sets of running instances with a volume that is smaller than specified.
-    pub fn growing(&self) -> impl Iterator<Item = &VolumeSet> {
-        self.growing.iter().filter_map(|instance| self.of(instance))
+    /// The sets of running instances with a volume that is smaller than specified, and those whose move has no target
+    /// volumes yet.
+    pub fn changing(&self) -> impl Iterator<Item = &VolumeSet> {
+        self.changing.iter().filter_map(|instance| self.of(instance))
+    }
+
+    /// Returns true if volumes were given up, or belong to an earlier generation than the instance's current one.
+    pub fn is_superseded(&self, found: &VolumeSet) -> bool {
+        let created_ms = found.generation().created_ms;
+        self.obsolete.contains_key(&found.id)
+            || match self.of(&found.instance) {
+                Some(current) => found.id != current.id && found.generation() <= current.generation(),
+                None => self.retired.get(&found.instance).is_some_and(|at| created_ms <= *at),
+            }
+    }
+
+    /// The generation of new, empty volumes for an instance.
+    pub fn next_generation(&self, now: Millis, instance: &InstanceId) -> Generation {
+        let current = self.of(instance).map(|current| current.generation().created_ms);
+        let latest = current.max(self.retired.get(instance).copied());
+        Generation {
+            created_ms: now.max(latest.map_or(0, |latest| latest + 1)),
+            moves: 0,
+        }
     }
 
     /// Returns true if an instance has volumes on an agent, and all of them are obsolete.
@@ -224,27 +267,30 @@ impl VolumeSets {
         self.obsolete().any(is_there) && !self.of(instance).is_some_and(is_there)
     }
 
-    /// Returns true if offers are needed to destroy or grow volumes.
+    /// Returns true if offers are needed to destroy, grow or move volumes.
     pub(super) fn request_offers(&self, now: Millis) -> bool {
         let destroys = now < self.needs_offers_until && self.obsolete.values().any(|volume_set| volume_set.exists);
-        destroys || !self.growing.is_empty()
+        destroys || !self.changing.is_empty()
     }
 
-    /// Finds the volumes that must grow. Returns true if there is a new one.
-    pub(super) fn find_growing(&mut self, services: &BTreeMap<String, Service>) -> bool {
-        let must_grow = |volume_set: &&VolumeSet| {
+    /// Finds the volumes that must grow or move. Returns true if there is a new one.
+    pub(super) fn find_changing(&mut self, services: &BTreeMap<String, Service>) -> bool {
+        let must_change = |volume_set: &&VolumeSet| {
             services.get(&volume_set.instance.service).is_some_and(|service| {
                 let slot = service.slots.get(&volume_set.instance.index);
+                if let Some(target) = &volume_set.move_target {
+                    return slot.is_some() && !target.exists;
+                }
                 // An outdated instance grows its volumes when it restarts, unless the update is reverted.
                 let stays = slot.is_some_and(|slot| slot.version() == Some(service.instance_version) && !slot.killing);
                 let mut volumes = volume_set.volumes.iter();
                 stays && volume_set.exists && volumes.any(|volume| volume.wanted_size(&service.spec).is_some())
             })
         };
-        let growing = self.active.values().filter(must_grow);
-        let growing = growing.map(|volume_set| volume_set.instance.clone()).collect();
-        let before = std::mem::replace(&mut self.growing, growing);
-        !self.growing.is_subset(&before)
+        let changing = self.active.values().filter(must_change);
+        let changing = changing.map(|volume_set| volume_set.instance.clone()).collect();
+        let before = std::mem::replace(&mut self.changing, changing);
+        !self.changing.is_subset(&before)
     }
 
     /// Copies the ports of an instance's task to its volume set. If an older release launched the task, all ports are
@@ -278,21 +324,36 @@ impl VolumeSets {
         }
     }
 
-    /// Adds a new or recovered volume set. The instance's previous set becomes obsolete.
+    /// Adds a new or recovered volume set. Of two sets of an instance, the earlier generation becomes obsolete.
     pub(super) fn insert(&mut self, now: Millis, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
         if volume_set.obsolete && volume_set.obsolete_at_ms.is_some() {
-            self.needs_offers_until = now + DESTROY_OFFERS_PERIOD;
-            self.obsolete.insert(volume_set.id.clone(), volume_set);
-            return;
+            return self.insert_obsolete(now, volume_set);
         }
-        if volume_set.obsolete {
-            // An older release stored this obsolete set without a timestamp.
+        let current = self.of(&volume_set.instance);
+        if volume_set.obsolete || current.is_some_and(|current| volume_set.generation() < current.generation()) {
             return self.mark_set_obsolete(now, volume_set, effects);
         }
         self.changed.insert(volume_set.instance.service.clone());
         let previous = self.active.insert(volume_set.instance.clone(), volume_set.clone());
         if let Some(previous) = previous.filter(|previous| previous.id != volume_set.id) {
             self.mark_set_obsolete(now, previous, effects);
+        }
+    }
+
+    /// Makes volumes that an agent has the instance's own. Those of the previous record are not destroyed.
+    pub(super) fn adopt(&mut self, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
+        self.changed.insert(volume_set.instance.service.clone());
+        let previous = self.active.insert(volume_set.instance.clone(), volume_set.clone());
+        let replaced = previous.filter(|previous| previous.id != volume_set.id);
+        effects.extend(replaced.map(|replaced| Effect::DeleteVolumeSet(replaced.id)));
+        effects.extend([Effect::SaveVolumeSet(Box::new(volume_set)), Effect::Revive]);
+    }
+
+    /// Records that a new member has the data of the others.
+    pub(super) fn mark_joined(&mut self, instance: &InstanceId, effects: &mut Vec<Effect>) {
+        if let Some(volume_set) = self.active.get_mut(instance) {
+            volume_set.is_empty = false;
+            effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
         }
     }
 
@@ -335,7 +396,12 @@ impl VolumeSets {
         }
     }
 
-    fn mark_set_obsolete(&mut self, now: Millis, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
+    fn mark_set_obsolete(&mut self, now: Millis, mut volume_set: VolumeSet, effects: &mut Vec<Effect>) {
+        if let Some(target) = volume_set.move_target.take()
+            && self.of(&target.instance).is_none_or(|current| current.id != target.id)
+        {
+            self.mark_set_obsolete(now, *target, effects);
+        }
         let volume_set = VolumeSet {
             obsolete: true,
             obsolete_at_ms: Some(now),
@@ -343,8 +409,28 @@ impl VolumeSets {
         };
         effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
         effects.push(Effect::Revive);
+        self.insert_obsolete(now, volume_set);
+    }
+
+    fn insert_obsolete(&mut self, now: Millis, volume_set: VolumeSet) {
         self.needs_offers_until = now + DESTROY_OFFERS_PERIOD;
+        let retired = self.retired.entry(volume_set.instance.clone()).or_default();
+        *retired = volume_set.generation().created_ms.max(*retired);
         self.obsolete.insert(volume_set.id.clone(), volume_set);
+    }
+
+    /// Cancels the moves whose target is obsolete.
+    fn cancel_moves(&mut self, effects: &mut Vec<Effect>) {
+        for volume_set in self.active.values_mut() {
+            let target = &mut volume_set.move_target;
+            if target
+                .take_if(|target| self.obsolete.contains_key(&target.id))
+                .is_some()
+            {
+                self.changed.insert(volume_set.instance.service.clone());
+                effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
+            }
+        }
     }
 
     pub(super) fn forget_destroyed(&mut self, id: &str, effects: &mut Vec<Effect>) {
@@ -370,11 +456,11 @@ impl VolumeSets {
         for id in forgotten {
             self.forget_destroyed(&id, effects);
         }
+        self.cancel_moves(effects);
         self.update_holds(now, services);
         let is_expired = |volume_set: &&VolumeSet| match services.get(&volume_set.instance.service) {
             Some(service) => {
-                knows_tasks && is_unneeded(service, volume_set)
-                    || self.abandoned_at(service, volume_set).is_some_and(|at| at <= now)
+                knows_tasks && is_unneeded(service, volume_set) || self.has_timed_out(now, service, volume_set)
             }
             None => volume_set.volumes.is_empty(),
         };
@@ -385,8 +471,16 @@ impl VolumeSets {
             .map(|volume_set| volume_set.instance.clone());
         let expired: Vec<InstanceId> = expired.collect();
         for instance in expired {
-            self.mark_obsolete(now, &instance, effects);
+            let service = services.get(&instance.service);
+            if !service.is_some_and(|service| service.holds_replacement(instance.index, self)) {
+                self.mark_obsolete(now, &instance, effects);
+            }
         }
+    }
+
+    /// Returns true if an instance has waited for the agent of its volumes for `replace_after_seconds`.
+    pub(super) fn has_timed_out(&self, now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
+        self.abandoned_at(service, volume_set).is_some_and(|at| at <= now)
     }
 
     /// The time of the next timer.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use proffer_proto::Rejection;
 use proffer_proto::lifecycle::INSTANCE_LABEL;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{Offer, Resource};
@@ -36,6 +37,7 @@ pub fn pending_reasons<'a>(
     {
         let text = match instance.state {
             State::Ending => continue,
+            _ if instance.held.is_some() => continue,
             _ if instance.silent => unresponsive_reason(instance),
             State::Missing if status.blocked_reason.is_some() => status.blocked_reason.clone().unwrap_or_default(),
             State::Missing if instance.pending_reason.is_some() => instance.pending_reason.clone().unwrap_or_default(),
@@ -55,10 +57,11 @@ pub fn pending_reasons<'a>(
                 let failed = failure_suffix(instance);
                 format!("it is starting on {}{progress}{failed}", instance.host)
             }
-            State::Running => format!(
-                "it is running, but its checks have not passed{}",
-                failure_suffix(instance)
-            ),
+            State::Running => {
+                let error = instance.check_error.as_ref().map(|error| format!(" ({error})"));
+                let (error, failed) = (error.unwrap_or_default(), failure_suffix(instance));
+                format!("it is running, but its checks have not passed{error}{failed}")
+            }
             State::Unreachable => format!("its agent {} is unreachable", instance.host),
         };
         reasons.insert(instance.index, text);
@@ -117,6 +120,58 @@ fn pinned_reason(
         true => format!("it is placed on {}: {reason}", volumes.host),
         false => format!("its volumes are on {}: {reason}", volumes.host),
     }
+}
+
+/// Checks that an instance and new volumes fit on an agent, and that the service's constraints allow it there.
+pub fn check_move(
+    status: &ServiceStatus,
+    index: u32,
+    agent_id: &str,
+    catalogue: &Catalogue,
+    cluster: &Cluster,
+) -> Result<AgentMetadata, Rejection> {
+    let reject = |problem: &str| {
+        Rejection::new(
+            "to",
+            format!("is an agent that {problem}"),
+            "an active agent where the instance can run",
+        )
+    };
+    let find = |id: &str| cluster.agents.iter().find(|agent| agent_id_of(agent) == id);
+    let agent = find(agent_id).ok_or_else(|| reject("is not registered"))?;
+    let (spec, metadata) = (&status.spec, agent_metadata(agent));
+    let (own, others): (Vec<_>, Vec<_>) = status.instances.iter().partition(|instance| instance.index == index);
+    let move_target = |instance: &Instance| Some(instance.moving.as_ref()?.to.agent_id.clone());
+    // A repeated request needs no capacity.
+    if own
+        .iter()
+        .any(|own| move_target(own).as_deref().or(occupied_agent(own)) == Some(agent_id))
+    {
+        return Ok(metadata);
+    }
+    let others = others
+        .into_iter()
+        .filter_map(|other| find(move_target(other).as_deref().or(occupied_agent(other))?));
+    let others: Vec<AgentMetadata> = others.map(agent_metadata).collect();
+    let others: Vec<&AgentMetadata> = others.iter().collect();
+    if let Some((problem, _)) = spec
+        .constraints
+        .iter()
+        .find_map(|rule| violation(rule, &metadata, &others))
+    {
+        return Err(reject(&problem));
+    }
+    if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
+        return Err(reject(&format!("has no network `{network}`")));
+    }
+    let offer = free_capacity_offer(agent, &status.role).ok_or_else(|| reject("is not active"))?;
+    let shape = volume_affinity::shape_with(&shape(spec), spec.persistent_volumes().map(|(_, size)| size).sum());
+    if Matcher::new([&offer]).place(&shape).is_none() {
+        let mut summary = Summary::default();
+        check_resources(&mut summary, &shape, agent, &offer, catalogue);
+        return Err(reject(&format!("has no room ({summary})")));
+    }
+    Ok(metadata)
 }
 
 fn unresponsive_reason(instance: &Instance) -> String {

@@ -3,7 +3,7 @@
 //! A framework is notified of a lost agent only when the masters mark it unreachable, after more than a minute. The
 //! masters notice the disconnection within seconds, so this module polls them. The agent may be healthy and only cut
 //! off from the masters, so the module then probes an instance on each disconnected agent. The same poll returns the
-//! current host names and attributes of the agents, and which of them are drained.
+//! current host names and attributes of the agents, which of them are drained, and their volumes.
 //!
 //! GET_AGENTS lists a deactivated or draining agent as inactive whether it is connected or not. While such an agent has
 //! instances, the module also polls GET_METRICS, which names the unresponsive agents.
@@ -26,7 +26,9 @@ use super::Message;
 use super::maintenance::{drained_tasks, member_tasks};
 use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
+use crate::inventory::Inventory;
 use crate::per_agent::AgentList;
+use crate::placement::reservation::{FRAMEWORK_LABEL, label_of};
 use crate::plan::agent_outage::AgentLiveness;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +63,11 @@ pub(crate) fn poll_interval(agents: usize) -> Duration {
 }
 
 /// Polls the masters and sends changes in agent liveness to the scheduler, until the scheduler stops.
-pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
+pub(crate) async fn poll_liveness(
+    masters: Masters,
+    mut catalogue: watch::Receiver<Catalogue>,
+    sender: Sender<Message>,
+) {
     let mut operator = OperatorClient::new(masters).timeout(POLL_TIMEOUT);
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
     let mut agent_list: Option<Arc<AgentList>> = None;
@@ -79,8 +85,9 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
             .services
             .values()
             .any(|service| service.spec.per_agent);
+        let has_volumes = needs_inventory(&catalogue.borrow());
         let is_needed = |endpoints: &Endpoints| {
-            needs_list || !endpoints.is_empty() || !volume_agents.is_empty() || last_liveness.is_some()
+            needs_list || has_volumes || !endpoints.is_empty() || !volume_agents.is_empty() || last_liveness.is_some()
         };
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
@@ -94,6 +101,14 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
                     let used = metadata_of(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
                     if sender.send_bounded(Message::Agents(used)).await.is_err() {
                         return;
+                    }
+                    if has_volumes {
+                        let own_id = catalogue.borrow().framework_id.clone().unwrap_or_default();
+                        let others = other_frameworks(&mut operator, &agents, &own_id).await;
+                        let inventory = others.map(|others| Inventory::new(&agents, &others));
+                        let _ = sender
+                            .send_bounded(Message::Inventory(inventory.unwrap_or_default()))
+                            .await;
                     }
                     let drained = drained_tasks(members, &agents);
                     if drained != last_drained {
@@ -117,11 +132,39 @@ pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<C
                         last_liveness = Some(liveness);
                     }
                 }
-                Err(error) => tracing::debug!(%error, "failed to fetch the agent list from the masters"),
+                Err(error) => {
+                    tracing::debug!(%error, "failed to fetch the agent list from the masters");
+                    let _ = sender.send_bounded(Message::Inventory(Inventory::default())).await;
+                }
             }
         }
-        tokio::time::sleep(interval).await;
+        // The first instance with volumes waits for an inventory, so it must not wait for the interval too.
+        let is_awaited = catalogue.wait_for(|catalogue| !has_volumes && needs_inventory(catalogue));
+        if matches!(tokio::time::timeout(interval, is_awaited).await, Ok(Err(_))) {
+            return;
+        }
     }
+}
+
+fn needs_inventory(catalogue: &Catalogue) -> bool {
+    catalogue.connected && catalogue.services.values().any(|service| service.spec.is_stateful())
+}
+
+/// The ids of the other services schedulers, if any framework but this one has reservations for instances. An earlier
+/// framework with this one's name does not count. Returns `None` if the masters do not respond.
+async fn other_frameworks(operator: &mut OperatorClient, agents: &GetAgents, own_id: &str) -> Option<BTreeSet<String>> {
+    let all = agents.agents.iter().chain(&agents.unreachable_agents);
+    let mut resources = all.flat_map(|agent| &agent.total_resources);
+    if resources.all(|resource| label_of(resource, FRAMEWORK_LABEL).is_none_or(|id| id == own_id)) {
+        return Some(BTreeSet::new());
+    }
+    let frameworks = operator.get_frameworks().await.ok()?.frameworks;
+    let infos = frameworks.iter().map(|framework| &framework.framework_info);
+    let names: BTreeMap<&str, &str> = infos
+        .filter_map(|info| Some((info.id.as_ref()?.as_str(), info.name.as_str())))
+        .collect();
+    let others = names.iter().filter(|(_, name)| Some(*name) != names.get(own_id));
+    Some(others.map(|(id, _)| (*id).to_owned()).collect())
 }
 
 /// The agents with instances and an endpoint on each; `None` while there is no master.

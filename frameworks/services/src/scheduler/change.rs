@@ -26,7 +26,7 @@ impl Services {
                 Effect::SaveLaunches(launches) => {
                     if let Err(error) = self.store.replace_launches(&launches).await {
                         let error = &error as &dyn std::error::Error;
-                        tracing::warn!(error, "failed to store the new host names and attributes of agents");
+                        tracing::warn!(error, "failed to store the changed records of running tasks");
                     }
                 }
                 Effect::DeleteVolumeSet(id) => {
@@ -61,6 +61,22 @@ impl Services {
             self.store.save_volume_set(&volume_set.0).await?;
         }
         self.store.save_launches(launches).await
+    }
+
+    /// Stores a changed record of an instance's persistent volumes, and then passes it to the plan.
+    pub(super) async fn store_volume_set(
+        &mut self,
+        context: &mut Context<Message>,
+        volume_set: VolumeSet,
+    ) -> Result<(), StoreError> {
+        if let Err(error) = self.store.save_volume_set(&volume_set).await {
+            self.step_down_if_fenced(context, &error);
+            // The write may have been applied nevertheless, so the plan's record is written again.
+            self.unsaved_volume_sets.insert(volume_set.id);
+            return Err(error);
+        }
+        self.step(context, Input::VolumeSet(Box::new(volume_set)));
+        Ok(())
     }
 
     /// Stores the record of an instance's persistent volumes.
@@ -159,7 +175,9 @@ impl Services {
         context.report("update-failed", &id, &reason);
         let versions = self.versions.get(&id);
         let policy = versions.map(|versions| versions.current.spec.update.on_failure);
-        if is_rollback || policy != Some(OnFailure::Revert) || !self.has_working_version(&id) {
+        // Instances of a stable version are also replaced for new addresses, and then there is nothing to revert.
+        let is_stable = versions.is_some_and(|versions| versions.stable == Some(versions.current.version));
+        if is_rollback || is_stable || policy != Some(OnFailure::Revert) || !self.has_working_version(&id) {
             return;
         }
         let request = Request {

@@ -16,24 +16,47 @@ const BYTES_MAX: usize = 1024;
 /// The latest output by service and instance index. It outlives the task, because it often explains why the task was
 /// killed.
 #[derive(Debug, Default)]
-pub(super) struct CheckOutputs(HashMap<String, HashMap<u32, String>>);
+pub(super) struct CheckOutputs(HashMap<String, HashMap<u32, FailedCheck>>);
+
+#[derive(Debug, Default)]
+struct FailedCheck {
+    output: Option<String>,
+    /// The error of the probe, while it fails. It needs only the `list` permission.
+    error: Option<String>,
+}
 
 impl CheckOutputs {
     /// Records the check output from an update of an instance's current task or sidecar.
     pub(super) fn record(&mut self, plan: &Plan, status: &TaskStatus) {
-        let Some(data) = status
+        let is_check = matches!(
+            status.reason(),
+            Reason::TaskHealthCheckStatusUpdated | Reason::TaskCheckStatusUpdated
+        );
+        let data = status
             .data
             .as_ref()
-            .filter(|data| !data.is_empty() && !reports_success(status))
-        else {
+            .filter(|data| !data.is_empty() && !reports_success(status));
+        if data.is_none() && !is_check {
             return;
-        };
+        }
         let Some((instance, main)) = InstanceId::from_group_task_id(&status.task_id.value) else {
             return;
         };
         if plan.slot_of(&instance, main).is_some() {
-            let text = String::from_utf8_lossy(&data[..data.len().min(BYTES_MAX)]).into_owned();
-            self.0.entry(instance.service).or_default().insert(instance.index, text);
+            let check = self
+                .0
+                .entry(instance.service)
+                .or_default()
+                .entry(instance.index)
+                .or_default();
+            if let Some(data) = data {
+                check.output = Some(String::from_utf8_lossy(&data[..data.len().min(BYTES_MAX)]).into_owned());
+            }
+            let mut redacted = status.clone();
+            proffer_proto::redact::status(&mut redacted);
+            check.error = redacted
+                .message
+                .filter(|text| is_check && !text.is_empty() && !reports_success(status));
         }
     }
 
@@ -45,7 +68,10 @@ impl CheckOutputs {
     pub(super) fn attach_to(&self, service: &mut ServiceStatus) {
         if let Some(outputs) = self.0.get(&service.spec.id) {
             for instance in &mut service.instances {
-                instance.check_output = outputs.get(&instance.index).cloned();
+                if let Some(check) = outputs.get(&instance.index) {
+                    instance.check_output.clone_from(&check.output);
+                    instance.check_error = check.error.clone().filter(|_| !instance.ready);
+                }
             }
         }
     }

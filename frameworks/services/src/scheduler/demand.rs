@@ -85,11 +85,11 @@ impl Services {
 
     fn roles_with_volume_changes(&self) -> impl Iterator<Item = &str> {
         let volume_sets = self.plan.volume_sets();
-        let changing = volume_sets.obsolete().chain(volume_sets.growing());
+        let changing = volume_sets.obsolete().chain(volume_sets.changing());
         changing.map(|volume_set| volume_set.role_or(self.roles.own()))
     }
 
-    /// The subscribed roles with missing instances, or with volumes to destroy or grow.
+    /// The subscribed roles with missing instances, or with volumes to destroy, grow or move.
     fn roles_needing_offers(&self) -> BTreeSet<String> {
         let services = self.plan.services().values();
         let missing = services.filter(|service| service.missing(self.stepped_at).next().is_some());

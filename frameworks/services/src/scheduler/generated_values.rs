@@ -8,7 +8,6 @@ use proffer_sdk::Context;
 
 use super::{Message, Services};
 use crate::generated::GeneratedValues;
-use crate::plan::Input;
 use crate::store::StoreError;
 
 impl Services {
@@ -40,8 +39,7 @@ impl Services {
                 continue;
             };
             volume_set.generated = values.clone();
-            self.store.save_volume_set(&volume_set).await?;
-            self.step(context, Input::VolumeSet(Box::new(volume_set)));
+            self.store_volume_set(context, volume_set).await?;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use proffer_sdk::Context;
 
 use super::message::{InstanceAccepted, InstanceChange, InstanceRequest};
 use super::{ChangeError, Message, Services};
+use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{Input, InstanceAction, InstanceId, Service, StopRequest};
 use crate::versions::{Change, Versions};
 
@@ -31,20 +32,39 @@ impl Services {
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(ChangeError::Conflict { id, expected, found });
         }
-        let request = self.check_instance_change(service, &instance, change)?;
-        let others = service.stop_requests().filter(|other| other.index != instance.index);
-        let added = (change != InstanceChange::CancelReplace).then_some(&request);
+        let has_state = |index: &u32| {
+            service.has_task(*index) || self.plan.volume_sets().of(&InstanceId::new(&id, *index)).is_some()
+        };
+        let indices: Vec<u32> = match change {
+            InstanceChange::Reset { .. } => service.slots.keys().copied().filter(has_state).collect(),
+            // A member whose first start is held may have nothing to replace.
+            InstanceChange::Replace { force: true, .. } if service.start_hold(instance.index).is_some() => {
+                [instance.index].into_iter().filter(has_state).collect()
+            }
+            _ => vec![instance.index],
+        };
+        let checked = indices
+            .iter()
+            .map(|index| self.check_instance_change(service, &InstanceId::new(&id, *index), change));
+        let checked = checked.collect::<Result<Vec<_>, _>>()?;
+        let others = service
+            .stop_requests()
+            .filter(|other| indices.binary_search(&other.index).is_err());
+        let added = checked.iter().filter(|_| change != InstanceChange::CancelReplace);
         let requests: Vec<StopRequest> = others.chain(added).cloned().collect();
-        let destroyed = self
-            .plan
-            .volume_sets()
-            .of(&instance)
-            .filter(|_| request.volume_set.is_some());
+        let destroyed = checked.iter().filter(|request| request.volume_set.is_some());
+        let destroyed =
+            destroyed.filter_map(|request| self.plan.volume_sets().of(&InstanceId::new(&id, request.index)));
         let accepted = InstanceAccepted {
-            task_id: request.task_id.clone(),
-            volumes: (destroyed.iter().flat_map(|set| &set.volumes))
+            task_id: checked.first().and_then(|request| request.task_id.clone()),
+            volumes: destroyed
+                .flat_map(|set| &set.volumes)
                 .map(|volume| volume.id.clone())
                 .collect(),
+        };
+        let overridden = match change {
+            InstanceChange::Replace { force: true, .. } => self.override_hold(service, instance.index),
+            _ => Vec::new(),
         };
         let updated = Versions {
             stop_requests: requests.clone(),
@@ -58,12 +78,52 @@ impl Services {
         let kind = match change {
             InstanceChange::Restart => "restart-requested",
             InstanceChange::Replace { .. } => "replace-requested",
+            InstanceChange::Reset { .. } => "reset-requested",
             InstanceChange::CancelReplace => "replace-cancelled",
         };
         tracing::info!(%instance, kind, "instance change accepted");
-        context.report(kind, &id, &format!("instance {}", instance.index));
+        let text = match change {
+            InstanceChange::Reset { .. } => "all instances".to_owned(),
+            _ => format!("instance {}", instance.index),
+        };
+        context.report(kind, &id, &text);
         self.step(context, Input::StopRequests { service: id, requests });
+        for (instance, is_empty) in overridden {
+            if let Some(current) = self
+                .plan
+                .volume_sets()
+                .of(&instance)
+                .filter(|set| set.placed_at_ms.is_none())
+            {
+                self.store_volume_set(
+                    context,
+                    VolumeSet {
+                        is_empty,
+                        ..current.clone()
+                    },
+                )
+                .await?;
+                self.step(context, Input::Tick);
+            }
+        }
         Ok(accepted)
+    }
+
+    /// The new values of [`VolumeSet::is_empty`] that lift a member's hold: the members that run have joined, and its
+    /// own data does not count.
+    fn override_hold(&self, service: &Service, index: u32) -> Vec<(InstanceId, bool)> {
+        let voters = service.voters(self.plan.volume_sets());
+        let joined = voters
+            .empty
+            .into_iter()
+            .filter(|other| *other != index && service.has_task(*other));
+        let own = service
+            .holds_replacement(index, self.plan.volume_sets())
+            .then_some(index);
+        let changed = joined.chain(own);
+        changed
+            .map(|other| (InstanceId::new(&service.spec.id, other), other == index))
+            .collect()
     }
 
     fn check_instance_change(
@@ -100,7 +160,9 @@ impl Services {
                 ));
             }
             (InstanceChange::Restart, None) => (InstanceAction::Restart, None),
-            (InstanceChange::Replace { .. }, _) => (InstanceAction::Replace, self.plan.volume_sets().of(instance)),
+            (InstanceChange::Replace { .. } | InstanceChange::Reset { .. }, _) => {
+                (InstanceAction::Replace, self.plan.volume_sets().of(instance))
+            }
         };
         let Some(slot) = slot else {
             let accepted = format!("an index that `proffer service show {}` lists", instance.service);
@@ -110,7 +172,15 @@ impl Services {
             return Err(reject("which has no task", "an instance that has started"));
         }
         let with_data = volume_set.filter(|volume_set| !volume_set.volumes.is_empty());
-        if let Some(volume_set) = with_data.filter(|_| change == InstanceChange::Replace { destroy_volumes: false }) {
+        let is_confirmed = matches!(
+            change,
+            InstanceChange::Replace {
+                destroy_volumes: true,
+                ..
+            } | InstanceChange::Reset { destroy_volumes: true }
+        );
+        let is_reset = matches!(change, InstanceChange::Reset { .. });
+        if let Some(volume_set) = with_data.filter(|_| !is_confirmed) {
             let problem = format!(
                 "is not set, but replacing {instance} destroys its data on {}",
                 volume_set.agent.hostname
@@ -123,7 +193,8 @@ impl Services {
             task_id: slot.task.as_ref().map(|task| task.task_id.clone()),
             volume_set: volume_set.map(|volume_set| volume_set.id.clone()),
             // An unconfirmed task may well be ready.
-            was_ready: !slot.is_reconciled || slot.is_ready() && !service.is_silent(slot),
+            was_ready: !is_reset && (!slot.is_reconciled || slot.is_ready() && !service.is_silent(slot)),
+            is_reset,
         })
     }
 }

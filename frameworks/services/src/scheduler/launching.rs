@@ -43,6 +43,10 @@ pub(super) struct OfferDecisions {
     pub(super) released: Vec<(Vec<proffer_proto::v1::OfferId>, Vec<Operation>)>,
     /// The changes of volumes or reservations that come without a launch, and the offers that they use.
     pub(super) prepared: Vec<Preparation>,
+    /// For each service that got or could have got a new stable identity: true if a better agent was not offered.
+    pub(super) lacks_best_agent: BTreeMap<String, bool>,
+    /// True if a placement was postponed until a better agent is offered.
+    pub(super) is_postponed: bool,
 }
 
 impl OfferDecisions {
@@ -166,11 +170,16 @@ impl Services {
         Cow::Owned(offers.collect())
     }
 
-    /// Returns a test for whether a service of this role has an instance on an agent.
+    /// Returns a test for whether a service of this role has an instance on an agent, even a stopped one with volumes.
     pub(super) fn has_instance_on(&self, role: &str) -> impl Fn(&str, &AgentMetadata) -> bool {
         move |id, metadata| {
             let other = self.plan.services().get(id).filter(|other| self.role_of(other) == role);
-            other.is_some_and(|other| instance_agents(other).any(|agent| agent.agent_id == metadata.agent_id))
+            other.is_some_and(|other| {
+                let kept = self.plan.volume_sets().of_service(id);
+                let kept = kept.filter(|set| other.slots.contains_key(&set.instance.index));
+                let mut agents = instance_agents(other).chain(kept.map(|set| &set.agent));
+                agents.any(|agent| agent.agent_id == metadata.agent_id)
+            })
         }
     }
 
@@ -179,7 +188,16 @@ impl Services {
         if decisions.is_empty() {
             return Vec::new();
         }
-        let spec = &*with_pinned_image(service);
+        let mut spec = with_pinned_image(service);
+        if service.is_quorum_lost()
+            && service
+                .voters(self.plan.volume_sets())
+                .empty
+                .contains(&decisions[0].index)
+        {
+            spec.to_mut().env.insert("QUORUM_LOST".to_owned(), "true".to_owned());
+        }
+        let spec = &*spec;
         let launches: Vec<_> = decisions
             .into_iter()
             .map(|decision| {
@@ -192,6 +210,7 @@ impl Services {
                     agent: decision.agent,
                     gates: ReadinessGates::of(spec),
                     sidecars: LaunchedSidecar::all_of(spec),
+                    addresses: Default::default(),
                 };
                 (decision.placement, launch)
             })
@@ -207,20 +226,21 @@ impl Services {
                 if *count > 1 && *total > LAUNCH_BYTES_MAX {
                     return None;
                 }
-                let (task, bytes) = task::build(spec, &values.context(launch));
+                let context = values.context(launch);
+                let (task, bytes) = task::build(spec, &context);
                 (*count, *total) = (*count + 1, *total + bytes);
-                Some((task, bytes))
+                Some((task, bytes, service.references().held_by(&context)))
             })
             .collect();
         let joined = launches.into_iter().zip(tasks);
         joined
             .filter_map(|((placement, launch), built)| {
-                let (task, bytes) = built?;
+                let (task, bytes, addresses) = built?;
                 Some(PlacedInstance {
                     placement,
                     task,
                     bytes,
-                    launch,
+                    launch: Launch { addresses, ..launch },
                     volumes: None,
                 })
             })

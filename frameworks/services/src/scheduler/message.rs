@@ -8,7 +8,8 @@ use proffer_sdk::{Caller, Forbidden};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::agent_metadata::AgentsById;
+use crate::agent_metadata::{AgentMetadata, AgentsById};
+use crate::inventory::Inventory;
 use crate::per_agent::AgentList;
 use crate::plan::InstanceId;
 use crate::plan::agent_outage::AgentLiveness;
@@ -25,6 +26,8 @@ pub enum Message {
     Admit(Caller, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
     /// Restarts or replaces one instance.
     ChangeInstance(InstanceRequest, oneshot::Sender<Result<InstanceAccepted, ChangeError>>),
+    /// Begins, commits or cancels the move of an instance.
+    Move(MoveRequest, oneshot::Sender<Result<(), ChangeError>>),
     /// Fetches the version history of a service.
     Versions(String, oneshot::Sender<Option<Versions>>),
     /// Removes a service.
@@ -47,6 +50,8 @@ pub enum Message {
     Agents(AgentsById),
     /// The list of all agents has changed; `None` once no per-agent service needs it.
     AgentList(Option<Arc<AgentList>>),
+    /// The current volumes of all agents.
+    Inventory(Inventory),
     /// One round of samples of an autoscaled service.
     Load(LoadSamples),
     /// The new set of tasks that the scheduler must stop because their agents are being drained. It has only tasks of
@@ -102,9 +107,29 @@ pub enum InstanceChange {
     /// Start a new task with the same volumes.
     Restart,
     /// Start a new task with empty volumes. An instance that has volumes needs `destroy_volumes` as a confirmation.
-    Replace { destroy_volumes: bool },
+    /// With `force`, the request is not held to protect the quorum.
+    Replace { destroy_volumes: bool, force: bool },
+    /// Replace all instances of the service at once, whichever the request names.
+    Reset { destroy_volumes: bool },
     /// Cancel a replacement that still waits.
     CancelReplace,
+}
+
+/// A request about the move of an instance to another agent.
+#[derive(Debug)]
+pub struct MoveRequest {
+    pub instance: InstanceId,
+    pub action: MoveAction,
+    /// The caller to authorize.
+    pub caller: Caller,
+}
+
+#[derive(Clone, Debug)]
+pub enum MoveAction {
+    Begin(AgentMetadata),
+    /// Switch to the target, because the data of the move with this id has been copied.
+    Commit(String),
+    Cancel,
 }
 
 /// The result of an accepted [`InstanceChange`].

@@ -26,6 +26,7 @@ impl Services {
         let id = &service.spec.id;
         let purpose = match cause {
             StopCause::Drain => "for the drain of its agent",
+            StopCause::Move => "for its move",
             StopCause::Maintenance => "for the maintenance of its agent",
             StopCause::Replace => "to be replaced",
             StopCause::Restart => "to be restarted",
@@ -34,6 +35,8 @@ impl Services {
         };
         let gate = self.commands.gates.get(id).filter(|_| blocker == StopBlocker::Gate);
         let condition = match blocker {
+            // The instance's own reason explains the hold.
+            StopBlocker::Held => return None,
             StopBlocker::Agent => "when its agent responds".to_owned(),
             StopBlocker::Rollout if !service.rollout.is_rolling() => "when the paused update resumes".to_owned(),
             StopBlocker::Rollout => "when the updated members have stayed ready".to_owned(),

@@ -63,6 +63,8 @@ impl Services {
             service.pending = self.pending_actions(&service.spec.id);
             self.explain_references(service);
             self.explain_volume_growth(service);
+            self.explain_holds(service);
+            self.explain_old_addresses(service);
         }
         self.catalogue.send_if_modified(|current| {
             let changed = *current != catalogue;

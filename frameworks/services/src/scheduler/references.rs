@@ -67,7 +67,7 @@ impl Services {
     }
 
     /// Finds the service behind an address, or returns why the address does not exist.
-    fn resolve(&self, service: &Service, named: &ServicePort) -> Result<&Service, &'static str> {
+    pub(super) fn resolve(&self, service: &Service, named: &ServicePort) -> Result<&Service, &'static str> {
         let versions = self.versions.get(&service.spec.id);
         let granted = versions.and_then(|versions| versions.visible_services.get(&named.service));
         let is_visible = |target: &&Service| {
@@ -135,7 +135,7 @@ impl Services {
             format!("it waits for the address of `{service}`, port `{port}`: {reason}")
         });
         let instances = status.instances.iter_mut();
-        for instance in instances.filter(|instance| instance.state == State::Missing) {
+        for instance in instances.filter(|instance| instance.state == State::Missing && instance.moving.is_none()) {
             let volume_set = self
                 .plan
                 .volume_sets()
@@ -198,7 +198,7 @@ fn is_surge(service: &Service, index: u32) -> bool {
 }
 
 /// The host and number of a port of an instance's task, as in service discovery.
-fn address_of(slot: &Slot, port: &str) -> Option<(String, u16)> {
+pub(super) fn address_of(slot: &Slot, port: &str) -> Option<(String, u16)> {
     let task = slot.task.as_ref()?;
     let PortAssignment { port, .. } = task.ports.iter().find(|assigned| assigned.name == port)?;
     let host = match slot.addresses.first() {
@@ -254,6 +254,7 @@ mod tests {
             gates: ReadinessGates::default(),
             ports: Vec::new(),
             sidecars: Vec::new(),
+            addresses: Default::default(),
         }
     }
 

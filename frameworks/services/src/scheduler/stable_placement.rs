@@ -16,9 +16,10 @@ use proffer_sdk::{Context, Offers, operations};
 
 use super::launching::{OfferDecisions, no_filter};
 use super::{Message, Services, task};
+use crate::inventory::AgentState;
 use crate::placement::reservation::{self, AgentOffers};
 use crate::placement::volume_affinity::{self, VolumeChange};
-use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound};
+use crate::placement::{AgentMetadata, AgentSelector, InstancePlacement, PlacementRound};
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{Input, InstanceId, Millis, Service};
 
@@ -30,6 +31,12 @@ const CONFIRMATION_TIMEOUT: Millis = 5_000;
 
 /// The maximum time that the placement of a replacement waits for the old volumes to be destroyed.
 const VOLUME_DESTROY_TIMEOUT: Millis = 30_000;
+
+/// The maximum time that a placement waits for the offer of a better agent, which may have no room.
+const BEST_AGENT_TIMEOUT: Millis = 5_000;
+
+/// The offer filter during that wait.
+const BEST_AGENT_FILTER: Duration = Duration::from_millis(200);
 
 static NO_PORTS: BTreeSet<u16> = BTreeSet::new();
 
@@ -46,6 +53,8 @@ pub(super) struct UnusedOffers<'a> {
     held_ports: BTreeMap<&'a str, BTreeSet<u16>>,
     /// The services for which this round destroys the volumes of a recently replaced instance.
     services_destroying_volumes: BTreeSet<String>,
+    /// True if the inventory has the volumes of all agents, including each one that made an offer.
+    knows_all_volumes: bool,
 }
 
 impl UnusedOffers<'_> {
@@ -73,12 +82,37 @@ impl UnusedOffers<'_> {
     }
 
     fn prepare(&mut self, change: VolumeChange, decisions: &mut OfferDecisions) {
+        self.prepare_on(&change.volume_set.agent.agent_id.clone(), change, decisions);
+    }
+
+    fn prepare_on(&mut self, agent_id: &str, change: VolumeChange, decisions: &mut OfferDecisions) {
         let offer_ids = match change.operations.is_empty() {
             true => Vec::new(),
-            false => self.take(&change.volume_set.agent.agent_id),
+            false => self.take(agent_id),
         };
         decisions.prepared.push((offer_ids, change));
     }
+}
+
+impl OfferDecisions {
+    /// The volume sets that these decisions create or change.
+    fn volume_sets(&self) -> impl Iterator<Item = &VolumeSet> {
+        let launched = self
+            .placed
+            .iter()
+            .filter_map(|placed| Some(&placed.volumes.as_ref()?.0));
+        launched.chain(self.prepared.iter().map(|(_, change)| &change.volume_set))
+    }
+
+    fn places_on(&self, service: &str, agent: &AgentMetadata) -> bool {
+        let mut all = self.volume_sets();
+        all.any(|set| set.instance.service == service && set.agent.agent_id == agent.agent_id)
+    }
+}
+
+/// The random part of the id of a volume set.
+pub(super) fn random_suffix() -> u16 {
+    uuid::Uuid::new_v4().as_u128() as u16
 }
 
 impl Services {
@@ -96,6 +130,10 @@ impl Services {
             by_agent: BTreeMap::new(),
             held_ports: BTreeMap::new(),
             services_destroying_volumes: BTreeSet::new(),
+            knows_all_volumes: self.inventory.as_ref().is_some_and(|inventory| {
+                let is_listed = |offer: &Offer| inventory.state(&offer.agent_id.value) == Some(AgentState::Active);
+                inventory.is_complete() && offers.iter().all(is_listed)
+            }),
         };
         for offer in offers {
             unused.by_agent.entry(&offer.agent_id.value).or_default().push(offer);
@@ -109,16 +147,17 @@ impl Services {
         for (service, indices) in self.missing_in(role, true) {
             self.place_members(service, indices.into_iter().collect(), &mut unused, decisions);
         }
-        self.grow_volumes(&mut unused, decisions);
+        self.change_volumes(&mut unused, decisions);
         unused
     }
 
     /// The volume sets that keep their reservation: all but those of services that an update has made stateless.
     fn identities(&self) -> impl Iterator<Item = &VolumeSet> {
-        self.plan.volume_sets().all().filter(|volume_set| {
+        let active = self.plan.volume_sets().all().filter(|volume_set| {
             let service = self.plan.services().get(&volume_set.instance.service);
             !volume_set.obsolete && service.is_none_or(Service::has_stable_identity)
-        })
+        });
+        active.flat_map(|volume_set| std::iter::once(volume_set).chain(volume_set.move_target.as_deref()))
     }
 
     fn destroy_obsolete_volumes(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
@@ -146,12 +185,18 @@ impl Services {
         }
     }
 
-    /// Releases reservations that no instance needs, such as those of a sidecar that outlived the volumes.
+    /// Releases reservations that no instance needs, such as those of a sidecar that outlived the volumes. Those of
+    /// volumes without a record stay, so that a service that adopts the volumes gets the same ports.
     fn release_leftovers(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
         let needed: BTreeSet<String> = self.identities().map(VolumeSet::reservation_id).collect();
+        let recorded: BTreeSet<String> = self.plan.volume_sets().all().map(VolumeSet::reservation_id).collect();
         for agent_id in unused.by_agent.keys().copied().collect::<Vec<_>>() {
+            let resources = unused.by_agent[agent_id].iter().flat_map(|offer| &offer.resources);
+            let prefixes = resources.filter_map(|resource| Some(operations::volume_id(resource)?.rsplit_once('.')?.0));
+            let unrecorded: BTreeSet<&str> = prefixes.filter(|id| !recorded.contains(*id)).collect();
             let agent = unused.of(agent_id);
-            let leftovers = agent.map(|agent| agent.reservations(|id| !needed.contains(id)));
+            let leftovers =
+                agent.map(|agent| agent.reservations(|id| !needed.contains(id) && !unrecorded.contains(id)));
             if let Some(operation) = leftovers.and_then(reservation::release) {
                 decisions.released.push((unused.take(agent_id), vec![operation]));
             }
@@ -175,7 +220,7 @@ impl Services {
                 .take_while(|_| service.places_all_before_launch()),
         );
         let mut unplaced = Vec::new();
-        for index in indices {
+        for index in indices.into_iter().filter(|index| self.trusts_record(service, *index)) {
             let Some(stored) = self.plan.volume_sets().of(&InstanceId::new(&spec.id, index)) else {
                 unplaced.extend((!service.has_task(index)).then_some(index));
                 continue;
@@ -203,7 +248,8 @@ impl Services {
             }
         }
         // The freed agent is offered again at once. Until then, a replacement might land on another member's agent.
-        if !unused.services_destroying_volumes.contains(&spec.id) {
+        let is_destroying = unused.services_destroying_volumes.contains(&spec.id);
+        if !is_destroying && (unused.knows_all_volumes || !spec.is_stateful()) {
             self.place_new_members(service, unplaced, unused, decisions);
         }
     }
@@ -227,17 +273,36 @@ impl Services {
             let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = offers
                 .map(volume_affinity::without_reserved_disk)
                 .partition(|offer| self.is_preferred(offer));
+            let had_instance_on = self.has_instance_on(unused.role);
+            let has_instance_on =
+                |id: &str, agent: &AgentMetadata| had_instance_on(id, agent) || decisions.places_on(id, agent);
             let decision = [preferred, avoided].into_iter().find_map(|offers| {
-                let has_instance_on = self.has_instance_on(unused.role);
                 PlacementRound::new(&offers)
                     .decide(spec, &total_shape, [index], &in_use, has_instance_on)
                     .pop()
             });
             let Some(decision) = decision else { return };
-            let id = uuid::Uuid::new_v4().simple().to_string();
+            let (now, instance) = (self.clock.now(), InstanceId::new(&spec.id, index));
+            let lacks_best = self.has_better_agent(service, &decision.agent, &in_use, has_instance_on);
+            decisions.lacks_best_agent.insert(spec.id.clone(), lacks_best);
+            if lacks_best
+                && self
+                    .placement_waits
+                    .get(&spec.id)
+                    .is_none_or(|since| now < since + BEST_AGENT_TIMEOUT)
+            {
+                decisions.is_postponed = true;
+                return;
+            }
+            let id = self
+                .plan
+                .volume_sets()
+                .next_generation(now, &instance)
+                .id(random_suffix());
             let volume_set = VolumeSet {
                 is_unused: true,
-                ..VolumeSet::new(&id[..12], InstanceId::new(&spec.id, index), decision.agent.clone())
+                is_empty: service.is_replicated(),
+                ..VolumeSet::new(&id, instance, decision.agent.clone())
             };
             let agent = unused.of(&decision.agent.agent_id);
             match agent.and_then(|agent| volume_affinity::place(agent, spec, &shape, &volume_set)) {
@@ -250,6 +315,53 @@ impl Services {
             unused.take(&decision.agent.agent_id);
             in_use.push(decision.agent);
         }
+    }
+
+    /// Returns true if the service's preferences rank another agent higher. That agent may be missing from the offers
+    /// only for a moment, because another instance has just used its offer, whereas volumes stay where they are placed.
+    fn has_better_agent(
+        &self,
+        service: &Service,
+        chosen: &AgentMetadata,
+        in_use: &[AgentMetadata],
+        has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
+    ) -> bool {
+        let others = self.inventory.iter().flat_map(|inventory| inventory.active_agents());
+        let others = others.filter(|agent| agent.agent_id != chosen.agent_id);
+        let agents: Vec<AgentMetadata> = std::iter::once(chosen).chain(others).cloned().collect();
+        // With equal capacities, the first agent wins a tie.
+        let mut selector = AgentSelector::new(&service.spec, &agents, vec![0; agents.len()], in_use, has_instance_on);
+        selector.best().is_some_and(|best| best > 0)
+    }
+
+    /// Starts or stops the waits for the offers of better agents.
+    pub(super) fn await_best_agents(
+        &mut self,
+        context: &mut Context<Message>,
+        offers: &mut Offers,
+        decisions: &OfferDecisions,
+    ) {
+        for (service, lacks_best) in &decisions.lacks_best_agent {
+            if !lacks_best {
+                self.placement_waits.remove(service);
+            } else if !self.placement_waits.contains_key(service) {
+                self.placement_waits.insert(service.clone(), self.clock.now());
+                self.request_offers(context);
+            }
+        }
+        if decisions.is_postponed {
+            offers.refuse_for(BEST_AGENT_FILTER);
+        }
+    }
+
+    /// Forgets the waits and the inventory once no service needs them, so that later placements do not use old ones.
+    pub(super) fn expire_placement_state(&mut self) {
+        let services = self.plan.services();
+        let is_missing = |service: &Service| service.missing(self.stepped_at).next().is_some();
+        self.placement_waits
+            .retain(|id, _| services.get(id).is_some_and(is_missing));
+        self.inventory
+            .take_if(|_| !services.values().any(|service| service.spec.is_stateful()));
     }
 
     /// The agents of a service's instances other than `unplaced`, including those that have no task at present.
@@ -297,16 +409,24 @@ impl Services {
         }
     }
 
-    fn grow_volumes(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
-        for stored in self.plan.volume_sets().growing() {
-            let mut prepared = decisions.prepared.iter();
-            if let Some(service) = self.plan.services().get(&stored.instance.service)
+    /// Grows volumes, and creates the targets of moves.
+    fn change_volumes(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
+        for stored in self.plan.volume_sets().changing() {
+            let agent_id = &stored.move_target.as_deref().unwrap_or(stored).agent.agent_id;
+            let is_changed = decisions.volume_sets().any(|volume_set| volume_set.id == stored.id);
+            if let Some(service) = self
+                .plan
+                .services()
+                .get(&stored.instance.service)
+                .filter(|_| !is_changed)
                 && self.role_of(service) == unused.role
-                && prepared.all(|(_, change)| change.volume_set.id != stored.id)
-                && let Some(agent) = unused.of(&stored.agent.agent_id)
-                && let Some(change) = volume_affinity::grow_in_use(agent, &service.spec, stored)
+                && let Some(agent) = unused.of(agent_id)
+                && let Some(change) = match stored.move_target {
+                    Some(_) => volume_affinity::prepare_move(agent, &service.spec, &task::shape(&service.spec), stored),
+                    None => volume_affinity::grow_in_use(agent, &service.spec, stored),
+                }
             {
-                unused.prepare(change, decisions);
+                unused.prepare_on(agent_id, change, decisions);
             }
         }
     }

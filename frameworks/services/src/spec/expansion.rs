@@ -16,7 +16,11 @@ impl ServiceSpec {
     /// The templates' references to other instances and services.
     pub fn references(&self) -> References {
         let mut references = References::default();
-        self.templates().iter().for_each(|(_, text)| references.add(text));
+        for (field, text) in self.templates() {
+            // The others are expanded each time that they run.
+            let is_fixed_at_launch = field != "members.gate" && !field.starts_with("after_ready");
+            references.add(text, is_fixed_at_launch);
+        }
         references
     }
 
@@ -42,7 +46,7 @@ impl ServiceSpec {
                 return Err(Rejection::new(field, problem, accepted));
             }
             let mut references = References::default();
-            references.add(text);
+            references.add(text, true);
             if references.services.iter().any(|named| named.service == self.id) {
                 let problem = "names the service's own address, for which its instances would wait forever";
                 let accepted = "the address of another service, or `{{members \"{host}:{port.NAME}\"}}`";

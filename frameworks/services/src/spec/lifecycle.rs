@@ -1,4 +1,4 @@
-//! The `members`, `stop_signal`, `before_stop` and `after_ready` fields.
+//! The `members`, `stop_signal`, `before_stop`, `after_ready` and `on_address_change` fields.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +29,9 @@ pub struct MembersPolicy {
     pub gate_timeout_seconds: f64,
     /// True if DNS also has records for members that are not ready.
     pub publish_unready: bool,
+    /// The number of members, from the first, that vote in the quorum. By default all do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub voters: Option<u32>,
 }
 
 /// The order in which members start.
@@ -40,6 +43,24 @@ pub enum StartOrder {
     Together,
     /// Each member starts when the one before it is ready.
     Serial,
+}
+
+/// The reaction to an instance whose addresses from `{{service.NAME.PORT}}` or `{{peers.NAME}}` no longer exist.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnAddressChange {
+    /// Replace it in a rolling update.
+    #[default]
+    Restart,
+    /// Show it as outdated.
+    Report,
+    Ignore,
+}
+
+impl OnAddressChange {
+    pub(super) fn is_restart(&self) -> bool {
+        *self == Self::Restart
+    }
 }
 
 /// A command that runs once for the service, in a ready instance.
@@ -60,6 +81,7 @@ impl Default for MembersPolicy {
             gate: None,
             gate_timeout_seconds: 30.0,
             publish_unready: false,
+            voters: None,
         }
     }
 }
@@ -72,6 +94,7 @@ impl MembersPolicy {
             gate: fields.optional("gate", "a shell command"),
             gate_timeout_seconds: fields.seconds("gate_timeout_seconds", Self::default().gate_timeout_seconds),
             publish_unready: fields.optional("publish_unready", "true or false").unwrap_or_default(),
+            voters: fields.optional("voters", "a non-negative integer"),
         };
         fields.finish(policy)
     }

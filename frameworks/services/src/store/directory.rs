@@ -367,6 +367,7 @@ mod tests {
             gates: Default::default(),
             ports: Vec::new(),
             sidecars: Vec::new(),
+            addresses: Default::default(),
         }
     }
 

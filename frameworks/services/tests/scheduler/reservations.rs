@@ -31,17 +31,7 @@ async fn an_instance_of_an_older_release_keeps_its_volume_and_port_and_reserves_
     );
 
     master.update(testing::status(&task_id, "a1", TaskState::TaskLost));
-    master.call(call::Type::Revive).await;
-    let mut offer = big("o1", "a1");
-    offer.allocation_info = None;
-    let disk = operations::reserved(operations::scalar("disk", 64.0), "db");
-    offer.resources.push(operations::volume(disk, VOLUME, "data"));
-    offer
-        .resources
-        .iter_mut()
-        .for_each(|resource| resource.allocation_info = None);
-    master.offers(vec![offer]);
-    let accept = master.accept().await;
+    let accept = adoption::offer_until_accepted(&mut master, &[adoption::offer("a1", &[VOLUME])]).await;
     let [reserve, launch] = &accept.operations[..] else {
         panic!("{accept:?}");
     };
@@ -64,9 +54,22 @@ fn a_volume_record_with_ports_and_growth_is_read_and_written_whole() {
     assert_eq!(serde_json::to_value(record).unwrap(), stored);
 }
 
+#[test]
+fn the_record_of_a_move_is_read_and_written_whole() {
+    let stored: serde_json::Value = serde_json::from_str(include_str!("volume-set-moving.json")).unwrap();
+    let record: proffer_services::plan::volume_sets::VolumeSet = serde_json::from_value(stored.clone()).unwrap();
+    assert!(record.is_empty && record.awaits_copy());
+    assert_eq!(
+        record.move_target.as_ref().unwrap().generation(),
+        record.generation().moved()
+    );
+    assert_eq!(serde_json::to_value(record).unwrap(), stored);
+}
+
 #[tokio::test]
 async fn a_failed_write_of_replaced_volumes_is_retried() {
     let mut master = FakeMaster::start().await;
+    adoption::list_agents(&master, vec![adoption::agent("a1", &[])]);
     let directory = tempfile::tempdir().unwrap();
     let mut config = Config::new(master.masters(), directory.path());
     config.program.role = "db".to_owned();
@@ -75,14 +78,8 @@ async fn a_failed_write_of_replaced_volumes_is_retried() {
     let spec = "{id: db, command: x, partition: keep, volumes: [{persistent: {size: 64}, path: data}]}";
     let remote = services.remote();
     remote.put(ServiceSpec::from_yaml(spec).unwrap()).await.unwrap();
-    let mut offer = big("o1", "a1");
-    offer.allocation_info = None;
-    offer.resources.push(operations::scalar("disk", 4096.0));
-    for resource in &mut offer.resources {
-        resource.allocation_info = None;
-    }
-    master.offers(vec![offer]);
-    let launch = master.accept().await.operations.pop().unwrap().launch.unwrap();
+    let mut accept = adoption::offer_until_accepted(&mut master, &[adoption::offer("a1", &[])]).await;
+    let launch = accept.operations.pop().unwrap().launch.unwrap();
     let task_id = &launch.task_infos[0].task_id;
     master.update(testing::status(task_id, "a1", TaskState::TaskUnreachable));
     let is_unreachable = |catalogue: &proffer_services::Catalogue| {

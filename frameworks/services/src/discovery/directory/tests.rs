@@ -27,6 +27,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         last_exit: None,
         last_exit_ms: None,
         check_output: None,
+        check_error: None,
         refused_binds: None,
         progress: None,
         image: None,
@@ -34,6 +35,9 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         pending_reason: None,
         sidecars: Vec::new(),
         volumes: None,
+        held: None,
+        old_address: None,
+        moving: None,
     });
     let instances: Vec<_> = instances.collect();
     let mut spec = ServiceSpec::command("web", "true");

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::{Service, progress_timeout};
 use crate::placeholders::{Member, References};
 use crate::plan::volume_sets::{VolumeSet, VolumeSets};
-use crate::plan::{InstanceId, Millis, Rollout, RolloutState};
+use crate::plan::{InstanceId, Launch, Millis, Rollout, RolloutState, Slot};
 use crate::spec::ServiceSpec;
 
 /// The state of a service's references to its members and to other services.
@@ -27,6 +27,10 @@ pub(super) struct Dependencies {
     pub(super) stale: BTreeSet<u32>,
     /// During a scale-up by one, the [ordinal](Service::ordinal) of the new member.
     pub(super) added: Option<u32>,
+    /// The tasks that must be replaced because they hold addresses that no longer exist.
+    with_old_addresses: BTreeSet<String>,
+    /// True once tasks of this version have been replaced for that reason.
+    pub(super) follows_addresses: bool,
 }
 
 impl Dependencies {
@@ -35,6 +39,12 @@ impl Dependencies {
             references: spec.references(),
             ..Self::default()
         }
+    }
+
+    /// Returns true if an instance was launched with another member list, or with addresses that no longer exist.
+    pub(super) fn is_outdated(&self, index: u32, slot: &Slot) -> bool {
+        let task = slot.task.as_ref();
+        self.stale.contains(&index) || task.is_some_and(|task| self.with_old_addresses.contains(&task.task_id))
     }
 }
 
@@ -174,6 +184,28 @@ impl Service {
         let is_paused = matches!(self.rollout.state, RolloutState::Failed { .. });
         if is_paused && versions.all(|version| version == self.instance_version) {
             self.rollout = Rollout::begin(now, progress_timeout(&self.spec), self.rollout.rollback_reason.take());
+        }
+    }
+
+    /// The tasks that are being replaced because they hold addresses that no longer exist.
+    pub fn tasks_with_old_addresses(&self) -> &BTreeSet<String> {
+        &self.dependencies.with_old_addresses
+    }
+
+    pub(in crate::plan) fn set_old_addresses(&mut self, now: Millis, task_ids: BTreeSet<String>) {
+        if !task_ids.is_subset(&self.dependencies.with_old_addresses) {
+            self.dependencies.follows_addresses = true;
+            self.resume_rollout(now);
+        }
+        self.dependencies.with_old_addresses = task_ids;
+        self.rebuild_counters();
+    }
+
+    /// Copies the addresses of a launch to the instance's task.
+    pub(in crate::plan) fn assume_addresses(&mut self, launch: &Launch) {
+        let slot = self.slots.get_mut(&launch.instance.index);
+        if let Some(task) = slot.and_then(|slot| slot.task.as_mut()) {
+            task.addresses.clone_from(&launch.addresses);
         }
     }
 

@@ -11,13 +11,15 @@
 //! After a scale-up by one, the new member may be unable to join until its peers know its address. Once it has run for
 //! [`READINESS_TIMEOUT`] without ever being ready, it no longer blocks the restarts that give them the new member list.
 //!
-//! For a service without the `members` field, this module handles only restart and replace requests, without waiting.
+//! If the quorum is lost, there is none to protect. The survivors then restart at once to get the new member list.
+//!
+//! For a service without the `members` field, this module handles only requests and moves, without waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::Service;
+use super::{Service, StartHold};
 use crate::plan::slot::AbandonedTask;
 use crate::plan::volume_sets::VolumeSets;
 use crate::plan::{Effect, InstanceAction, InstanceId, Millis, Phase, Slot, StopRequest};
@@ -30,6 +32,7 @@ pub const READINESS_TIMEOUT: Millis = 30_000;
 #[serde(rename_all = "snake_case")]
 pub enum StopCause {
     Drain,
+    Move,
     Maintenance,
     Replace,
     Restart,
@@ -42,6 +45,8 @@ pub enum StopCause {
 pub enum StopBlocker {
     /// Its agent is unresponsive, or the master has not confirmed its task.
     Agent,
+    /// Its replacement would make the empty members a majority.
+    Held,
     /// The update is paused, or observes the members that have the new version.
     Rollout,
     /// The member with this index is stopping.
@@ -113,7 +118,17 @@ impl OrderedStops {
         since.is_some_and(|since| since + READINESS_TIMEOUT <= now)
     }
 
-    fn replacement(&self, index: u32) -> Option<&StopRequest> {
+    /// Returns true if the instance was stopped in order to be replaced.
+    pub(super) fn is_replacing(&self, index: u32) -> bool {
+        self.replacing.contains(&index)
+    }
+
+    /// Returns true while the service starts over, and an instance still has its old volumes.
+    pub(super) fn is_resetting(&self) -> bool {
+        self.requests.values().any(|request| request.is_reset)
+    }
+
+    pub(super) fn replacement(&self, index: u32) -> Option<&StopRequest> {
         let request = self.requests.get(&index);
         request.filter(|request| request.action == InstanceAction::Replace)
     }
@@ -198,17 +213,46 @@ impl Service {
         }
         self.forget_finished_requests(volume_sets);
         let abandoned = self.replace_down_instances(now, volume_sets, effects);
-        if self.is_ordered() {
+        if self.is_ordered() && !self.stops.is_resetting() {
             self.track_readiness(now);
-            self.stop_next_member(now, effects);
+            self.stop_next_member(now, volume_sets, effects);
         } else {
             self.stops.gate = None;
             self.stops.unready_since.clear();
-            for index in self.stops.requests.keys().copied().collect::<Vec<_>>() {
-                self.kill(index, effects);
-            }
+            self.stop_at_once(volume_sets, effects);
         }
         abandoned
+    }
+
+    fn stop_at_once(&mut self, volume_sets: &VolumeSets, effects: &mut Vec<Effect>) {
+        let stateful = volume_sets.of_service(&self.spec.id).map(|set| set.instance.index);
+        let due = stateful.filter(|index| {
+            let is_survivor = self.needs_list_for_quorum(*index) && self.is_up(*index) && self.rollout.is_rolling();
+            is_survivor || self.start_hold(*index) == Some(StartHold::Move)
+        });
+        for index in due.chain(self.stops.requests.keys().copied()).collect::<Vec<_>>() {
+            if !self.is_held(index, volume_sets) {
+                self.stop(index, effects);
+            }
+        }
+    }
+
+    fn stop(&mut self, index: u32, effects: &mut Vec<Effect>) {
+        if self.stops.replacement(index).is_some() {
+            self.stops.replacing.insert(index);
+        }
+        self.kill(index, effects);
+    }
+
+    /// Returns true if the instance has a request for a replacement that must wait.
+    fn is_held(&self, index: u32, volume_sets: &VolumeSets) -> bool {
+        let request = self.stops.replacement(index);
+        request.is_some_and(|request| !request.is_reset) && self.holds_replacement(index, volume_sets)
+    }
+
+    /// Returns true if no quorum can form until this member has the new member list.
+    fn needs_list_for_quorum(&self, index: u32) -> bool {
+        self.is_quorum_lost() && self.dependencies.stale.contains(&index) && self.stops.replacement(index).is_none()
     }
 
     fn forget_finished_requests(&mut self, volume_sets: &VolumeSets) {
@@ -237,6 +281,12 @@ impl Service {
             let Some(request) = self.stops.replacement(index).filter(|_| is_down) else {
                 continue;
             };
+            if self.is_held(index, volume_sets) {
+                self.stops
+                    .pending
+                    .insert(index, (StopCause::Replace, StopBlocker::Held));
+                continue;
+            }
             let needs_peers = self.is_ordered() && request.was_ready && !self.stops.replacing.contains(&index);
             let unready_peer = self.unready().find(|other| *other != index);
             if let Some(peer) = unready_peer.filter(|_| needs_peers) {
@@ -269,7 +319,7 @@ impl Service {
         self.stops.unready_since = self.unready().filter(is_observed).map(since).collect();
     }
 
-    fn stop_next_member(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    fn stop_next_member(&mut self, now: Millis, volume_sets: &VolumeSets, effects: &mut Vec<Effect>) {
         let mut queue: Vec<(StopCause, u32)> = (self.slots.iter())
             .filter_map(|(index, slot)| Some((self.stop_cause(*index, slot)?, *index)))
             .collect();
@@ -284,6 +334,9 @@ impl Service {
         let is_awaited = |index: &u32| self.join_deadline(*index).is_none_or(|deadline| now < deadline);
         let awaited: Vec<u32> = self.unready().filter(is_awaited).take(2).collect();
         let blocker = |cause: StopCause, index: u32| {
+            if cause == StopCause::Replace && self.is_held(index, volume_sets) {
+                return Some(StopBlocker::Held);
+            }
             let gets_new_list = cause == StopCause::Update && self.dependencies.stale.contains(&index);
             let peers = if gets_new_list { &awaited } else { &unready };
             self.stop_blocker(now, cause, index, stopping, peers)
@@ -295,10 +348,7 @@ impl Service {
         let next = next.map(|(index, ..)| *index);
         let is_cleared = self.check_gate(now, next);
         if let Some(index) = next.filter(|_| is_cleared) {
-            if self.stops.replacement(index).is_some() {
-                self.stops.replacing.insert(index);
-            }
-            self.kill(index, effects);
+            self.stop(index, effects);
             self.stops.was_stopping = true;
             queue.retain(|(other, ..)| *other != index);
         }
@@ -321,6 +371,7 @@ impl Service {
             () if !self.is_wanted(index) => StopCause::ScaleDown,
             () if self.stops.replacement(index).is_some() => StopCause::Replace,
             () if self.stops.drained.contains_key(task_id) => StopCause::Drain,
+            () if self.start_hold(index) == Some(StartHold::Move) => StopCause::Move,
             // A member with volumes cannot move, so it serves until its agent is drained.
             () if maintenance.is_some_and(|tasks| tasks.contains(task_id)) && !self.spec.is_stateful() => {
                 StopCause::Maintenance
@@ -355,7 +406,9 @@ impl Service {
             return Some(StopBlocker::Stopping(other));
         }
         let holds_replica = self.stops.replacement(index).is_some_and(|request| request.was_ready);
-        if is_broken && !holds_replica {
+        let gets_new_list =
+            matches!(cause, StopCause::Update | StopCause::Restart) && self.needs_list_for_quorum(index);
+        if is_broken && !holds_replica || gets_new_list {
             return None;
         }
         if let Some(other) = unready.iter().find(|other| **other != index) {
@@ -371,7 +424,7 @@ impl Service {
         let previous = self.stops.gate.take();
         let Some(index) = next else { return false };
         let has_gate = self.spec.members.as_ref().is_some_and(|members| members.gate.is_some());
-        if !has_gate || self.stops.is_broken(now, index) {
+        if !has_gate || self.stops.is_broken(now, index) || self.needs_list_for_quorum(index) {
             return true;
         }
         let slot = &self.slots[&index];
@@ -414,9 +467,13 @@ impl Service {
 
     /// The members that are not known to be ready.
     fn unready(&self) -> impl Iterator<Item = u32> + '_ {
-        let is_ready = |slot: &Slot| slot.is_ready() && self.is_responsive(slot) && !is_stopping(slot);
-        let unready = self.slots.iter().filter(move |(_, slot)| !is_ready(slot));
-        unready.map(|(index, _)| *index)
+        self.slots.keys().copied().filter(|index| !self.is_available(*index))
+    }
+
+    /// Returns true if a member is known to be ready, and is not stopping.
+    pub(super) fn is_available(&self, index: u32) -> bool {
+        let slot = self.slots.get(&index);
+        slot.is_some_and(|slot| slot.is_ready() && self.is_responsive(slot) && !is_stopping(slot))
     }
 
     fn is_responsive(&self, slot: &Slot) -> bool {

@@ -97,7 +97,7 @@ impl Service {
         }
     }
 
-    pub(super) fn kill(&mut self, index: u32, effects: &mut Vec<Effect>) {
+    pub(in crate::plan) fn kill(&mut self, index: u32, effects: &mut Vec<Effect>) {
         if let Some(slot) = self.slots.get_mut(&index) {
             slot.kill(&self.spec, effects);
         }

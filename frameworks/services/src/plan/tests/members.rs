@@ -4,6 +4,8 @@ use super::*;
 use crate::agent_metadata::AgentMetadata;
 use crate::plan::volume_sets::PersistentVolume;
 
+mod protection;
+
 /// A service `db` whose member N runs on the agent `aN`.
 pub(super) struct Bench {
     pub(super) plan: Plan,
@@ -36,6 +38,10 @@ impl Bench {
     fn ready(instances: u32, fields: &str) -> Self {
         let mut bench = Self::new(instances, fields);
         (0..instances).for_each(|index| bench.start(index, true));
+        if bench.service().is_replicated() {
+            // Members that start after a majority has formed must join it.
+            bench.wait(10_000);
+        }
         bench
     }
 
@@ -83,6 +89,7 @@ impl Bench {
         if self.spec.is_stateful() && self.volume_set(index).is_none() {
             self.step(Input::VolumeSet(Box::new(VolumeSet {
                 volumes: vec![PersistentVolume::new(task_id.clone(), "data", 1.0)],
+                is_empty: self.service().is_replicated(),
                 ..VolumeSet::new(&task_id, instance.clone(), agent.clone())
             })));
         }
@@ -127,6 +134,7 @@ impl Bench {
             task_id: slot.task.as_ref().map(|task| task.task_id.clone()),
             volume_set: self.volume_set(index).filter(|_| action == InstanceAction::Replace),
             was_ready: slot.is_ready(),
+            is_reset: false,
         };
         let requests: Vec<_> = self.service().stop_requests().cloned().chain([request]).collect();
         self.set_requests(requests.clone());
@@ -347,6 +355,7 @@ fn live_data_is_destroyed_only_while_all_peers_are_ready() {
     assert!(bench.volume_set(1).is_some());
     bench.set_ready(0, true);
     bench.set_ready(2, true);
+    bench.wait(10_000);
     assert_eq!(bench.volume_set(1), None);
 }
 

@@ -77,6 +77,7 @@ impl Bench {
             gates: ReadinessGates::default(),
             ports: Vec::new(),
             sidecars: Vec::new(),
+            addresses: Default::default(),
         };
         self.step(now, Input::Launched(vec![launch]));
         self.tell(now, index, task, ObservedState::Running);

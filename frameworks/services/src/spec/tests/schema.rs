@@ -77,10 +77,10 @@ fn side_by_side() -> Value {
 fn members() -> Value {
     json!({
         "id": "db", "command": "x", "limits": {"cpus": 2, "mem": "1GiB"}, "gpus": 1, "resources": {"licenses": 1},
-        "members": {"start": "serial", "gate": "x", "gate_timeout_seconds": 5, "publish_unready": true},
+        "members": {"start": "serial", "gate": "x", "gate_timeout_seconds": 5, "publish_unready": true, "voters": 3},
         "stop_signal": "INT", "before_stop": "x", "after_ready": [{"name": "a", "command": "x", "timeout_seconds": 5}],
         "init": [{"name": "a", "command": "x", "once": "volume"}], "volumes": [{"persistent": {"size": "1 GB"}, "path": "data"}],
-        "generated": {"id": "uuid"}, "on_secret_change": "restart",
+        "generated": {"id": "uuid"}, "on_secret_change": "restart", "on_address_change": "report",
         "files": [{"path": "a", "secret": "db/key", "mode": "0640", "on_change": "ignore"}],
     })
 }

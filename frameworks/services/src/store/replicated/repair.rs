@@ -4,6 +4,8 @@
 //! active later therefore loses its leadership, and must win it again. Meanwhile its process keeps a snapshot of the
 //! state.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::try_join_all;
 use proffer_sdk::restore::KeyVersions;
 
@@ -60,15 +62,27 @@ impl Replicated {
                 self.write_behind.delete(key.to_owned());
             }
         }
+        // The record of replaced or moved volumes must not return next to the current one.
+        let current: BTreeSet<&str> = live_state.volume_sets.iter().map(|set| set.id.as_str()).collect();
+        let is_deleted = |key: &&str| key.strip_prefix(VOLUME_SET).is_some_and(|id| !current.contains(id));
+        for key in stored.keys().filter(is_deleted) {
+            self.state.delete(key).await.map_err(state_error("delete", key))?;
+            lost += 1;
+        }
         let launches = live_state.launches.into_iter();
         let launches = launches.map(|launch| (format!("{TASK}{}", launch.task_id), encode(launch)));
         let volume_sets = live_state.volume_sets.into_iter();
         let volume_sets = volume_sets.map(|volume_set| (format!("{VOLUME_SET}{}", volume_set.id), encode(volume_set)));
         // A volume set (the record of an instance's persistent volumes) has no tracked key version, so a stale one
         // cannot be detected. If anything was lost, all volume sets are rewritten.
-        let volume_sets = volume_sets.filter(|(key, _): &(String, _)| lost > 0 || stored.get(key).is_none());
-        let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(volume_sets);
-        let puts: Vec<_> = puts.map(async |(key, value)| self.put(&key, value).await).collect();
+        let mut puts: Vec<_> = launches.filter(|(key, _)| stored.get(key).is_none()).collect();
+        let is_restored =
+            lost > 0 || !puts.is_empty() || volume_sets.clone().any(|(key, _)| stored.get(&key).is_none());
+        puts.extend(volume_sets.filter(|_| is_restored));
+        let puts: Vec<_> = puts
+            .into_iter()
+            .map(async |(key, value)| self.put(&key, value).await)
+            .collect();
         lost += puts.len();
         try_join_all(puts).await?;
         if lost > 0 {

@@ -137,6 +137,7 @@ impl Model {
                 gates: ReadinessGates::of(&self.service().spec),
                 ports: volume_set.ports.clone(),
                 sidecars: Vec::new(),
+                addresses: Default::default(),
             };
             let task_id = launch.task_id.clone();
             self.step(Input::VolumeSet(Box::new(volume_set)));

@@ -1,0 +1,179 @@
+//! The inventory: the agents that the masters know, and the volumes of instances that those agents have.
+//!
+//! The scheduler's records can be wrong: they may have been restored from a backup, and an agent may have returned
+//! under a new id. So the scheduler compares them with the inventory before it launches a task or creates volumes.
+//! Volumes are recognized by their ids, which have the form `SERVICE.INDEX.SET.POSITION`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proffer_proto::v1::Resource;
+use proffer_proto::v1::master::response::GetAgents;
+use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_sdk::operations;
+
+use crate::agent_metadata::AgentMetadata;
+use crate::placement::reservation::{FRAMEWORK_LABEL, label_of};
+use crate::plan::InstanceId;
+use crate::plan::volume_sets::{PersistentVolume, VolumeSet, VolumeSets};
+
+/// The default value stands for a failed query, and so allows no conclusion.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Inventory {
+    /// `None` if the query failed.
+    agents: Option<BTreeMap<String, (AgentMetadata, AgentState)>>,
+    volume_sets: BTreeMap<InstanceId, Vec<VolumeSet>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentState {
+    Active,
+    /// Deactivated or drained. The masters do not report whether it is connected.
+    Deactivated,
+    /// Disconnected or unreachable.
+    Disconnected,
+    /// It has not registered with the leading master yet, so its volumes are unknown.
+    Recovered,
+}
+
+/// The result of comparing the record of an instance's volumes with the inventory.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Location<'a> {
+    /// The inventory does not contradict the record, or its absence.
+    AsRecorded,
+    /// These volumes have the instance's data.
+    Found(&'a VolumeSet),
+    /// Each of these may have the instance's current data.
+    Ambiguous(Vec<&'a VolumeSet>),
+    /// These volumes may be a stale clone, because the recorded agent still exists.
+    Clone(&'a VolumeSet),
+    /// No agent has the recorded volumes.
+    Lost,
+}
+
+impl Inventory {
+    /// Reads the masters' agent list. Volumes are left out if one of `other_frameworks` has reserved their instance's
+    /// resources, because another scheduler may have a service with the same name and role.
+    pub fn new(response: &GetAgents, other_frameworks: &BTreeSet<String>) -> Self {
+        let mut agents = BTreeMap::new();
+        let mut volume_sets: BTreeMap<InstanceId, Vec<VolumeSet>> = BTreeMap::new();
+        let registered = response.agents.iter().map(|agent| (agent, state_of(agent)));
+        let unreachable = response.unreachable_agents.iter();
+        for (agent, state) in registered.chain(unreachable.map(|agent| (agent, AgentState::Disconnected))) {
+            let metadata = AgentMetadata::from_agent_info(&agent.agent_info);
+            for found in volume_sets_of(agent, &metadata, other_frameworks) {
+                volume_sets.entry(found.instance.clone()).or_default().push(found);
+            }
+            agents.insert(metadata.agent_id.clone(), (metadata, state));
+        }
+        for metadata in response.recovered_agents.iter().map(AgentMetadata::from_agent_info) {
+            let entry = agents.entry(metadata.agent_id.clone());
+            entry.or_insert((metadata, AgentState::Recovered));
+        }
+        let agents = Some(agents);
+        Self { agents, volume_sets }
+    }
+
+    /// Returns true if the volumes of all agents are known.
+    pub fn is_complete(&self) -> bool {
+        let mut agents = self.agents.iter().flat_map(BTreeMap::values);
+        self.agents.is_some() && agents.all(|(_, state)| *state != AgentState::Recovered)
+    }
+
+    pub fn state(&self, agent_id: &str) -> Option<AgentState> {
+        Some(self.agents.as_ref()?.get(agent_id)?.1)
+    }
+
+    pub fn active_agents(&self) -> impl Iterator<Item = &AgentMetadata> {
+        let agents = self.agents.iter().flat_map(BTreeMap::values);
+        agents.filter_map(|(metadata, state)| (*state == AgentState::Active).then_some(metadata))
+    }
+
+    /// Finds the data of an instance of a service in `role`.
+    pub fn locate(&self, instance: &InstanceId, role: &str, records: &VolumeSets) -> Location<'_> {
+        let record = records.of(instance);
+        let move_target = record.and_then(|record| Some(&record.move_target.as_ref()?.id));
+        let found = self.volume_sets.get(instance).into_iter().flatten();
+        let mut found: Vec<&VolumeSet> = found
+            .filter(|found| found.role.as_deref() == Some(role) && Some(&found.id) != move_target)
+            .filter(|found| !records.is_superseded(found))
+            .collect();
+        let latest = found.iter().map(|found| found.generation().created_ms).max();
+        found.retain(|found| Some(found.generation().created_ms) == latest);
+        let Some(record) = record.filter(|record| latest <= Some(record.generation().created_ms)) else {
+            return only(found).unwrap_or(Location::AsRecorded);
+        };
+        let state = self.state(&record.agent.agent_id);
+        if self.agents.is_none() || record.is_unused || record.volumes.is_empty() {
+            return Location::AsRecorded;
+        }
+        let is_recorded = |found: &&VolumeSet| found.id == record.id && found.agent.agent_id == record.agent.agent_id;
+        let own = found.iter().copied().find(is_recorded);
+        let other = found.iter().copied().find(|found| !is_recorded(found));
+        // Only a move that the record does not know creates another id in the same generation.
+        let was_moved = found.iter().any(|found| found.id != record.id);
+        match (state, own, other) {
+            (None, _, Some(_)) => only(found).unwrap_or(Location::Lost),
+            (Some(AgentState::Active), None, _) | (_, Some(_), _) if was_moved => only(found).unwrap_or(Location::Lost),
+            // The volumes were created, but no scheduler saw the task run.
+            (_, Some(own), _) if !record.exists => Location::Found(own),
+            (Some(AgentState::Active | AgentState::Deactivated), Some(_), _) => Location::AsRecorded,
+            (_, _, Some(other)) => Location::Clone(other),
+            (None | Some(AgentState::Active), None, None) if record.exists => Location::Lost,
+            _ => Location::AsRecorded,
+        }
+    }
+}
+
+fn only(found: Vec<&VolumeSet>) -> Option<Location<'_>> {
+    match found[..] {
+        [] => None,
+        [only] => Some(Location::Found(only)),
+        _ => Some(Location::Ambiguous(found)),
+    }
+}
+
+fn state_of(agent: &Agent) -> AgentState {
+    match () {
+        () if agent.deactivated() || agent.drain_info.is_some() => AgentState::Deactivated,
+        () if agent.active => AgentState::Active,
+        () => AgentState::Disconnected,
+    }
+}
+
+/// Groups the volumes of an agent into sets.
+fn volume_sets_of(agent: &Agent, metadata: &AgentMetadata, other_frameworks: &BTreeSet<String>) -> Vec<VolumeSet> {
+    let resources = agent.total_resources.iter();
+    let is_foreign =
+        |resource: &&Resource| label_of(resource, FRAMEWORK_LABEL).is_some_and(|id| other_frameworks.contains(id));
+    let foreign = resources.clone().filter(is_foreign);
+    let foreign: BTreeSet<&str> = foreign
+        .filter_map(|resource| Some(resource.reservations.last()?.id()))
+        .collect();
+    let volumes = resources.filter_map(|resource| {
+        let (prefix, position) = operations::volume_id(resource)?.rsplit_once('.')?;
+        let role = resource.reservations.last()?.role();
+        Some(((prefix, role, position.parse::<u32>().ok()?), resource))
+    });
+    let mut volume_sets: BTreeMap<(&str, &str), VolumeSet> = BTreeMap::new();
+    for ((prefix, role, _), resource) in volumes.collect::<BTreeMap<_, _>>() {
+        let Some(instance) = InstanceId::from_task_id(prefix).filter(|_| !foreign.contains(prefix)) else {
+            continue;
+        };
+        let volume_set = volume_sets.entry((prefix, role)).or_insert_with(|| VolumeSet {
+            role: Some(role.to_owned()),
+            exists: true,
+            ..VolumeSet::new(
+                prefix.rsplit('.').next().unwrap_or_default(),
+                instance,
+                metadata.clone(),
+            )
+        });
+        let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+        volume_set.volumes.push(PersistentVolume::new(
+            operations::volume_id(resource).unwrap_or_default().to_owned(),
+            mount.map_or("", |mount| &mount.container_path),
+            resource.scalar.as_ref().map_or(0.0, |size| size.value),
+        ));
+    }
+    volume_sets.into_values().collect()
+}

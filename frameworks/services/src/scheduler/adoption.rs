@@ -1,0 +1,86 @@
+//! Adoption of the volumes that the [inventory](crate::inventory) has, and that the records lack or place elsewhere.
+
+use proffer_sdk::Context;
+
+use super::{Message, Services};
+use crate::inventory::{Inventory, Location};
+use crate::plan::volume_sets::VolumeSet;
+use crate::plan::{Input, InstanceId, Service};
+use crate::spec::ServiceSpec;
+
+impl Services {
+    pub(super) fn apply_inventory(&mut self, context: &mut Context<Message>, inventory: Inventory) {
+        let has_changed = self.inventory.as_ref() != Some(&inventory);
+        self.inventory = Some(inventory);
+        let stateful = self
+            .plan
+            .services()
+            .values()
+            .filter(|service| service.spec.is_stateful());
+        let instances = stateful.flat_map(|service| service.member_indices().map(move |index| (service, index)));
+        let adopted = instances.filter_map(|(service, index)| match self.locate(service, index)? {
+            Location::Found(found) => Some(self.record_for(&service.spec, found)),
+            _ => None,
+        });
+        for volume_set in adopted.collect::<Vec<_>>() {
+            let (instance, agent) = (&volume_set.instance, &volume_set.agent);
+            let is_confirmed =
+                |record: &VolumeSet| record.id == volume_set.id && record.agent.agent_id == agent.agent_id;
+            if !self.plan.volume_sets().of(instance).is_some_and(is_confirmed) {
+                tracing::info!(%instance, agent_id = agent.agent_id, "adopting volumes");
+                let text = format!("instance {} on {}", instance.index, agent.hostname);
+                context.report("volumes-adopted", &instance.service, &text);
+            }
+            self.step(context, Input::Adopted(Box::new(volume_set)));
+        }
+        if has_changed {
+            if self.missing().any(|(service, _)| service.spec.is_stateful()) {
+                self.request_offers(context);
+            }
+            self.publish_and_arm_timer(context);
+        }
+    }
+
+    /// Finds the data of an instance. Returns `None` until there is an inventory.
+    pub(super) fn locate(&self, service: &Service, index: u32) -> Option<Location<'_>> {
+        let (instance, role) = (InstanceId::new(&service.spec.id, index), self.role_of(service));
+        Some(
+            self.inventory
+                .as_ref()?
+                .locate(&instance, role, self.plan.volume_sets()),
+        )
+    }
+
+    /// Returns true unless the instance's data may be elsewhere than its record says.
+    pub(super) fn trusts_record(&self, service: &Service, index: u32) -> bool {
+        let is_consistent = |location: Location<'_>| !matches!(location, Location::Found(_) | Location::Ambiguous(_));
+        !service.spec.is_stateful() || self.locate(service, index).is_some_and(is_consistent)
+    }
+
+    fn record_for(&self, spec: &ServiceSpec, found: &VolumeSet) -> VolumeSet {
+        if let Some(record) = self
+            .plan
+            .volume_sets()
+            .of(&found.instance)
+            .filter(|record| record.id == found.id)
+        {
+            return VolumeSet {
+                agent: found.agent.clone(),
+                exists: true,
+                ..record.clone()
+            };
+        }
+        // A volume with an unknown path takes the place of one that would otherwise be created empty.
+        let specified = || spec.persistent_volumes().map(|(volume, _)| &volume.path);
+        let mut vacant = specified().filter(|path| found.volumes.iter().all(|volume| volume.path != **path));
+        let mut adopted = found.clone();
+        for volume in &mut adopted.volumes {
+            if specified().all(|path| *path != volume.path)
+                && let Some(path) = vacant.next()
+            {
+                volume.path.clone_from(path);
+            }
+        }
+        adopted
+    }
+}

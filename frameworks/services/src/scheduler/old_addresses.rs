@@ -1,0 +1,190 @@
+//! Detection of instances that hold *old addresses*: values of `{{service.NAME.PORT}}` or `{{peers.NAME}}` that no
+//! instance has any more.
+//!
+//! An address is valid while a task has it or a stopped instance keeps it, whether or not it is ready. An instance is
+//! outdated if none of its addresses for a placeholder is valid, and a restart would give it a working one. It is only
+//! reported if that restart would change its own address and so, through a cycle of references, outdate it again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proffer_sdk::Context;
+
+use super::references::address_of;
+use super::{Message, Services};
+use crate::catalogue::ServiceStatus;
+use crate::placeholders::{AddressSource, AddressUse};
+use crate::plan::{Input, Launch, Millis, Phase, Service};
+use crate::spec::OnAddressChange;
+
+/// How long an instance's addresses must stay invalid. A crashing service must not restart its dependents each time.
+const SETTLE_DURATION: Millis = 5_000;
+
+/// The tasks with old addresses, by task id.
+pub(super) type OldAddresses = BTreeMap<String, OldAddress>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct OldAddress {
+    since: Millis,
+    is_settled: bool,
+    source: AddressSource,
+    address: String,
+    is_cyclic: bool,
+}
+
+impl Services {
+    /// Finds the tasks with old addresses, and reports those that must be replaced to the plan.
+    pub(super) fn check_addresses(&mut self, context: &mut Context<Message>) {
+        let (mut found, mut unrecorded, mut inputs) = (OldAddresses::new(), BTreeMap::new(), Vec::new());
+        for (id, service) in self.plan.services() {
+            let policy = service.spec.on_address_change;
+            let sources = service.references().held.iter().filter(|_| context.is_connected());
+            let mut task_ids = BTreeSet::new();
+            for (source, used) in sources.filter(|_| policy != OnAddressChange::Ignore) {
+                for (task_id, old) in self.old_addresses_of(service, source, *used, &mut unrecorded) {
+                    if old.is_settled && !old.is_cyclic && policy == OnAddressChange::Restart {
+                        task_ids.insert(task_id.clone());
+                    }
+                    found.insert(task_id, old);
+                }
+            }
+            if task_ids != *service.tasks_with_old_addresses() {
+                inputs.push(Input::OldAddresses {
+                    service: id.clone(),
+                    task_ids,
+                });
+            }
+        }
+        if !unrecorded.is_empty() {
+            self.step(context, Input::AddressesAssumed(unrecorded.into_values().collect()));
+        }
+        inputs.into_iter().for_each(|input| self.step(context, input));
+        if self.old_addresses != found {
+            self.old_addresses = found;
+            self.publish_and_arm_timer(context);
+        }
+    }
+
+    /// The tasks of a service whose addresses from one source are old. A task that an older release launched has no
+    /// record of them. It is assumed to hold the current ones, and is added to `unrecorded`.
+    fn old_addresses_of(
+        &self,
+        service: &Service,
+        source: &AddressSource,
+        used: AddressUse,
+        unrecorded: &mut BTreeMap<String, Launch>,
+    ) -> OldAddresses {
+        let mut found = OldAddresses::new();
+        let Some(valid) = self.valid_addresses(service, source) else {
+            return found;
+        };
+        let valid: BTreeSet<&str> = valid.iter().map(|address| used.part_of(address)).collect();
+        let (key, now, mut is_cyclic) = (source.to_string(), self.clock.now(), None);
+        let slots = service
+            .slots
+            .values()
+            .filter(|slot| slot.is_reconciled && !slot.is_terminating());
+        let tasks = slots.filter_map(|slot| slot.task.as_ref());
+        for task in tasks.filter(|task| task.version == service.instance_version) {
+            let Some(held) = task.addresses.get(&key) else {
+                let mut current = service
+                    .references()
+                    .held_by(&self.shared_values(service, &[task]).context(task));
+                let launch = unrecorded.entry(task.task_id.clone()).or_insert_with(|| task.clone());
+                launch.addresses.extend(current.remove_entry(&key));
+                continue;
+            };
+            if let Some(address) = held.first()
+                && !held.iter().any(|address| valid.contains(used.part_of(address)))
+            {
+                let since = self.old_addresses.get(&task.task_id).map_or(now, |old| old.since);
+                let old = OldAddress {
+                    since,
+                    is_settled: since + SETTLE_DURATION <= now,
+                    source: source.clone(),
+                    address: address.clone(),
+                    is_cyclic: *is_cyclic.get_or_insert_with(|| self.is_cyclic(service, source)),
+                };
+                found.insert(task.task_id.clone(), old);
+            }
+        }
+        found
+    }
+
+    /// The valid addresses of a source. Returns `None` if they are not known yet, or if a restart would not help.
+    fn valid_addresses(&self, service: &Service, source: &AddressSource) -> Option<Vec<String>> {
+        let (target, port) = match source {
+            AddressSource::Service(named) => (self.resolve(service, named).ok()?, &named.port),
+            AddressSource::Peers(port) => {
+                let running = service
+                    .slots
+                    .values()
+                    .filter(|slot| matches!(slot.phase, Phase::Running { .. }));
+                // A change of `{{members}}` restarts the instances anyway.
+                (running.count() > 1 && !service.references().members).then_some((service, port))?
+            }
+        };
+        let slots = target.slots.values();
+        if slots.clone().any(|slot| !slot.is_reconciled) {
+            return None;
+        }
+        let tasks = slots.clone().filter_map(|slot| slot.task.as_ref());
+        let kept = self.plan.volume_sets().of_service(&target.spec.id);
+        let kept = kept.filter(|set| target.has_stable_identity() && target.slots.contains_key(&set.instance.index));
+        let hosts = (tasks.map(|task| (&task.agent, &task.ports))).chain(kept.map(|set| (&set.agent, &set.ports)));
+        let on_hosts = hosts.filter_map(|(agent, ports)| {
+            let assigned = ports.iter().find(|assigned| assigned.name == *port)?;
+            Some((agent.hostname.clone(), assigned.port))
+        });
+        let all = on_hosts.chain(slots.filter_map(|slot| address_of(slot, port)));
+        Some(all.map(|(host, port)| format!("{host}:{port}")).collect())
+    }
+
+    /// Returns true if a restart of `service` would in turn restart the instances behind `source`.
+    fn is_cyclic(&self, service: &Service, source: &AddressSource) -> bool {
+        let target_of = |service: &Service, source: &AddressSource| match source {
+            AddressSource::Service(named) => named.service.clone(),
+            AddressSource::Peers(_) => service.spec.id.clone(),
+        };
+        let (mut seen, mut queue) = (BTreeSet::new(), vec![target_of(service, source)]);
+        while let Some(id) = queue.pop() {
+            let other = self.plan.services().get(&id).filter(|other| !keeps_addresses(other));
+            if id == service.spec.id {
+                return other.is_some();
+            }
+            if let Some(other) = other.filter(|other| other.spec.on_address_change == OnAddressChange::Restart)
+                && seen.insert(id)
+            {
+                queue.extend(other.references().held.keys().map(|source| target_of(other, source)));
+            }
+        }
+        false
+    }
+
+    pub(super) fn explain_old_addresses(&self, status: &mut ServiceStatus) {
+        let id = &status.spec.id;
+        for instance in &mut status.instances {
+            let old = instance
+                .task_id
+                .as_ref()
+                .and_then(|task_id| self.old_addresses.get(task_id));
+            let Some(old) = old.filter(|old| old.is_settled) else {
+                continue;
+            };
+            let remedy = match status.spec.on_address_change {
+                _ if old.is_cyclic => format!(
+                    "a restart would change its own address and outdate others in turn; give it a stable identity with \
+                     {{{{members}}}} or a volume, or run `proffer service update {id} --set on_address_change=ignore`"
+                ),
+                OnAddressChange::Restart => "a rolling update replaces it".to_owned(),
+                _ => format!("run `proffer service restart {id}`"),
+            };
+            let OldAddress { source, address, .. } = old;
+            instance.old_address = Some(format!("it has the outdated address {address} for {source}; {remedy}"));
+        }
+    }
+}
+
+/// Returns true if the instances have the same addresses after a restart.
+fn keeps_addresses(service: &Service) -> bool {
+    service.has_stable_identity() && service.slots.values().all(|slot| slot.addresses.is_empty())
+}

@@ -1,0 +1,205 @@
+//! Adoption and placement of volumes, which depend on the masters' agent list.
+
+use proffer_sdk::operations;
+use proffer_sdk::proto::v1::master::response::{GetAgents, get_agents::Agent};
+use proffer_sdk::proto::v1::{AgentInfo, Resource, master};
+use proffer_services::catalogue::{Catalogue, Instance};
+
+use super::*;
+
+const DB: &str = "{id: db, role: db, command: x, volumes: [{persistent: {size: 64}, path: data}]}";
+
+/// Volumes of `db.0`: one of an older release, its replacement, and the target of that one's move.
+const FIRST: &str = "db.0.3f2a9c01d4e7.0";
+const SECOND: &str = "db.0.1a3f2a9c01d000d4e7.0";
+const MOVED: &str = "db.0.1a3f2a9c01d00177b0.0";
+
+fn volumes(ids: &[&str]) -> Vec<Resource> {
+    let disk = operations::reserved(operations::scalar("disk", 64.0), "db");
+    ids.iter()
+        .map(|id| operations::volume(disk.clone(), id, "data"))
+        .collect()
+}
+
+pub(super) fn agent(id: &str, volume_ids: &[&str]) -> Agent {
+    Agent {
+        agent_info: AgentInfo {
+            id: Some(id.into()),
+            hostname: id.to_owned(),
+            ..AgentInfo::default()
+        },
+        active: true,
+        total_resources: volumes(volume_ids),
+        ..Agent::default()
+    }
+}
+
+pub(super) fn list_agents(fake: &FakeMaster, agents: Vec<Agent>) {
+    let response = master::Response {
+        get_agents: Some(GetAgents {
+            agents,
+            ..GetAgents::default()
+        }),
+        ..Default::default()
+    };
+    fake.answer_operator(master::call::Type::GetAgents, response);
+}
+
+pub(super) fn offer(agent: &str, volume_ids: &[&str]) -> Offer {
+    let mut offer = big("", agent);
+    offer.resources.push(operations::scalar("disk", 4096.0));
+    offer.resources.extend(volumes(volume_ids));
+    offer.allocation_info = None;
+    offer
+        .resources
+        .iter_mut()
+        .for_each(|resource| resource.allocation_info = None);
+    offer
+}
+
+/// Repeats offers, as a master does after a decline, until the scheduler accepts one.
+pub(super) async fn offer_until_accepted(master: &mut FakeMaster, offers: &[Offer]) -> call::Accept {
+    let mut interval = tokio::time::interval(Duration::from_millis(100));
+    for _ in 0..600 {
+        let renamed = offers.iter().map(|offer| Offer {
+            id: uuid::Uuid::new_v4().to_string().into(),
+            ..offer.clone()
+        });
+        master.offers(renamed.collect());
+        interval.tick().await;
+        if let Some(call) = master.calls_so_far(call::Type::Accept).pop() {
+            return call.accept.unwrap();
+        }
+    }
+    panic!("no offer was accepted");
+}
+
+impl Bench {
+    async fn with_db(agents: Vec<Agent>) -> Self {
+        let (mut master, directory) = (FakeMaster::start().await, tempfile::tempdir().unwrap());
+        list_agents(&master, agents);
+        let mut config = Config::new(master.masters(), directory.path());
+        config.program.role = "db".to_owned();
+        let services = run(config).await.unwrap();
+        master.subscribe().await;
+        services
+            .remote()
+            .put(ServiceSpec::from_yaml(DB).unwrap())
+            .await
+            .unwrap();
+        Self {
+            master,
+            services,
+            directory,
+        }
+    }
+
+    pub(super) async fn await_catalogue(&self, holds: impl FnMut(&Catalogue) -> bool) -> Catalogue {
+        let found = tokio::time::timeout(Duration::from_secs(60), self.services.remote().wait_for(holds));
+        found.await.unwrap().unwrap()
+    }
+
+    async fn await_db(&self, holds: impl Fn(&Instance) -> bool) -> Instance {
+        let catalogue = self
+            .await_catalogue(|catalogue| holds(&catalogue.services["db"].instances[0]))
+            .await;
+        catalogue.services["db"].instances[0].clone()
+    }
+
+    async fn held(&self, text: &str) -> Instance {
+        self.await_db(|db| db.held.as_ref().is_some_and(|reason| reason.contains(text)))
+            .await
+    }
+
+    async fn bound_to(&self, agent: &str, volume: &str) {
+        let is_bound = |db: &Instance| {
+            db.volumes
+                .as_ref()
+                .is_some_and(|at| at.agent_id == agent && at.volumes == [volume])
+        };
+        self.await_db(is_bound).await;
+    }
+
+    /// Makes offers until a task is launched. Returns the task, and whether a volume was created for it.
+    async fn launch_with_volumes(&mut self, offers: &[Offer]) -> (TaskInfo, bool) {
+        let mut operations = offer_until_accepted(&mut self.master, offers).await.operations;
+        let task = operations.pop().unwrap().launch.unwrap().task_infos.remove(0);
+        (task, operations.iter().any(|operation| operation.create.is_some()))
+    }
+}
+
+#[tokio::test]
+async fn a_service_without_a_record_adopts_its_latest_volumes() {
+    let mut bench = Bench::with_db(vec![agent("a1", &[FIRST]), agent("a2", &[SECOND]), agent("a3", &[])]).await;
+    let offers = [offer("a3", &[]), offer("a1", &[FIRST]), offer("a2", &[SECOND])];
+    let (task, is_created) = bench.launch_with_volumes(&offers).await;
+    assert!(!is_created && task.resources.iter().filter_map(operations::volume_id).eq([SECOND]));
+}
+
+#[tokio::test]
+async fn an_instance_follows_its_volumes_only_when_the_recorded_agent_is_gone() {
+    let mut bench = Bench::with_db(vec![agent("old", &[SECOND])]).await;
+    bench.bound_to("old", SECOND).await;
+    let disconnected = Agent {
+        active: false,
+        ..agent("old", &[SECOND])
+    };
+    list_agents(&bench.master, vec![disconnected, agent("new", &[SECOND])]);
+    let db = bench.held("run `proffer agents gone old`").await;
+    assert_eq!(db.volumes.unwrap().agent_id, "old");
+    list_agents(&bench.master, vec![agent("new", &[SECOND])]);
+    let (task, is_created) = bench.launch_with_volumes(&[offer("new", &[SECOND])]).await;
+    assert!(!is_created && task.agent_id.value == "new");
+}
+
+#[tokio::test]
+async fn lost_volumes_are_replaced_only_on_request_and_never_by_an_earlier_generation() {
+    let mut bench = Bench::with_db(vec![agent("a1", &[SECOND])]).await;
+    bench.bound_to("a1", SECOND).await;
+    list_agents(&bench.master, vec![agent("a1", &[FIRST])]);
+    bench.held("`proffer service replace db.0 --destroy-volumes`").await;
+    bench.master.offers(vec![Offer {
+        id: "o".into(),
+        ..offer("a1", &[FIRST])
+    }]);
+    bench.master.decline().await;
+    let replace = "POST /v1/services/db/instances/0/replace?destroy_volumes=true";
+    assert_eq!(ask(&bench.services, replace, "").await.0, 202);
+    assert!(bench.launch_with_volumes(&[offer("a1", &[FIRST])]).await.1);
+}
+
+#[tokio::test]
+async fn a_record_from_before_a_replacement_or_a_move_is_corrected() {
+    let bench = Bench::with_db(vec![agent("a1", &[FIRST])]).await;
+    bench.bound_to("a1", FIRST).await;
+    list_agents(&bench.master, vec![agent("a1", &[FIRST]), agent("a2", &[SECOND])]);
+    bench.bound_to("a2", SECOND).await;
+    // The copy may be incomplete.
+    list_agents(&bench.master, vec![agent("a2", &[SECOND]), agent("a3", &[MOVED])]);
+    bench
+        .held(&format!("`proffer volumes destroy a2 {SECOND} --role db`"))
+        .await;
+    list_agents(&bench.master, vec![agent("a2", &[]), agent("a3", &[MOVED])]);
+    bench.bound_to("a3", MOVED).await;
+}
+
+#[tokio::test]
+async fn a_placement_with_volumes_waits_for_the_agent_that_its_affinity_prefers() {
+    let mut bench = Bench::with_db(vec![agent("a1", &[FIRST]), agent("a2", &[])]).await;
+    bench.launch_with_volumes(&[offer("a1", &[FIRST])]).await;
+    let copy = DB.replace("id: db", "affinity: [{service: db, weight: -100}], id: copy");
+    bench
+        .services
+        .remote()
+        .put(ServiceSpec::from_yaml(&copy).unwrap())
+        .await
+        .unwrap();
+    bench.master.calls_so_far(call::Type::Decline);
+    bench.master.offers(vec![Offer {
+        id: "o".into(),
+        ..offer("a1", &[])
+    }]);
+    bench.master.decline().await;
+    let (task, _) = bench.launch_with_volumes(&[offer("a2", &[])]).await;
+    assert_eq!(task.agent_id.value, "a2");
+}
