@@ -42,7 +42,8 @@ constraints: [[hostname, UNIQUE]]
 command: exec sh "$MESOS_SANDBOX/datanode.sh" start
 readiness: {command: sh "$MESOS_SANDBOX/datanode.sh" ready, interval_seconds: 3}
 members:
-  gate: sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }}
+  # A DataNode with the old address of the NameNode serves nobody, and cannot ask it.
+  gate: test "$NAMENODE_HTTP" != "{{service.${{ name }}-namenode.http}}" || sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }}
 before_stop: '[ "$STOP_REASON" != remove ] || sh "$MESOS_SANDBOX/datanode.sh" decommission'
 {% if revision > 1 %}
 # A DataNode is removed even if its decommission fails. The upgrade must not report success then.

@@ -53,10 +53,40 @@ format() {
     echo "$CONTROLLERS" >data/controllers
 }
 
-start() {
+# usage: serve PROPERTIES
+serve() {
     local options
     read -ra options <<<"$JAVA_OPTIONS"
-    exec "${JAVA[@]}" -XX:+ExitOnOutOfMemoryError "${options[@]}" kafka.Kafka server.properties
+    exec "${JAVA[@]}" -XX:+ExitOnOutOfMemoryError "${options[@]}" kafka.Kafka "$1"
+}
+
+# Restores the quorum as a mere controller, and makes the surviving brokers the leaders of all partitions. A quorum that
+# returns fences all old brokers in no particular order. If an empty broker had registered by then, Kafka could take it
+# for the last one in sync, and the survivors would truncate their logs.
+elect-survivors() {
+    local controller errors
+    sed -E 's/^process.roles=.*/process.roles=controller/; s/^((advertised\.)?listeners=)PLAINTEXT[^,]*,/\1/' \
+        server.properties >controller.properties
+    serve controller.properties &
+    controller=$!
+    while sleep 2; do
+        kill -0 $controller || fail "the controller exited before the surviving brokers were elected"
+        tool org.apache.kafka.tools.MetadataQuorumCommand --bootstrap-server "$BROKERS" describe --status || continue
+        # The sessions of the lost brokers expire after 9 s.
+        sleep 15
+        errors=$(tool org.apache.kafka.tools.LeaderElectionCommand --bootstrap-server "$BROKERS" \
+            --election-type unclean --all-topic-partitions 2>&1) && break
+        echo "$errors" >&2
+        # These partitions have no surviving replica.
+        [[ $errors != *EligibleLeadersNotAvailable* ]] || break
+    done
+    kill $controller
+    wait $controller || true
+}
+
+start() {
+    [[ ! ${QUORUM_LOST:-} ]] || elect-survivors
+    serve server.properties
 }
 
 # usage: settle BROKERS MODE

@@ -46,17 +46,22 @@ env:
   CLUSTER_ID: "{{generated.cluster-id}}"
   CONTROLLERS: "${{ voters }}"
   MEMBERS: '{{members "{index}@{host}:{port.controller}"}}'
+  BROKERS: '{{members "{host}:{port.client}"}}'
 
 init:
   - {name: configure, command: 'bash "$MESOS_SANDBOX/kafka.sh" configure'}
   - {name: format, once: volume, command: 'bash "$MESOS_SANDBOX/kafka.sh" format'}
 command: exec bash "$MESOS_SANDBOX/kafka.sh" start
 # A broker opens this port when it has caught up with the metadata log and the controller has unfenced it.
-readiness: {tcp: {port: client}}
+# That proves that it has joined the quorum, which the scheduler would not conclude from a `tcp` check.
+readiness: {command: 'bash -c ": </dev/tcp/$HOST/$PORT_CLIENT"'}
 kill_grace_seconds: 120
 members:
   gate: bash "$MESOS_SANDBOX/kafka.sh" gate {{instances}} ${{ "move" if rebalance else "wait" }}
   gate_timeout_seconds: 120
+{% if brokers > voters %}
+  voters: ${{ voters }}
+{% endif %}
 # Replicas may need long to catch up, and a rollback would not cancel their reassignment.
 update: {progress_deadline_seconds: 86400, on_failure: pause}
 {% if topics or (rebalance and brokers > 1) or revision > 1 %}
