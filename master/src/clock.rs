@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use proffer_master_core::Timestamp;
 use proffer_units::unix_time;
 
@@ -69,6 +70,25 @@ impl Clock {
             self.started_unix = self.started_unix.saturating_sub(step);
         }
         false
+    }
+}
+
+/// The [`Clock`] of the current or last leader, as this master knows it.
+#[derive(Debug, Default)]
+pub struct LeaderClock(Mutex<Option<(Instant, u64)>>);
+
+impl LeaderClock {
+    /// Records the leader's time, in milliseconds since the Unix epoch. An older leader does not report it.
+    pub fn set(&self, now_ms: Option<u64>) {
+        *self.0.lock() = now_ms.map(|now_ms| (Instant::now(), now_ms));
+    }
+
+    /// Returns the leader's time, or the local time if that is unknown.
+    pub fn now_ms(&self) -> u64 {
+        match *self.0.lock() {
+            Some((set_at, leader_ms)) => leader_ms.saturating_add(set_at.elapsed().as_millis() as u64),
+            None => unix_time::now().as_millis() as u64,
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use axum::Router;
@@ -44,6 +44,8 @@ use crate::work_directory::{
 
 /// The capacity of the queue of peer calls during formation.
 const PEER_CALL_QUEUE_LENGTH: usize = 64;
+/// The interval at which the master checks whether to log a stalled disk.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A running master.
 #[derive(Debug)]
@@ -55,6 +57,7 @@ pub struct Server {
     accepting: JoinHandle<()>,
     stop_accepting: watch::Sender<bool>,
     restart: watch::Sender<bool>,
+    audit: Audit,
 }
 
 /// The parts of a master before it belongs to a cluster.
@@ -91,7 +94,11 @@ impl Server {
         let advertise = config.advertise.clone().unwrap_or_else(|| advertised(address));
         check_bootstrap(&config.bootstrap, &advertise)?;
         let path = config.work_dir.clone();
-        let directory = blocking(move || WorkDirectory::open(&path)).await??;
+        let directory = blocking(move || {
+            let mut directory = WorkDirectory::open(&path)?;
+            directory.add_checksum().map(|()| directory)
+        })
+        .await??;
         let (stop_main_task, ended) = watch::channel(false);
         let (stop_accepting, accepting_ended) = watch::channel(false);
         let (routers, current) = watch::channel(Router::new());
@@ -111,7 +118,7 @@ impl Server {
         let startup = Startup {
             restart: restart.clone(),
             host_certificate,
-            audit,
+            audit: audit.clone(),
             config,
             address,
             advertise: advertise.clone(),
@@ -145,6 +152,7 @@ impl Server {
             accepting,
             stop_accepting,
             restart,
+            audit,
         })
     }
 
@@ -181,6 +189,7 @@ impl Server {
         let ended = self.failed().await;
         self.stop_accepting.send_replace(true);
         self.accepting.await.context("the listener panicked")?;
+        self.audit.flush().await;
         ended
     }
 }
@@ -500,6 +509,7 @@ impl Startup {
                 running.handle.clone(),
             ));
         }
+        tokio::spawn(log_disk_stalls(running.handle.clone()));
         let rotation = keys.map(|keys| Rotation::start(keys, advertise, running.handle.clone(), self.dial.clone()));
         let router = transport::router(
             running.handle.clone(),
@@ -608,6 +618,22 @@ async fn supervise(running: driver::Running, mut stopped: watch::Receiver<bool>)
     match result {
         Ok(result) => result.context("the master stopped on a fatal error"),
         Err(_) => anyhow::bail!("the master's event loop panicked"),
+    }
+}
+
+/// Logs the start and the end of each stall of the disk, until the master stops.
+async fn log_disk_stalls(handle: driver::Handle) {
+    let mut was_stalled = false;
+    while tokio::time::timeout(STALL_CHECK_INTERVAL, handle.stopped())
+        .await
+        .is_err()
+    {
+        let is_stalled = handle.log_progress().stalled_for().is_some();
+        match (std::mem::replace(&mut was_stalled, is_stalled), is_stalled) {
+            (false, true) => tracing::warn!("a write to the raft log hangs; check the disk of the work directory"),
+            (true, false) => tracing::info!("the raft log accepts writes again"),
+            _ => {}
+        }
     }
 }
 

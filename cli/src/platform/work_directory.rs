@@ -23,7 +23,14 @@ pub(crate) fn back_up(directory: &Path) -> Result<Vec<u8>, Failure> {
         let text = format!("{} is not the work directory of a master", directory.display());
         return Err(Failure::not_found(text));
     }
-    backup::from_work_directory(directory, version::full()).map_err(failed)
+    let bytes = backup::from_work_directory(directory, version::full()).map_err(failed)?;
+    if let Some(reason) = proffer_master::work_directory::refusal(directory) {
+        eprintln!(
+            "warning: this backup lacks acknowledged changes, so prefer the work directory of another master. This \
+             master refused to start, because {reason}"
+        );
+    }
+    Ok(bytes)
 }
 
 /// Creates a work directory from the backup at `path`, and returns the result of `describe` for that backup.

@@ -1,16 +1,17 @@
-//! Tracks the time since each member's last message.
+//! Tracks the time since each member's last reply. A request does not count: a member that receives nothing
+//! still sends vote requests.
 //!
 //! Time is counted in ticks, so a pause of this member does not count against the others. Raft's `recent_active` is
 //! unsuitable, because every quorum check clears it.
 
 use std::collections::BTreeMap;
 
-/// Ticks since the last message, for each member that sent one within the timeout.
+/// Ticks since the last reply, for each member that sent one within the timeout.
 #[derive(Debug, Default)]
 pub(crate) struct LastContact(BTreeMap<u64, usize>);
 
 impl LastContact {
-    pub(crate) fn record_message(&mut self, id: u64) {
+    pub(crate) fn record_reply(&mut self, id: u64) {
         self.0.insert(id, 0);
     }
 
@@ -21,7 +22,7 @@ impl LastContact {
         });
     }
 
-    /// Returns the ticks since a member's last message, or `None` after the timeout.
+    /// Returns the ticks since a member's last reply, or `None` after the timeout.
     pub(crate) fn silent_ticks(&self, id: u64) -> Option<usize> {
         self.0.get(&id).copied()
     }

@@ -19,7 +19,9 @@
 //! - Nothing waits for a write that needs no sync.
 
 mod config;
+mod data_loss;
 mod election_timeout;
+mod lag;
 mod last_contact;
 mod logger;
 mod member;
@@ -36,6 +38,7 @@ mod wire;
 #[cfg(feature = "planted-bugs")]
 pub use config::PlantedBug;
 pub use config::Settings;
+pub use data_loss::DataLoss;
 pub use member::{Error, Member, Progress, Role, Start, Status};
 pub use membership::{GroupChange, GroupChangeError};
 pub use output::{Outcome, Write};

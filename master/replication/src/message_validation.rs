@@ -5,6 +5,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot};
 use raft::{Raft, StateRole};
 
+use crate::data_loss::DataLoss;
 use crate::memory_storage::MemoryStorage;
 use crate::wire::MessageError;
 
@@ -17,11 +18,8 @@ pub(crate) enum Verdict {
     Accepted,
     /// The message is valid, but this member has no use for it.
     Ignored,
-    /// This member has lost log entries: the sender knows of an acknowledged entry that the log now lacks.
-    Lost {
-        /// The index of the acknowledged entry.
-        known: u64,
-    },
+    /// The message reveals lost data.
+    Lost(DataLoss),
 }
 
 /// Validates a message against raft's current state.
@@ -40,7 +38,39 @@ pub(crate) fn validate(raft: &Raft<MemoryStorage>, message: &Message) -> Result<
         return Ok(Verdict::Accepted);
     }
     check_sender(raft, message)?;
-    check_against_log(raft, message)
+    match find_data_loss(raft, message) {
+        Some(loss) => Ok(Verdict::Lost(loss)),
+        None => check_against_log(raft, message),
+    }
+}
+
+/// Compares a message of the current or a later leader with what this member has stored.
+fn find_data_loss(raft: &Raft<MemoryStorage>, message: &Message) -> Option<DataLoss> {
+    let log = &raft.raft_log;
+    match message.get_msg_type() {
+        // A heartbeat's commit index is at most the index that this member has acknowledged in the leader's term.
+        MessageType::MsgHeartbeat if message.commit > log.last_index() => Some(DataLoss::LogTooShort {
+            last: log.last_index(),
+            known: message.commit,
+        }),
+        MessageType::MsgHeartbeat if message.commit > 0 && message.term > raft.term => Some(DataLoss::TermTooOld {
+            last: raft.term,
+            known: message.term,
+        }),
+        // A leader has every entry that was committed before its term.
+        MessageType::MsgAppend => {
+            let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+            let positions = [(message.index, message.log_term)].into_iter().chain(entries);
+            let mut committed = positions.take_while(|(index, _)| *index <= log.committed);
+            let conflicts = |(index, term): &(u64, u64)| match log.term(*index) {
+                Ok(own) if own != 0 => own != *term,
+                // The entry is compacted. Terms never fall within a log.
+                _ => log.term(log.committed).is_ok_and(|newest| *term > newest),
+            };
+            committed.find(conflicts).map(|(index, _)| DataLoss::Diverged { index })
+        }
+        _ => None,
+    }
 }
 
 fn check_kind(kind: MessageType) -> Result<(), MessageError> {
@@ -204,8 +234,6 @@ fn check_sender(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Mes
 fn check_against_log(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, MessageError> {
     let last = raft.raft_log.last_index();
     match message.get_msg_type() {
-        // This member acknowledged that entry earlier, and logs do not shrink.
-        MessageType::MsgHeartbeat if message.commit > last => Ok(Verdict::Lost { known: message.commit }),
         // A new member has no configuration yet, so it should not vote.
         MessageType::MsgRequestVote | MessageType::MsgRequestPreVote if raft.store().conf_state().voters.is_empty() => {
             Ok(Verdict::Ignored)

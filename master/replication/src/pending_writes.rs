@@ -27,6 +27,8 @@ pub(crate) struct PendingWrites {
     hard_state: HardState,
     /// The number of ticks since the commit index changed, while that change is not yet written.
     unwritten_commit_ticks: Option<u32>,
+    /// The ticks for which writes have been pending, and none has completed.
+    stalled_ticks: usize,
 }
 
 #[derive(Debug)]
@@ -97,6 +99,7 @@ impl PendingWrites {
 
     /// Advances one tick. Returns the write of a commit index that has waited long enough.
     pub(crate) fn tick(&mut self) -> Option<Write> {
+        self.stalled_ticks += usize::from(self.is_busy());
         let unwritten_commit_ticks = self.unwritten_commit_ticks.as_mut()?;
         *unwritten_commit_ticks += 1;
         if *unwritten_commit_ticks < 2 {
@@ -115,6 +118,9 @@ impl PendingWrites {
     pub(crate) fn written(&mut self, number: u64) -> Durable {
         let mut durable = Durable::default();
         let writes = self.waiting.partition_point(|write| write.number <= number);
+        if writes > 0 {
+            self.stalled_ticks = 0;
+        }
         durable.ready = self.waiting.drain(..writes).next_back().map(|write| write.ready);
         let held = self.held.partition_point(|(write, _)| *write <= number);
         durable.messages = self.held.drain(..held).flat_map(|(_, messages)| messages).collect();
@@ -159,6 +165,11 @@ impl PendingWrites {
     /// Returns true if a write is pending.
     pub(crate) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    /// Returns the ticks for which writes have been pending, and none has completed.
+    pub(crate) fn stalled_ticks(&self) -> usize {
+        self.stalled_ticks
     }
 
     /// Returns true if entries or a snapshot are pending.

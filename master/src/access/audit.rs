@@ -9,10 +9,8 @@
 //! reason for the rejection. A scoped token is a short-lived token that authorizes one caller on one agent; the
 //! protocol calls it a pass.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,11 +23,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
+use super::audit_file::AuditWriter;
 use crate::driver::AuditSink;
 use crate::driver::audit_events::{AuditEvent, Recorder};
 
-/// The size at which the file is rotated to `FILE.1`, replacing the previous one.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The length to which the `call` and `answer` fields are truncated.
 const TEXT_BYTES_MAX: usize = 1024;
 /// The `answer` field if the caller disconnected before the response.
@@ -43,21 +40,16 @@ pub struct RejectionReason(pub String);
 
 /// The audit log. Clones write to the same file.
 #[derive(Debug, Clone)]
-pub struct Audit(Arc<Mutex<State>>);
-
-#[derive(Debug)]
-struct State {
-    file: Option<AuditFile>,
-    /// Unauthenticated calls since the count was last logged.
-    unauthenticated_count: u64,
-    last_logged: Option<Instant>,
+pub struct Audit {
+    file: Option<Arc<AuditWriter>>,
+    unauthenticated: Arc<Mutex<UnauthenticatedCalls>>,
 }
 
-#[derive(Debug)]
-struct AuditFile {
-    path: PathBuf,
-    file: File,
-    length: u64,
+#[derive(Debug, Default)]
+struct UnauthenticatedCalls {
+    /// The calls since the count was last logged.
+    count: u64,
+    last_logged: Option<Instant>,
 }
 
 #[derive(Serialize)]
@@ -77,12 +69,17 @@ impl Audit {
     /// # Errors
     /// The file cannot be opened for writing.
     pub fn open(file: Option<&Path>) -> io::Result<Self> {
-        let state = State {
-            file: file.map(AuditFile::open).transpose()?,
-            unauthenticated_count: 0,
-            last_logged: None,
-        };
-        Ok(Self(Arc::new(Mutex::new(state))))
+        Ok(Self {
+            file: file.map(AuditWriter::open).transpose()?.map(Arc::new),
+            unauthenticated: Arc::default(),
+        })
+    }
+
+    /// Waits briefly until all lines are written.
+    pub async fn flush(&self) {
+        if let Some(file) = &self.file {
+            file.flush().await;
+        }
     }
 
     /// Awaits the response to a request and logs its audit event. `path` names a call that was denied before it was
@@ -111,15 +108,16 @@ impl Audit {
             (None, Some((true, reason))) if !caller.is_unknown() => {
                 self.write(caller.name(), request.address(), path, None, reason);
             }
-            (None, _) => {}
+            (None, _) => return response,
         }
+        self.flush().await;
         response
     }
 
     /// Returns the sink for audit events from the master's event loop (the driver), which have no client address. Task
     /// launches are logged only to an audit file.
     pub fn for_driver(&self) -> AuditSink {
-        let (audit, has_file) = (self.clone(), self.0.lock().file.is_some());
+        let (audit, has_file) = (self.clone(), self.file.is_some());
         AuditSink::new(has_file, move |name, action, answer| {
             audit.write(name, String::new(), &action.call, Some(&action.object), answer);
         })
@@ -127,15 +125,15 @@ impl Audit {
 
     /// Counts an unauthenticated call.
     pub fn count_unauthenticated(&self) {
-        let mut state = self.0.lock();
-        state.unauthenticated_count += 1;
+        let mut state = self.unauthenticated.lock();
+        state.count += 1;
         if state
             .last_logged
             .is_some_and(|last_logged| last_logged.elapsed() < UNAUTHENTICATED_LOG_INTERVAL)
         {
             return;
         }
-        let count = std::mem::take(&mut state.unauthenticated_count);
+        let count = std::mem::take(&mut state.count);
         state.last_logged = Some(Instant::now());
         drop(state);
         let answer = format!("{count} refused since the last such line");
@@ -155,14 +153,9 @@ impl Audit {
             answer,
         };
         let line = serde_json::to_string(&line).unwrap_or_default();
-        match &mut self.0.lock().file {
+        match &self.file {
             None => tracing::info!(target: "audit", "{line}"),
-            Some(audit_file) => {
-                if let Err(error) = audit_file.append(&line) {
-                    let path = audit_file.path.display();
-                    tracing::error!(%error, %path, line, "failed to write to the audit file");
-                }
-            }
+            Some(file) => file.append(line),
         }
     }
 }
@@ -223,33 +216,10 @@ fn rejection_of(response: &Response) -> Option<(bool, String)> {
     })
 }
 
-impl AuditFile {
-    fn open(path: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-        let length = file.metadata()?.len();
-        Ok(Self {
-            path: path.to_path_buf(),
-            file,
-            length,
-        })
-    }
-
-    fn append(&mut self, line: &str) -> io::Result<()> {
-        if self.length > 0 && self.length + line.len() as u64 >= FILE_BYTES_MAX {
-            let mut rotated = self.path.clone().into_os_string();
-            rotated.push(".1");
-            fs::rename(&self.path, rotated)?;
-            *self = Self::open(&self.path)?;
-        }
-        let line = format!("{line}\n");
-        self.file.write_all(line.as_bytes())?;
-        self.length += line.len() as u64;
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use axum::response::IntoResponse as _;
     use futures_util::FutureExt as _;
     use proffer_master_core::Answer;
@@ -389,6 +359,7 @@ mod tests {
             Some(_) => drop(watched.await),
             None => assert!(watched.now_or_never().is_none()),
         }
+        audit.flush().await;
         let text = fs::read_to_string(&path).unwrap();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
@@ -450,24 +421,13 @@ mod tests {
         assert!(!text.contains("secret") && !text.contains("\"ask\""), "{text}");
     }
 
-    #[test]
-    fn the_file_never_grows_beyond_its_limit() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("audit");
-        let mut audit_file = AuditFile::open(&path).unwrap();
-        audit_file.append("first").unwrap();
-        audit_file.length = FILE_BYTES_MAX - 3;
-        audit_file.append("second").unwrap();
-        assert_eq!(fs::read_to_string(&path).unwrap(), "second\n");
-        assert_eq!(fs::read_to_string(directory.path().join("audit.1")).unwrap(), "first\n");
-    }
-
-    #[test]
-    fn strangers_are_counted() {
+    #[tokio::test]
+    async fn strangers_are_counted() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
         let audit = Audit::open(Some(&path)).unwrap();
         (0..1000).for_each(|_| audit.count_unauthenticated());
+        audit.flush().await;
         assert_eq!(fs::read_to_string(&path).unwrap().lines().count(), 1);
     }
 }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use proffer_http::metrics::Histogram;
 use proffer_master_core::metrics::PendingMetrics;
@@ -15,11 +16,13 @@ use proffer_proto::internal::{link, raft, registry};
 use proffer_proto::{access, masters, state, v1};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
+use super::cut_off::CallerActivity;
 use super::join_tokens::SpendError;
 use super::queue_delay::QueueDelay;
 use super::queues::{self, Queue, Stopped};
 use super::subscriber::Subscriber;
 use super::{MasterMetrics, audit_events};
+use crate::clock::LeaderClock;
 use crate::encoded_event::EncodedEvent;
 use crate::log::{Position, Totals, WriteProgress};
 use crate::reply_queue::Ticket;
@@ -283,6 +286,8 @@ pub struct Handle {
     pub(super) latest: watch::Receiver<EventCursor>,
     pub(super) access: watch::Receiver<Arc<Access>>,
     pub(super) written: Arc<WriteProgress>,
+    pub(super) callers: Arc<CallerActivity>,
+    pub(super) leader_clock: Arc<LeaderClock>,
     pub(super) next_id: Arc<AtomicU64>,
 }
 
@@ -355,6 +360,21 @@ impl Handle {
     /// Returns the log's write latencies since startup.
     pub fn write_times(&self) -> &Histogram {
         self.written.latencies()
+    }
+
+    /// Returns the progress of the log's writer.
+    pub fn log_progress(&self) -> &WriteProgress {
+        &self.written
+    }
+
+    /// Returns the record of this master's contacts with agents and clients.
+    pub fn callers(&self) -> &Arc<CallerActivity> {
+        &self.callers
+    }
+
+    /// Returns the Unix time by the leader's clock, which agents use to check the expiry of scoped tokens.
+    pub fn leader_time(&self) -> Duration {
+        Duration::from_millis(self.leader_clock.now_ms())
     }
 
     /// Returns the number of queued requests.

@@ -6,7 +6,7 @@
 use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;
 
-use super::{Driver, Stream};
+use super::{Driver, MemberHealth, Stream};
 
 #[derive(Debug, Clone)]
 pub struct MasterMetrics<C = Cluster> {
@@ -14,6 +14,8 @@ pub struct MasterMetrics<C = Cluster> {
     pub cluster: Option<C>,
     /// The group of masters.
     pub masters: MastersList,
+    /// The masters that lag or whose disk hangs, on the leader only.
+    pub unhealthy: Vec<MemberHealth>,
     /// The lengths of the outbound queues.
     pub waiting: QueueLengths,
 }
@@ -35,6 +37,7 @@ impl MasterMetrics<PendingMetrics> {
         MasterMetrics {
             cluster: self.cluster.map(PendingMetrics::count),
             masters: self.masters,
+            unhealthy: self.unhealthy,
             waiting: self.waiting,
         }
     }
@@ -56,6 +59,7 @@ impl Driver {
         MasterMetrics {
             cluster: self.master.metrics(self.clock.now()),
             masters: self.masters_list(),
+            unhealthy: self.unhealthy_members(),
             waiting,
         }
     }

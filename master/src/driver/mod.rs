@@ -8,9 +8,11 @@
 pub mod audit_events;
 mod backpressure;
 mod coalescing;
+mod cut_off;
 mod effects;
 mod group;
 mod handle;
+mod health;
 mod join_tokens;
 mod launch_audit;
 pub(crate) mod log_entry;
@@ -21,6 +23,7 @@ mod queue_delay;
 mod queues;
 mod raft_outcomes;
 mod raft_ticks;
+mod refusal;
 mod registry_writer;
 mod requests;
 mod run;
@@ -33,6 +36,7 @@ mod subscriber;
 mod tests;
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -45,11 +49,15 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use backpressure::DrainedStreams;
+pub use cut_off::CallerActivity;
+use cut_off::CutOffDetector;
 use group::Group;
 pub use handle::{
     ClosedStream, EventCursor, Handle, MastersCall, MastersError, QUEUED_PER_AGENT_MAX, RegistryBackup, Request,
 };
 use handle::{Reply, ViewReply};
+pub use health::MemberHealth;
+use health::StalledDisks;
 use join_tokens::PendingSpends;
 pub use join_tokens::SpendError;
 pub use launch_audit::AuditSink;
@@ -67,7 +75,7 @@ pub use subscriber::Subscriber;
 
 use crate::clock::Clock;
 use crate::encoded_event::EncodedEvent;
-use crate::log::{ADVICE, WriteError, Writer};
+use crate::log::{WriteError, Writer};
 use crate::peers::{Dial, LocalMember, Peers};
 use crate::reply_queue::{Flusher, Ticket};
 use crate::stream_queue::Outbox;
@@ -108,14 +116,9 @@ pub enum Error {
         /// The highest level that this master supports.
         supported: u32,
     },
-    /// The log has lost acknowledged entries.
-    #[error("the raft log has lost entries: it ends at entry {last}, but previously reached entry {known}. {ADVICE}")]
-    LogTooShort {
-        /// The last entry.
-        last: u64,
-        /// The last entry that was applied or acknowledged.
-        known: u64,
-    },
+    /// This master or its group has lost acknowledged entries.
+    #[error("{reason}. {advice}")]
+    Refused { reason: String, advice: String },
     /// This master was removed from the group.
     #[error(
         "this master (member {member}) was removed from the group; delete its work directory to rejoin as a \
@@ -125,15 +128,6 @@ pub enum Error {
     /// A thread could not be spawned.
     #[error("failed to start the threads of the master's event loop")]
     Thread(#[source] std::io::Error),
-}
-
-impl From<proffer_replication::Error> for Error {
-    fn from(error: proffer_replication::Error) -> Self {
-        match error {
-            proffer_replication::Error::LogTooShort { last, known } => Self::LogTooShort { last, known },
-            error => Self::Replication(error),
-        }
-    }
 }
 
 /// The driver's own settings.
@@ -220,6 +214,9 @@ struct Driver {
     snapshots: SnapshotPolicy,
     ticks: Ticks,
     overload: OverloadDetector,
+    stalled_disks: StalledDisks,
+    callers: Arc<CallerActivity>,
+    cut_off: CutOffDetector,
     /// None without a transport.
     prober: Option<Prober>,
     /// Changes up to this index were restored, and are not applied again.
@@ -252,6 +249,7 @@ struct Driver {
     lagging_streams: HashSet<StreamId>,
     /// Set during shutdown.
     stopping: Option<Stopping>,
+    work_directory: PathBuf,
     /// The work directory's lock, dropped last.
     _lock: std::fs::File,
 }

@@ -41,6 +41,7 @@ impl Driver {
                 self.step(Input::BecameLeader { incarnation });
                 self.publish_leader();
                 self.record_election();
+                self.cut_off.elected(tokio::time::Instant::now());
                 self.reconcile_members();
             }
             Outcome::LostLeadership => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The interval between ticks. The election timeout is 10 to 20 ticks.
-const PERIOD: Duration = Duration::from_millis(50);
+pub(super) const PERIOD: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct Ticks {

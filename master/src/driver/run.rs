@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::queues::Receiver;
 use super::slow_steps::{self, StepTimer};
-use super::{Driver, Error, EventCursor, Request, Stopping};
+use super::{Driver, Error, EventCursor, Request, Stopping, refusal};
 use crate::fatal;
 use crate::peers::Event;
 
@@ -154,6 +154,7 @@ impl Driver {
         if self.overload.allows_tick() && crate::faults::RAFT_TICK.reach().is_ok() {
             self.member.tick();
             self.tick_group();
+            self.tick_health();
         } else {
             self.member.send_heartbeat();
         }
@@ -161,7 +162,11 @@ impl Driver {
 
     /// Adjusts the clock towards wall-clock time.
     fn sync_clock(&mut self) {
-        if !self.clock.sync() {
+        let has_jumped = self.clock.sync();
+        if self.leader == Some(self.me.member) {
+            self.peers.leader_clock().set(Some(self.clock.now().0));
+        }
+        if !has_jumped {
             return;
         }
         self.wake_at = None;
@@ -177,7 +182,8 @@ impl Driver {
             self.step_batch();
             self.propose();
             let mut outcomes = std::mem::take(&mut self.outcomes);
-            self.member.drive(&mut outcomes)?;
+            let driven = self.member.drive(&mut outcomes);
+            driven.map_err(|error| refusal::on_raft_error(&self.work_directory, &self.me, error))?;
             let is_idle = outcomes.is_empty();
             for outcome in outcomes.drain(..) {
                 self.handle_raft_outcome(outcome)?;

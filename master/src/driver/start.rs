@@ -9,7 +9,9 @@ use proffer_replication::{Member, Start};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::backpressure::DrainedStreams;
+use super::cut_off::CutOffDetector;
 use super::handle::PEER_EVENTS_LENGTH;
+use super::health::StalledDisks;
 use super::join_tokens::PendingSpends;
 use super::launch_audit::LaunchAudit;
 use super::overload::OverloadDetector;
@@ -19,7 +21,7 @@ use super::raft_ticks::Ticks;
 use super::run::Inbox;
 use super::secret_audit::SecretWrites;
 use super::snapshots::SnapshotPolicy;
-use super::{Driver, Error, EventCursor, Group, Handle, Publishers, RegistryWriter, Settings, log_entry};
+use super::{Driver, Error, EventCursor, Group, Handle, Publishers, RegistryWriter, Settings, log_entry, refusal};
 use crate::applied::AppliedRegistry;
 use crate::clock::Clock;
 use crate::log::Writer;
@@ -65,6 +67,7 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
     let mut driver = Driver::new(storage, core, settings, me, peers, publishers)?;
     driver.prober = prober;
     let written = driver.writer.progress().clone();
+    let (callers, leader_clock) = (driver.callers.clone(), driver.peers.leader_clock().clone());
     let inbox = Inbox {
         requests: request_receiver,
         peers: peer_event_receiver,
@@ -89,6 +92,8 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
             latest: latest_receiver,
             access: access_receiver,
             written,
+            callers,
+            leader_clock,
             next_id: Arc::default(),
         },
         incoming,
@@ -111,12 +116,13 @@ impl Driver {
         peers: Peers,
         publishers: Publishers,
     ) -> Result<Self, Error> {
+        if let Some(reason) = storage.identity.refusal {
+            return Err(refusal::refused(&me, reason));
+        }
         let mut master = Master::new(core);
         let snapshot_index = storage.recovered.snapshot.index;
-        let last = snapshot_index + storage.recovered.entries.len() as u64;
         let from_snapshot = || log_entry::decode_registry(storage.snapshot.data.clone());
         let (applied, registry, restored) = match AppliedRegistry::open(&storage.registry) {
-            Ok((_, _, index)) if index > last => return Err(Error::LogTooShort { last, known: index }),
             Ok((applied, registry, index)) if index >= snapshot_index => (Some(applied), registry, index),
             Ok((_, _, index)) => {
                 tracing::info!(
@@ -140,7 +146,8 @@ impl Driver {
             committed: restored,
         };
         let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
-        let member = Member::start(start, proffer_replication::Settings::new(me.member, seed))?;
+        let member = Member::start(start, proffer_replication::Settings::new(me.member, seed))
+            .map_err(|error| refusal::on_raft_error(&storage.path, &me, error))?;
         let notify = Arc::new(Notify::new());
         let newest = storage.recovered.snapshot;
         let writer =
@@ -173,6 +180,9 @@ impl Driver {
             snapshots,
             ticks: Ticks::start(),
             overload: OverloadDetector::for_current_runtime(),
+            stalled_disks: StalledDisks::default(),
+            callers: Arc::default(),
+            cut_off: CutOffDetector::new(tokio::time::Instant::now()),
             prober: None,
             restored_index: restored,
             clock: Clock::start(),
@@ -193,6 +203,7 @@ impl Driver {
             lagging_streams: HashSet::new(),
             notify,
             stopping: None,
+            work_directory: storage.path,
             _lock: storage.lock,
         })
     }

@@ -85,7 +85,9 @@ pub enum Error {
     Failed,
 }
 
-/// The recovery instructions for a corrupt log.
-pub const ADVICE: &str = "This master will not start, because acknowledged changes may be lost. Restore its work directory from a \
- backup. In a group of several masters, you can instead delete the work directory and rejoin as a new member. \
- As a last resort, start with an empty work directory; agents and frameworks must then register again";
+/// The recovery instructions for a work directory that has lost data.
+pub const ADVICE: &str = "This master will not start, because acknowledged changes may be lost. Never start it from a \
+ copy of its work directory. If the other masters can elect a leader, rejoin as a new member: start with --join and a \
+ work directory that has only cluster.key, then run `proffer masters add ADDRESS --replaces OLD_ID`. Otherwise \
+ restore the cluster with `proffer masters restore FILE --work-dir DIRECTORY`, into an empty directory. FILE is a \
+ backup; `proffer masters backup --work-dir DIRECTORY FILE` makes one from the stopped master with the newest data";

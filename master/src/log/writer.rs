@@ -31,6 +31,9 @@ const GROUP_COMMIT_BYTES_MAX: usize = 8 << 20;
 /// How long a write that needs no sync is deferred.
 const DEFER_MAX: Duration = Duration::from_millis(100);
 
+/// A disk counts as stalled once a write has been pending for this long.
+const STALL_THRESHOLD: Duration = Duration::from_secs(3);
+
 /// The buckets of the write latency histogram, in seconds: from fast storage to disks slow enough to cause elections.
 const LATENCY_BUCKETS: [f64; 12] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0,
@@ -65,6 +68,8 @@ pub struct WriteProgress {
     entries: AtomicU64,
     bytes: AtomicU64,
     times: Histogram,
+    /// When the thread began its current disk operations. `None` while it waits for jobs.
+    busy_since: Mutex<Option<Instant>>,
     failure: Mutex<Option<WriteError>>,
     /// Notified on every change.
     notify: Arc<Notify>,
@@ -87,6 +92,16 @@ impl WriteProgress {
             entries: self.entries.load(Ordering::Relaxed),
             bytes: self.bytes.load(Ordering::Relaxed),
         }
+    }
+
+    /// Returns for how long the current write has been pending, or zero if there is none.
+    pub fn pending_for(&self) -> Duration {
+        self.busy_since.lock().map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    /// Returns for how long the current write has been pending, if the disk counts as stalled.
+    pub fn stalled_for(&self) -> Option<Duration> {
+        Some(self.pending_for()).filter(|pending| *pending >= STALL_THRESHOLD)
     }
 
     /// Returns the histogram of write latencies, including the sync.
@@ -144,6 +159,7 @@ impl Writer {
             entries: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             times: Histogram::new(&LATENCY_BUCKETS),
+            busy_since: Mutex::default(),
             failure: Mutex::default(),
             notify,
         });
@@ -248,7 +264,9 @@ struct Worker {
 impl Worker {
     fn run(&mut self) -> Result<(), WriteError> {
         loop {
+            *self.written.busy_since.lock() = None;
             let mut next = self.receive();
+            *self.written.busy_since.lock() = Some(Instant::now());
             let mut due = next.is_none();
             let mut stop = false;
             while let Some(job) = next {

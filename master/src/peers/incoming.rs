@@ -104,6 +104,9 @@ impl Incoming {
                 });
                 last_sender = Some(sender);
             }
+            if !envelope.messages.is_empty() && *self.shared.leader.borrow() == Some(envelope.from) {
+                self.shared.leader_clock.set(envelope.sent_ms);
+            }
             for bytes in &envelope.messages {
                 let message = match self.decode(bytes, envelope.from) {
                     Ok(message) if message.get_msg_type() != MessageType::MsgSnapshot => message,
@@ -270,7 +273,7 @@ fn envelope_of(head: &SnapshotHead) -> Envelope {
         from: head.from,
         to: head.to,
         from_address: head.from_address.clone(),
-        messages: Vec::new(),
+        ..Envelope::default()
     }
 }
 

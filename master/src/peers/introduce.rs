@@ -1,5 +1,5 @@
 //! Handshakes: messages in which a master reports its id, address and version to the leader, which records them in
-//! the registry.
+//! the registry. They also carry a follower's [`Report`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,16 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 const BACKOFF_FACTOR: f64 = 1.5;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// The minimum interval between the handshakes that a changing report causes.
+const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(250);
+
+/// The state of a follower that raft messages do not show. Each change causes a handshake.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Report {
+    pub(super) disk_stalled_seconds: Option<u64>,
+    /// The number of callers that were redirected to a leader since startup.
+    pub(super) redirects: u64,
+}
 
 impl LocalMember {
     /// Returns this master's handshake.
@@ -59,7 +69,7 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member);
         loop {
             for address in &addresses {
-                match send_handshake(&shared, address).await {
+                match send_handshake(&shared, address, shared.me.handshake(None)).await {
                     Ok(peer) if peer.member != shared.me.member => {
                         shared.address_book.record_address(peer.member, address);
                     }
@@ -81,9 +91,22 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
 /// Repeats the handshake, because a re-elected leader has forgotten uncommitted handshakes.
 async fn handshake_repeatedly(shared: &Shared, id: u64) {
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, BACKOFF_FACTOR, shared.me.member ^ id);
+    let mut reports = shared.report.subscribe();
+    let mut reported_redirects = reports.borrow().redirects;
     loop {
-        let wait = match handshake_with_leader(shared, id).await {
-            Ok(()) => REPEAT_INTERVAL,
+        let report = *reports.borrow_and_update();
+        let handshake = Handshake {
+            disk_stalled_ms: report.disk_stalled_seconds.map(|seconds| seconds * 1000),
+            has_redirected: Some(std::mem::replace(&mut reported_redirects, report.redirects) != report.redirects),
+            ..shared.me.handshake(None)
+        };
+        let wait = match handshake_with_leader(shared, id, handshake).await {
+            Ok(()) => {
+                let earliest = tokio::time::Instant::now() + REPORT_INTERVAL_MIN;
+                // After the timeout, the same report is repeated.
+                let _ = tokio::time::timeout(REPEAT_INTERVAL, reports.changed()).await;
+                earliest.saturating_duration_since(tokio::time::Instant::now())
+            }
             Err(reason) => {
                 tracing::debug!(member = id, reason, "handshake with the leader failed");
                 backoff.next_delay()
@@ -93,12 +116,12 @@ async fn handshake_repeatedly(shared: &Shared, id: u64) {
     }
 }
 
-async fn handshake_with_leader(shared: &Shared, id: u64) -> Result<(), String> {
+async fn handshake_with_leader(shared: &Shared, id: u64, handshake: Handshake) -> Result<(), String> {
     let address = shared
         .address_book
         .address(id)
         .ok_or("the leader's address is not known yet")?;
-    let peer = send_handshake(shared, &address).await?;
+    let peer = send_handshake(shared, &address, handshake).await?;
     if peer.member != id {
         return Err(format!(
             "member {} responded at the leader's address, but is not the expected leader",
@@ -113,9 +136,9 @@ async fn handshake_with_leader(shared: &Shared, id: u64) -> Result<(), String> {
 }
 
 /// Sends a handshake, and returns the peer's handshake.
-async fn send_handshake(shared: &Shared, address: &str) -> Result<Handshake, String> {
+async fn send_handshake(shared: &Shared, address: &str, handshake: Handshake) -> Result<Handshake, String> {
     let mut client = shared.dial.connect(address).await?;
-    let call = client.introduce(shared.me.handshake(None));
+    let call = client.introduce(handshake);
     let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
     let response = response.map_err(|_| "the handshake timed out")?;
     let response = response.map_err(|status| dial::reason_of(&status))?.into_inner();

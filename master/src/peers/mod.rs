@@ -27,7 +27,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use addresses::AddressBook;
+use introduce::Report;
 use send_queue::{Queue, QueueLimits};
+
+use crate::clock::LeaderClock;
 
 pub use dial::Dial;
 pub(crate) use dial::reason_of;
@@ -89,6 +92,8 @@ struct Shared {
     address_book: AddressBook,
     events: mpsc::Sender<Event>,
     leader: watch::Sender<Option<u64>>,
+    leader_clock: Arc<LeaderClock>,
+    report: watch::Sender<Report>,
     /// The last leader whose incoming stream closed.
     closed_leader: watch::Sender<u64>,
     snapshot_timeouts: SnapshotTimeouts,
@@ -169,6 +174,8 @@ impl Peers {
             address_book: AddressBook::default(),
             events,
             leader: watch::Sender::new(None),
+            leader_clock: Arc::default(),
+            report: watch::Sender::default(),
             closed_leader: watch::Sender::default(),
             snapshot_timeouts,
             snapshot_bytes_max: SNAPSHOT_BYTES_MAX,
@@ -218,6 +225,23 @@ impl Peers {
     /// Sets the known leader, to which this master introduces itself. Call it at startup and on each change.
     pub fn leader(&self, leader: Option<u64>) {
         self.shared.leader.send_replace(leader);
+    }
+
+    /// Returns the leader's clock. The leader sets it itself, and its messages set it on the other masters.
+    pub fn leader_clock(&self) -> &Arc<LeaderClock> {
+        &self.shared.leader_clock
+    }
+
+    /// Sets what this master reports to the leader: for how long its disk has been stalled, and how many callers it has
+    /// redirected since startup.
+    pub fn report(&self, disk_stalled_for: Option<Duration>, redirects: u64) {
+        let report = Report {
+            disk_stalled_seconds: disk_stalled_for.map(|duration| duration.as_secs()),
+            redirects,
+        };
+        self.shared
+            .report
+            .send_if_modified(|current| std::mem::replace(current, report) != report);
     }
 
     /// Queues a message for its recipient, or drops it. Never blocks.

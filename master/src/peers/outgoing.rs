@@ -18,6 +18,7 @@ use super::PROTOCOL;
 use super::dial::{self, ConnectError};
 use super::send_queue::Queue;
 use super::{Event, Shared};
+use crate::clock::LeaderClock;
 
 /// The approximate size limit of an envelope.
 const ENVELOPE_BYTES: usize = 512 << 10;
@@ -97,8 +98,9 @@ impl Outgoing {
                 from: self.shared.me.member,
                 to: self.id,
                 from_address: self.shared.me.address.clone(),
-                messages: Vec::new(),
+                ..Envelope::default()
             },
+            leader_clock: self.shared.leader_clock.clone(),
             queue: self.queue.clone(),
             is_header_sent: false,
         };
@@ -174,6 +176,7 @@ fn disconnect_reason(response: Result<Option<String>, Status>) -> Disconnect {
 /// A stream that packs queued messages into envelopes on demand.
 struct Envelopes {
     head: Envelope,
+    leader_clock: Arc<LeaderClock>,
     queue: Arc<Queue>,
     is_header_sent: bool,
 }
@@ -189,6 +192,7 @@ impl Stream for Envelopes {
         self.queue.poll_take(context, ENVELOPE_BYTES).map(|messages| {
             Some(Envelope {
                 messages: messages.iter().map(proffer_replication::encode).collect(),
+                sent_ms: Some(self.leader_clock.now_ms()),
                 ..self.head.clone()
             })
         })

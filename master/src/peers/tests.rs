@@ -104,6 +104,8 @@ impl Making {
             address_book: AddressBook::default(),
             events: sender,
             leader: watch::Sender::new(None),
+            leader_clock: Default::default(),
+            report: watch::Sender::default(),
             closed_leader: watch::Sender::default(),
             snapshot_timeouts: SnapshotTimeouts {
                 piece: self.snapshot_timeouts,
@@ -242,6 +244,7 @@ async fn follower_after_closed_stream(address: SocketAddr) -> Place {
         to: 2,
         from_address: address.to_string(),
         messages: vec![proffer_replication::encode(&message(1, 2, 7))],
+        sent_ms: None,
     };
     let stream = tokio_stream::iter([Ok(envelope), Err(Status::unknown("connection reset"))]);
     follower.peers.incoming().deliver(stream).await.unwrap_err();
@@ -312,6 +315,30 @@ async fn a_master_introduces_itself_to_each_leader() {
     }
 }
 
+#[tokio::test]
+async fn a_follower_keeps_the_time_of_the_leader_and_of_no_other_master() {
+    const HOUR_MS: u64 = 3_600_000;
+    let (one, two, mut three) = (
+        member(1).start().await,
+        member(2).start().await,
+        member(3).start().await,
+    );
+    three.peers.leader(Some(1));
+    let local_ms = three.peers.leader_clock().now_ms();
+    for (sender, id, hours) in [(&one, 1, 6), (&two, 2, 12)] {
+        sender.know(&[(3, &three.address)]);
+        sender.peers.leader_clock().set(Some(local_ms + hours * HOUR_MS));
+        sender.peers.send(message(id, 3, 1));
+        three.message().await;
+    }
+    // Agents keep that time during an election too.
+    three.peers.leader(None);
+    assert_eq!((three.peers.leader_clock().now_ms() - local_ms) / HOUR_MS, 6);
+    for place in [one, two, three] {
+        place.stop().await;
+    }
+}
+
 /// Returns the error with which a master rejects a modified envelope.
 async fn refusal(place: &Place, change: impl FnOnce(&mut Envelope)) -> String {
     let mut envelope = Envelope {
@@ -321,6 +348,7 @@ async fn refusal(place: &Place, change: impl FnOnce(&mut Envelope)) -> String {
         to: 2,
         from_address: "127.0.0.1:1".to_owned(),
         messages: vec![proffer_replication::encode(&message(1, 2, 1))],
+        sent_ms: None,
     };
     change(&mut envelope);
     let mut client = Dial::default().connect(&place.address).await.unwrap();
@@ -482,6 +510,7 @@ async fn every_snapshot_that_cannot_be_sent_is_told() {
         to: 4,
         from_address: one.address.clone(),
         messages: vec![proffer_replication::encode(&message(1, 4, 1))],
+        sent_ms: None,
     };
     client.deliver(tokio_stream::iter([fills])).await.unwrap();
     one.peers.send(snapshot(4, 10));

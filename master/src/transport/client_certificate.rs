@@ -61,8 +61,8 @@ fn check_service(machine: &Machine, path: &str) -> Result<(), &'static str> {
 fn check_membership(machine: &Machine, handle: &Handle) -> Result<(), &'static str> {
     match machine {
         Machine::Agent { credential } if handle.access().is_revoked(credential) => Err(
-            "this machine's certificate was revoked; it can join as a new agent with an empty work directory \
-             and a new token",
+            "this machine's certificate was revoked; to join again with its persistent volumes, remove the file \
+             `certificate` from its work directory and give it a new token",
         ),
         _ => Ok(()),
     }

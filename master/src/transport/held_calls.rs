@@ -65,7 +65,7 @@ pub(super) async fn hold(State(held): State<HeldCalls>, request: Request, next: 
     next.run(request).await
 }
 
-fn needs_leader(path: &str) -> bool {
+pub(super) fn needs_leader(path: &str) -> bool {
     path.strip_prefix("/master").unwrap_or(path).starts_with("/api/v1") || is_held(path)
 }
 

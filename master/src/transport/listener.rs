@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 use tower::Service as _;
 
+use super::caller_activity::{CallerMark, ObservedStream};
 use super::client_certificate::Peer;
 use super::error_responses;
 use super::http::ConnectionCloser;
@@ -193,9 +194,15 @@ async fn serve_http<S>(
     let ListenerConfig { routers, hosts, .. } = config;
     let closer = ConnectionCloser::default();
     let handler_closer = closer.clone();
+    let mark = CallerMark::default();
+    let stream = ObservedStream {
+        stream,
+        mark: mark.clone(),
+    };
     let handler = move |mut request: Request| {
         request.extensions_mut().insert(peer.clone());
         request.extensions_mut().insert(handler_closer.clone());
+        request.extensions_mut().insert(mark.clone());
         let rejection = guard::check(&request, &hosts).err();
         let router = routers.borrow().clone();
         async move {

@@ -9,6 +9,7 @@ mod agent_tokens;
 mod authentication;
 mod backups;
 mod batched_calls;
+mod caller_activity;
 mod client_certificate;
 mod cluster_id;
 mod encoded_stream;
@@ -212,6 +213,10 @@ pub fn router(
         .layer(axum::middleware::from_fn_with_state(
             held_calls::HeldCalls::start(handle.watch_leader()),
             held_calls::hold,
+        ))
+        .layer(axum::middleware::from_fn_with_state(
+            handle.clone(),
+            caller_activity::record,
         ))
         .layer(axum::middleware::from_fn_with_state(
             Some(handle),

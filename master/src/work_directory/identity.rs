@@ -1,10 +1,15 @@
 //! The `identity` file: a master's raft member id, and its cluster once it belongs to one.
 //!
 //! The file is JSON, and `FORMAT` is its current version. Format 1 supports only a single master, whose member id is 1.
+//! The file of a refused master has `FORMAT_REFUSED`, so that releases that do not know the field `refusal` do not start
+//! either.
+//!
+//! The last field, `checksum`, is the CRC-32C of all bytes before its line. Older releases ignore it, and omit it.
 //!
 //! The JSON field `way` records how a master without a cluster bootstraps. A pin is the fingerprint by which clients
 //! recognize a cluster key.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -17,6 +22,9 @@ use serde::{Deserialize, Serialize};
 use super::{Error, io_error};
 
 const FORMAT: u32 = 2;
+const FORMAT_REFUSED: u32 = 3;
+/// The text between the checked bytes and the checksum.
+const CHECKSUM_PREFIX: &str = ",\n  \"checksum\": ";
 
 /// The membership recorded in a work directory.
 #[derive(Debug, Clone, PartialEq)]
@@ -58,6 +66,8 @@ pub struct Identity {
     pub founders: Vec<Member>,
     /// The pin of `cluster.key`, once the master has used one. From then on its agents require that key.
     pub pin: Option<Pin>,
+    /// The evidence of lost data for which this master never starts again.
+    pub refusal: Option<String>,
 }
 
 /// The file's JSON format.
@@ -75,6 +85,11 @@ struct Record {
     founders: Vec<Founder>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pin: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    refusal: Option<String>,
+    /// The checksum, and the fields of newer releases.
+    #[serde(flatten, skip_serializing)]
+    others: BTreeMap<String, serde::de::IgnoredAny>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -93,8 +108,8 @@ pub(super) fn generate_member_id() -> u64 {
 /// Reads the identity file, if it exists.
 pub(super) fn read(directory: &Path) -> Result<Option<Membership>, Error> {
     let path = directory.join("identity");
-    let text = match fs::read(&path) {
-        Ok(text) => text,
+    let bytes = match fs::read(&path) {
+        Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", &path)(error)),
     };
@@ -108,12 +123,21 @@ pub(super) fn read(directory: &Path) -> Result<Option<Membership>, Error> {
             crate::log::ADVICE
         ))
     };
-    let record: Record = serde_json::from_slice(&text).map_err(|error| corrupt(error.to_string()))?;
-    if !(1..=FORMAT).contains(&record.format) {
+    let text = String::from_utf8(bytes).map_err(|error| corrupt(error.to_string()))?;
+    let checked = text.rsplit_once(CHECKSUM_PREFIX).map(|(checked, _)| checked);
+    if checked.is_some_and(|checked| with_checksum(checked) != text.trim_end()) {
+        return Err(corrupt("checksum mismatch".to_owned()));
+    }
+    let record: Record = serde_json::from_str(&text).map_err(|error| corrupt(error.to_string()))?;
+    if !(1..=FORMAT_REFUSED).contains(&record.format) {
         let format = record.format;
         return Err(invalid(format!(
-            "the `identity` file has format {format}, but this version supports only formats 1 to {FORMAT}"
+            "the `identity` file has format {format}, but this version supports only formats 1 to {FORMAT_REFUSED}"
         )));
+    }
+    // Damage to the checksum's name must not turn the check off.
+    if checked.is_none() && !record.others.is_empty() {
+        return Err(corrupt("it has an unknown field, and no checksum".to_owned()));
     }
     membership(record)
         .map(Some)
@@ -123,9 +147,20 @@ pub(super) fn read(directory: &Path) -> Result<Option<Membership>, Error> {
 /// Writes the identity file durably.
 pub(super) fn write(directory: &Path, membership: &Membership) -> Result<(), Error> {
     let path = directory.join("identity");
-    let text = serde_json::to_vec_pretty(&record(membership)).map_err(io::Error::other);
-    text.and_then(|text| write_private(&path, &text))
+    let text = serde_json::to_string_pretty(&record(membership)).map_err(io::Error::other);
+    text.and_then(|text| write_private(&path, with_checksum(text.strip_suffix("\n}").unwrap_or(&text))))
         .map_err(io_error("write", &path))
+}
+
+/// Returns true unless an older release wrote the file.
+pub(super) fn has_checksum(directory: &Path) -> bool {
+    fs::read_to_string(directory.join("identity")).is_ok_and(|text| text.contains(CHECKSUM_PREFIX))
+}
+
+/// Completes a JSON object that lacks its closing brace.
+fn with_checksum(checked: &str) -> String {
+    let checksum = crc32c::crc32c(checked.as_bytes());
+    format!("{checked}{CHECKSUM_PREFIX}\"{checksum:08x}\"\n}}")
 }
 
 fn membership(record: Record) -> Option<Membership> {
@@ -148,6 +183,7 @@ fn membership(record: Record) -> Option<Membership> {
             Some(pin) => Some(pin.parse().ok()?),
             None => None,
         },
+        refusal: record.refusal,
     }))
 }
 
@@ -160,7 +196,11 @@ fn record(membership: &Membership) -> Record {
             ..Record::default()
         },
         Membership::Formed(identity) => Record {
-            format: FORMAT,
+            format: if identity.refusal.is_some() {
+                FORMAT_REFUSED
+            } else {
+                FORMAT
+            },
             member: identity.member,
             way: None,
             cluster_id: Some(identity.cluster_id.clone()),
@@ -176,6 +216,8 @@ fn record(membership: &Membership) -> Record {
                 })
                 .collect(),
             pin: identity.pin.map(|pin| pin.to_string()),
+            refusal: identity.refusal.clone(),
+            others: BTreeMap::new(),
         },
     }
 }
@@ -208,8 +250,41 @@ mod tests {
                 version: "0".to_owned(),
             }],
             pin: Some(proffer_identity::Authority::generate().pin()),
+            refusal: None,
         });
         assert_eq!(reread(&formed), formed);
+    }
+
+    const FIXTURES: [&str; 2] = [
+        include_str!("../../../tests/fixtures/identity/with-checksum"),
+        include_str!("../../../tests/fixtures/identity/refused"),
+    ];
+
+    #[test]
+    fn the_fixtures_are_read_and_written_unchanged() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("identity");
+        // Older releases accept formats 1 and 2, and ignore unknown fields.
+        for (fixture, format, is_refused) in [(FIXTURES[0], 2, false), (FIXTURES[1], 3, true)] {
+            fs::write(&path, fixture).unwrap();
+            let membership = read(directory.path()).unwrap().unwrap();
+            assert!(matches!(&membership, Membership::Formed(identity) if identity.refusal.is_some() == is_refused));
+            write(directory.path(), &membership).unwrap();
+            assert_eq!(fs::read_to_string(&path).unwrap(), fixture);
+            assert_eq!(record(&membership).format, format);
+        }
+    }
+
+    #[test]
+    fn every_flipped_bit_is_found() {
+        let directory = tempfile::tempdir().unwrap();
+        for bit in 0..FIXTURES[0].len() * 8 {
+            let mut damaged = FIXTURES[0].as_bytes().to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            fs::write(directory.path().join("identity"), damaged).unwrap();
+            let error = read(directory.path()).expect_err("the file is damaged").to_string();
+            assert!(error.contains("is corrupt"), "bit {bit}: {error}");
+        }
     }
 
     #[test]
@@ -223,8 +298,8 @@ mod tests {
         assert_eq!((identity.member, identity.cluster_id.as_str()), (1, "c"));
         for (text, problem) in [
             (
-                r#"{"format":3,"member":1}"#,
-                "this version supports only formats 1 to 2",
+                r#"{"format":4,"member":1}"#,
+                "this version supports only formats 1 to 3",
             ),
             (r#"{"format":2,"member":1}"#, "a field is missing"),
             (r#"{"format":2,"#, "is corrupt"),

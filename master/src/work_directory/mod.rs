@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <work_dir>/lock                 held while a master runs
-//! <work_dir>/identity             JSON: the member id and the cluster
+//! <work_dir>/identity             JSON: the member id, the cluster, and a refusal to start
 //! <work_dir>/cluster.key          the key that all masters of the cluster share, unless a flag names another file
 //! <work_dir>/admin                the local administrator token
 //! <work_dir>/log/*.wal            the raft log
@@ -94,6 +94,8 @@ pub struct Storage {
     /// The snapshot that the log follows.
     pub snapshot: Snapshot,
     pub snapshots: Snapshots,
+    /// The path of the work directory.
+    pub path: PathBuf,
     /// The path of the registry cache.
     pub registry: PathBuf,
     pub lock: File,
@@ -121,6 +123,14 @@ impl WorkDirectory {
     /// Returns the recorded membership, or `None` for a new directory.
     pub fn membership(&self) -> Option<&Membership> {
         self.membership.as_ref()
+    }
+
+    /// Adds the checksum to an `identity` file that an older release wrote.
+    pub fn add_checksum(&mut self) -> Result<(), Error> {
+        match self.membership.clone() {
+            Some(membership) if !identity::has_checksum(&self.path) => self.write(membership),
+            _ => Ok(()),
+        }
     }
 
     /// Records the cluster key's pin. It is persisted once the master belongs to a cluster.
@@ -218,6 +228,7 @@ impl WorkDirectory {
             snapshot,
             snapshots,
             registry: self.path.join("registry"),
+            path: self.path,
             lock: self.lock,
         })
     }
@@ -249,6 +260,7 @@ impl WorkDirectory {
             member,
             founders: founders.to_vec(),
             pin: self.pin,
+            refusal: None,
         }))?;
         faults::BEGUN.pass();
         Ok(())
@@ -289,6 +301,26 @@ impl Storage {
             directory.initialize(&bootstrap(&[member], Vec::new()), &cluster_id, cluster, &[])?;
         }
         directory.into_storage()
+    }
+}
+
+/// Durably records that the master of this directory must never start again. The caller holds the directory's lock.
+///
+/// # Errors
+/// The file system failed.
+pub fn refuse(path: &Path, reason: &str) -> Result<(), Error> {
+    let Some(Membership::Formed(identity)) = identity::read(path)? else {
+        return Ok(());
+    };
+    let refusal = Some(reason.to_owned());
+    identity::write(path, &Membership::Formed(Identity { refusal, ..identity }))
+}
+
+/// Returns the reason for which the master of this directory never starts again, if there is one.
+pub fn refusal(path: &Path) -> Option<String> {
+    match identity::read(path) {
+        Ok(Some(Membership::Formed(identity))) => identity.refusal,
+        _ => None,
     }
 }
 

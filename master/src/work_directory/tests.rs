@@ -132,3 +132,17 @@ fn a_directory_that_an_earlier_release_left_open_becomes_private() {
         assert_eq!(path.metadata().unwrap().mode() & 0o077, 0, "{}", path.display());
     }
 }
+
+#[test]
+fn the_identity_of_an_older_release_gets_a_checksum() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("identity");
+    fs::write(
+        &path,
+        include_str!("../../../tests/fixtures/registry-level-4/work/identity"),
+    )
+    .unwrap();
+    open(directory.path()).add_checksum().unwrap();
+    let expected = include_str!("../../../tests/fixtures/identity/with-checksum");
+    assert_eq!(fs::read_to_string(&path).unwrap(), expected);
+}

@@ -190,6 +190,10 @@ async fn a_log_that_lost_its_end_is_refused() -> anyhow::Result<()> {
     std::fs::rename(&before, &log)?;
     let refusal = format!("{:#}", master(directory.path()).await.unwrap_err());
     anyhow::ensure!(refusal.contains("the raft log has lost entries"), "{refusal}");
+    // Only the registry cache has revealed the loss, and an operator may delete it.
+    std::fs::remove_dir_all(directory.path().join("registry"))?;
+    let refusal = format!("{:#}", master(directory.path()).await.unwrap_err());
+    anyhow::ensure!(refusal.contains("the raft log has lost entries"), "{refusal}");
     Ok(())
 }
 

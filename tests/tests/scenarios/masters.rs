@@ -1,5 +1,7 @@
 //! Raft membership: changes under load, and rejection of masters that must not take part.
 
+mod repairs;
+
 use std::path::{Path, PathBuf};
 use std::process::Output;
 

@@ -1,4 +1,4 @@
-//! Health findings about the masters: no leader, unreachable members, overload, and low state space.
+//! Health findings about the masters: no leader, members that are not in sync, overload, and low state space.
 //!
 //! State space is the capacity of the key-value store that the masters offer to frameworks.
 
@@ -21,29 +21,13 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
         }
         return;
     }
-    let voters = model.voters().count();
-    let unreachable: Vec<&Master> = model.voters().filter(|master| master.is_unreachable()).collect();
-    let in_sync = voters - unreachable.len();
-    let earliest = unreachable.iter().filter_map(|master| master.unreachable_since).min();
-    let has_no_spare = in_sync <= voters / 2 + 1;
-    let (kind, consequence) = match has_no_spare {
-        true => ("no-spare-master", ": one more failure would lose the quorum"),
-        false => ("master-away", ""),
-    };
-    if let Some(first) = unreachable.first()
-        && has_lasted(earliest, now, RESTART_GRACE)
-        && filter.should_report(kind, &first.address)
-    {
-        let names: Vec<String> = unreachable.iter().map(|master| master.address.clone()).collect();
-        let verb = if names.len() == 1 { "is" } else { "are" };
-        let sentence = format!("{} {verb} unreachable{consequence}.", names.join(" and "));
-        findings.push(Finding {
-            reason: format!("{in_sync} of {voters} masters are in sync."),
-            since: earliest,
-            names,
-            ..finding(kind, sentence)
-        });
-    }
+    findings.extend(
+        model
+            .masters
+            .iter()
+            .filter_map(|master| lack_of_progress(master, filter)),
+    );
+    findings.extend(lack_of_voters(model, now, filter));
     findings.extend(overload(model, now, filter));
     if let Some((used, limit)) = model.state_bytes
         && text::share(used, limit) > 800
@@ -59,6 +43,79 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             ..finding("space-low", sentence)
         });
     }
+}
+
+/// Reports a master that runs, but whose disk hangs or that lags.
+fn lack_of_progress(master: &Master, filter: &mut IgnoreFilter<'_>) -> Option<Finding> {
+    let address = &master.address;
+    let (kind, since, sentence, reason) = if let Some(since) = master.disk_stalled_since {
+        let reason = match master.is_leader {
+            true => "No change is committed while this master leads. Repair the disk of its work directory.",
+            false => "Repair the disk of its work directory. The master then catches up by itself.",
+        };
+        (
+            "master-disk-stalled",
+            since,
+            format!("The disk of the master {address} hangs."),
+            reason,
+        )
+    } else {
+        let since = master.behind_since.filter(|_| !master.is_unreachable())?;
+        let entries = text::count(master.lag_entries.unwrap_or_default());
+        let sentence = format!("The master {address} lags behind the leader; log entries that it lacks: {entries}.");
+        (
+            "master-behind",
+            since,
+            sentence,
+            "Check its disk, its CPU, and its network link to the leader.",
+        )
+    };
+    filter.should_report(kind, address).then(|| Finding {
+        reason: reason.to_owned(),
+        since: Some(since),
+        names: vec![address.clone()],
+        ..finding(kind, sentence)
+    })
+}
+
+/// Reports unreachable voters, and a group that cannot lose another voter.
+fn lack_of_voters(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>) -> Option<Finding> {
+    let voters = model.voters().count();
+    let mut missing: Vec<&Master> = model.voters().filter(|master| !master.is_in_sync()).collect();
+    let (in_sync, quorum) = (voters - missing.len(), voters / 2 + 1);
+    // A master whose disk hangs does not reply either, but has a finding of its own.
+    let is_away = |master: &&Master| master.is_unreachable() && master.disk_stalled_since.is_none();
+    let (kind, consequence) = if in_sync > quorum || voters == 1 {
+        missing.retain(is_away);
+        ("master-away", "")
+    } else if in_sync == quorum {
+        ("no-spare-master", ": one more failure would lose the quorum")
+    } else {
+        ("no-spare-master", ": the others are no quorum")
+    };
+    let since = |master: &&Master| {
+        master
+            .unreachable_since
+            .or(master.disk_stalled_since)
+            .or(master.behind_since)
+    };
+    let earliest = missing.iter().filter_map(since).min();
+    let first = missing.first()?;
+    // Only an unreachable master may be restarting.
+    let are_away = missing.iter().all(is_away);
+    if are_away && !has_lasted(earliest, now, RESTART_GRACE) || !filter.should_report(kind, &first.address) {
+        return None;
+    }
+    let names: Vec<String> = missing.iter().map(|master| master.address.clone()).collect();
+    let verb = if names.len() == 1 { "is" } else { "are" };
+    let state = if are_away { "unreachable" } else { "not in sync" };
+    let sentence = format!("{} {verb} {state}{consequence}.", names.join(" and "));
+    Some(Finding {
+        reason: format!("{in_sync} of {voters} masters are in sync."),
+        since: earliest,
+        names,
+        ..finding(kind, sentence)
+    })
 }
 
 /// Creates a finding that links to the page of the masters.
@@ -88,4 +145,49 @@ fn overload(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>) -> Option
         command: "proffer frameworks".to_owned(),
         ..finding("master-overloaded", sentence)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::findings::Report;
+    use crate::model::Master;
+    use crate::sample::{NOW, healthy};
+
+    /// Returns the sorted kinds of findings and the summary, for a group whose last master is changed.
+    fn report(masters: usize, change: fn(&mut Master)) -> (Vec<&'static str>, String) {
+        let mut model = healthy(10, 10);
+        model.masters.extend_from_within(1..);
+        model.masters.truncate(masters);
+        change(&mut model.masters[masters - 1]);
+        let report = Report::new(&model, &[]);
+        let mut kinds: Vec<_> = report.findings.iter().map(|finding| finding.kind).collect();
+        kinds.sort_unstable();
+        (kinds, report.summary)
+    }
+
+    #[test]
+    fn a_master_that_lags_is_no_spare() {
+        let lag = |master: &mut Master| master.behind_since = Some(NOW - 10_000);
+        let (kinds, summary) = report(3, lag);
+        assert_eq!(kinds, ["master-behind", "no-spare-master"]);
+        assert!(summary.ends_with("2 of 3 masters are in sync."), "{summary}");
+        assert_eq!(report(5, lag).0, ["master-behind"]);
+    }
+
+    #[test]
+    fn an_unreachable_master_is_not_also_reported_as_behind() {
+        let stop = |master: &mut Master| (master.is_reachable, master.behind_since) = (Some(false), Some(NOW - 10_000));
+        assert_eq!(report(3, stop).0, ["no-spare-master"]);
+        assert_eq!(report(5, stop).0, ["master-away"]);
+    }
+
+    #[test]
+    fn a_hung_disk_is_named_in_a_group_of_any_size() {
+        let hang = |master: &mut Master| {
+            (master.is_reachable, master.disk_stalled_since) = (Some(master.is_leader), Some(NOW - 3_000));
+        };
+        assert_eq!(report(1, hang).0, ["master-disk-stalled"]);
+        assert_eq!(report(3, hang).0, ["master-disk-stalled", "no-spare-master"]);
+        assert_eq!(report(5, hang).0, ["master-disk-stalled"]);
+    }
 }

@@ -14,14 +14,14 @@ type Col<'a> = Column<'a, &'a Master>;
 pub(super) fn show(view: &View<'_>) -> PageContent {
     let model = view.model;
     let voters: Vec<&Master> = model.voters().collect();
-    let reachable = voters.iter().filter(|master| !master.is_unreachable()).count();
-    let spare = reachable.saturating_sub(voters.len() / 2 + 1);
+    let in_sync = voters.iter().filter(|master| master.is_in_sync()).count();
+    let spare = in_sync.saturating_sub(voters.len() / 2 + 1);
     let title = match (&model.leader, voters.len(), spare) {
         (None, ..) => "The cluster has no leader".to_owned(),
         (_, 1, _) => "A single master is the leader".to_owned(),
-        (_, total, 0) => format!("{reachable} of {total} masters are in sync; the group can lose none"),
-        (_, total, 1) if reachable == total => format!("{total} masters are in sync; the group can lose one"),
-        (_, total, spare) => format!("{reachable} of {total} masters are in sync; the group can lose {spare}"),
+        (_, total, 0) => format!("{in_sync} of {total} masters are in sync; the group can lose none"),
+        (_, total, 1) if in_sync == total => format!("{total} masters are in sync; the group can lose one"),
+        (_, total, spare) => format!("{in_sync} of {total} masters are in sync; the group can lose {spare}"),
     };
     let line = match (&model.leader, voters.len()) {
         (None, _) => "Running tasks continue; no new tasks start.",
@@ -48,9 +48,11 @@ pub(super) fn show(view: &View<'_>) -> PageContent {
 pub(super) fn masters_table(view: &View<'_>) -> Section {
     let has_leader = view.model.leader.is_some();
     let state = move |master: &Master| match master {
+        master if master.disk_stalled_since.is_some() => (Icon::Bad, "disk hangs"),
         master if master.is_leader => (Icon::Good, "leader"),
         _ if !has_leader => (Icon::Away, "unknown"),
         master if master.is_unreachable() => (Icon::Bad, "unreachable"),
+        master if master.behind_since.is_some() => (Icon::Busy, "behind"),
         Master { role: "learner", .. } => (Icon::Busy, "learner"),
         Master { role: "leaving", .. } => (Icon::Away, "leaving"),
         _ => (Icon::Good, "follower"),

@@ -68,8 +68,13 @@ impl Member {
     }
 
     /// Passes a message to raft, and adjusts the turns if it is a rival's pre-vote request.
-    pub(super) fn step(&mut self, message: Message) {
+    pub(super) fn step(&mut self, mut message: Message) {
         if message.get_msg_type() == MessageType::MsgRequestPreVote && message.term > self.node.raft.term {
+            // Raft would adopt the sender's commit index without its term. A delayed append of an earlier leader
+            // could then contradict a committed entry, which counts as evidence of lost data.
+            if message.term > self.node.raft.term + 1 {
+                message.commit = 0;
+            }
             self.observe_pre_vote(&message);
         }
         // An error only means that the message is obsolete.

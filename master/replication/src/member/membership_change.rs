@@ -163,12 +163,7 @@ impl Member {
         let rank = |id: u64| {
             let silent_ticks = self.contacts.silent_ticks(id).unwrap_or(usize::MAX);
             let matched = self.node.raft.prs().get(id).map(|progress| progress.matched);
-            (
-                silent_ticks < self.settings.election_ticks,
-                matched,
-                Reverse(silent_ticks),
-                Reverse(id),
-            )
+            (self.is_responsive(id), matched, Reverse(silent_ticks), Reverse(id))
         };
         match wanted {
             Some(wanted) => others.copied().find(|id| *id == wanted),

@@ -7,12 +7,15 @@ mod early_election;
 mod membership_change;
 mod ready;
 mod recovery;
+mod stalled_disk;
 mod status;
 
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
 
 use crate::config::Settings;
+use crate::data_loss::DataLoss;
+use crate::lag::Lags;
 use crate::last_contact::LastContact;
 use crate::memory_storage::MemoryStorage;
 use crate::message_validation::{self, Verdict};
@@ -28,22 +31,18 @@ use membership_change::PendingChange;
 
 pub use status::{Progress, Role, Status};
 
-/// A member counts as unreachable after this many election timeouts without a message: two seconds by default.
+/// A member counts as unreachable after this many election timeouts without a reply: two seconds by default.
 const CONTACT_TIMEOUTS: usize = 4;
+/// A follower counts as behind if it lacks a committed entry for this many election timeouts: ten seconds by default.
+const LAG_TIMEOUTS: usize = 20;
 
 /// A fatal replication error. The member must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("raft failed to {action}")]
     Raft { action: &'static str, source: raft::Error },
-    /// The log on disk has lost entries that this member acknowledged. It must not continue under its id: wipe it and
-    /// let it join as a new member.
-    #[error("the raft log has lost entries: it ends with entry {last}, but entry {known} was acknowledged")]
-    LogTooShort {
-        last: u64,
-        /// The acknowledged index.
-        known: u64,
-    },
+    #[error(transparent)]
+    DataLoss(DataLoss),
     #[error("the raft state on disk is inconsistent: {problem}")]
     InconsistentState { problem: &'static str },
 }
@@ -69,6 +68,7 @@ pub struct Member {
     pub(crate) proposals: Proposals,
     pub(crate) reads: Reads,
     pub(crate) contacts: LastContact,
+    lags: Lags,
     pub(crate) change: Option<PendingChange>,
     early_election: Option<EarlyElection>,
     /// The last pre-vote request that arrived while a leader was known. It is handled again if that leader exits.
@@ -90,8 +90,8 @@ pub struct Member {
     pub(crate) snapshot_retry_ticks: usize,
     /// The followers that wait for a newer snapshot.
     pub(crate) snapshot_waiters: Vec<u64>,
-    /// Set if the leader says that this member acknowledged an index that its log lacks. The next `drive` then fails.
-    pub(crate) lost_acknowledged_index: Option<u64>,
+    /// Set if a leader's message has revealed lost data. The next `drive` then fails.
+    pub(crate) data_loss: Option<DataLoss>,
 }
 
 impl std::fmt::Debug for Member {
@@ -130,6 +130,7 @@ impl Member {
             proposals: Proposals::default(),
             reads: Reads::default(),
             contacts: LastContact::default(),
+            lags: Lags::default(),
             change: None,
             early_election: None,
             deferred_pre_vote: None,
@@ -143,7 +144,7 @@ impl Member {
             is_first_drive: true,
             snapshot_retry_ticks: 0,
             snapshot_waiters: Vec::new(),
-            lost_acknowledged_index: None,
+            data_loss: None,
         };
         member.reset_election_timeout();
         Ok(member)
@@ -170,6 +171,21 @@ impl Member {
             self.reset_election_timeout();
         }
         self.tick_early_election();
+        self.tick_lags();
+        self.transfer_if_disk_stalled();
+    }
+
+    fn tick_lags(&mut self) {
+        let (raft, is_leader) = (&self.node.raft, self.is_leader());
+        let followers = raft.prs().iter().filter(|(id, _)| is_leader && **id != raft.id);
+        let matched = followers.map(|(id, progress)| (*id, progress.matched));
+        let timeout_ticks = LAG_TIMEOUTS * self.settings.election_ticks;
+        self.lags.tick(matched, raft.raft_log.committed, timeout_ticks);
+    }
+
+    /// Returns for how many ticks a follower has lagged, if it counts as behind.
+    pub(crate) fn behind_ticks(&self, id: u64) -> Option<usize> {
+        self.lags.behind_ticks(id, LAG_TIMEOUTS * self.settings.election_ticks)
     }
 
     /// Handles a message from another member.
@@ -183,13 +199,19 @@ impl Member {
         match message_validation::validate(&self.node.raft, &message)? {
             Verdict::Accepted => {}
             Verdict::Ignored => return Ok(()),
-            Verdict::Lost { known: acknowledged } => {
+            Verdict::Lost(loss) => {
                 // The next `drive` returns the fatal error.
-                self.lost_acknowledged_index = Some(acknowledged);
+                self.data_loss.get_or_insert(loss);
                 return Ok(());
             }
         }
-        self.contacts.record_message(message.from);
+        // Vote responses count too, so that a new leader does not begin with unreachable followers.
+        if let MessageType::MsgAppendResponse
+        | MessageType::MsgHeartbeatResponse
+        | MessageType::MsgRequestVoteResponse = message.get_msg_type()
+        {
+            self.contacts.record_reply(message.from);
+        }
         let is_premature = match message.get_msg_type() {
             MessageType::MsgTimeoutNow => !self.may_campaign(),
             // This member's vote request still waits for a disk write, so this message cannot be the response to it.
@@ -394,9 +416,15 @@ impl Member {
         !self.removed && self.node.raft.state == StateRole::Leader
     }
 
-    /// Returns true for this member, and for any member with a recent message.
+    /// Returns true for this member, and for any member with a recent reply.
     pub(crate) fn is_reachable(&self, id: u64) -> bool {
         id == self.settings.id || self.contacts.silent_ticks(id).is_some()
+    }
+
+    /// Returns true for another member that has replied within an election timeout.
+    pub(crate) fn is_responsive(&self, id: u64) -> bool {
+        let silent_ticks = self.contacts.silent_ticks(id);
+        silent_ticks.is_some_and(|ticks| ticks < self.settings.election_ticks)
     }
 
     /// Returns true if this member leads and the last `drive` has seen that.

@@ -21,13 +21,8 @@ impl Member {
     /// # Errors
     /// A fatal error: the member must stop.
     pub fn drive(&mut self, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
-        // The log lacks an entry that this member once acknowledged to the leader.
-        if let Some(acknowledged) = self.lost_acknowledged_index {
-            let last = self.node.raft.raft_log.last_index();
-            return Err(Error::LogTooShort {
-                last,
-                known: acknowledged,
-            });
+        if let Some(loss) = self.data_loss {
+            return Err(Error::DataLoss(loss));
         }
         while !self.removed {
             while !self.removed && self.node.has_ready() {
@@ -223,10 +218,38 @@ impl Member {
     }
 
     pub(crate) fn send(&mut self, messages: Vec<Message>) {
-        let consistent = messages.into_iter().filter(is_consistent);
-        self.outbox
-            .extend(consistent.map(|message| Outcome::Send(Box::new(message))));
+        for message in messages.into_iter().filter(is_consistent) {
+            split_append(message, self.settings.message_bytes_max, |part| {
+                self.outbox.push(Outcome::Send(Box::new(part)));
+            });
+        }
     }
+}
+
+/// Emits a message in parts of at most `bytes_max` of entries, or of one entry. Raft ignores its size limit when it
+/// batches appends.
+fn split_append(mut message: Message, bytes_max: u64, mut emit: impl FnMut(Message)) {
+    let size = |entry: &Entry| u64::from(entry.compute_size());
+    if message.entries.iter().map(size).sum::<u64>() <= bytes_max {
+        return emit(message);
+    }
+    let mut bytes = 0;
+    for entry in message.take_entries() {
+        if let Some(last) = message.entries.last()
+            && bytes + size(&entry) > bytes_max
+        {
+            let previous = (last.index, last.term);
+            let entries = message.take_entries();
+            emit(Message {
+                entries,
+                ..message.clone()
+            });
+            ((message.index, message.log_term), bytes) = (previous, 0);
+        }
+        bytes += size(&entry);
+        message.entries.push(entry);
+    }
+    emit(message);
 }
 
 /// Returns false for an inconsistent append. Raft adds entries to a message that is not sent yet, even if it has

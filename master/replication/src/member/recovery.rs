@@ -3,6 +3,7 @@
 use raft::eraftpb::{Entry, HardState, Snapshot};
 
 use crate::config::Settings;
+use crate::data_loss::DataLoss;
 use crate::member::{Error, Start};
 use crate::memory_storage::MemoryStorage;
 use crate::snapshot::{Position, position};
@@ -21,11 +22,8 @@ pub(crate) fn build_storage(start: Start, settings: &Settings) -> Result<MemoryS
     let last = entries.last().map_or(snapshot_position, Position::of);
     let commit_index = hard_state.commit.max(committed);
     if commit_index > last.index {
-        let last = last.index;
-        return Err(Error::LogTooShort {
-            last,
-            known: commit_index,
-        });
+        let (last, known) = (last.index, commit_index);
+        return Err(Error::DataLoss(DataLoss::LogTooShort { last, known }));
     }
     let hard_state = reconcile_hard_state(hard_state, last.term, commit_index.max(snapshot_position.index))?;
     let mut storage = MemoryStorage::new(snapshot.clone(), log_start, entries, hard_state);

@@ -55,8 +55,10 @@ pub struct Progress {
     pub id: u64,
     /// The highest index known to be replicated to it.
     pub matched: u64,
-    /// True if its last message is less than four election timeouts old.
+    /// True if its last reply is less than four election timeouts old.
     pub active: bool,
+    /// The ticks for which it has lagged, if it takes at least twenty election timeouts to store a committed entry.
+    pub behind_ticks: Option<usize>,
     /// True while a snapshot is being sent to it.
     pub snapshot: bool,
 }
@@ -103,6 +105,7 @@ fn progress(member: &Member) -> Vec<Progress> {
         id: *id,
         matched: progress.matched,
         active: member.is_reachable(*id),
+        behind_ticks: member.behind_ticks(*id),
         snapshot: progress.state == ProgressState::Snapshot,
     });
     let mut peers: Vec<Progress> = peers.collect();

@@ -1,6 +1,7 @@
 //! Single-threaded tests of a group: scripted and randomized.
 
 pub(crate) mod cluster;
+mod data_loss;
 mod disk;
 mod early_election;
 mod elections;
@@ -12,6 +13,7 @@ mod persistence;
 mod pitfalls;
 #[cfg(feature = "planted-bugs")]
 mod planted_bugs;
+mod progress;
 mod reads;
 mod replication;
 mod snapshots;

@@ -262,7 +262,7 @@ fn p9_a_member_whose_log_lost_its_end_stops_and_says_so() {
     cluster.ticks(5);
     let failed = cluster.machine(3).failed.take();
     assert!(
-        matches!(failed, Some(Error::LogTooShort { last: 5, known }) if known == last),
+        matches!(failed, Some(Error::DataLoss(crate::DataLoss::LogTooShort { last: 5, known })) if known == last),
         "{failed:?}"
     );
     // If the hard state or the application knows of the lost entries, the member does not even start.
@@ -270,14 +270,14 @@ fn p9_a_member_whose_log_lost_its_end_stops_and_says_so() {
     cluster.restart(3);
     assert!(matches!(
         cluster.machine(3).failed.take(),
-        Some(Error::LogTooShort { last: 5, known: 9 })
+        Some(Error::DataLoss(crate::DataLoss::LogTooShort { last: 5, known: 9 }))
     ));
     let start = &mut cluster.machine(3).disk.start;
     (start.hard_state.commit, start.committed) = (3, 8);
     cluster.restart(3);
     assert!(matches!(
         cluster.machine(3).failed.take(),
-        Some(Error::LogTooShort { last: 5, known: 8 })
+        Some(Error::DataLoss(crate::DataLoss::LogTooShort { last: 5, known: 8 }))
     ));
 }
 

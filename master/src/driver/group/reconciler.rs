@@ -53,6 +53,7 @@ impl Driver {
     pub(in crate::driver) fn handle_handshake(&mut self, peer: Handshake) -> Handshake {
         let is_same_cluster = peer.cluster_id.as_ref() == Some(&self.me.cluster_id) && peer.member != self.me.member;
         if is_same_cluster && self.master.is_leader() && self.is_known(peer.member) {
+            self.handle_report(&peer);
             let member = member_of(peer);
             self.group.reconciler.announced.insert(member.id, member);
             self.reconcile_members();

@@ -47,6 +47,8 @@ pub(crate) struct Disk {
     applied: Option<(u64, Vec<u8>)>,
     lies: bool,
     pub(crate) slow: bool,
+    /// True if the next write takes long enough for a leader to transfer its leadership.
+    pub(crate) hangs: bool,
     pub(crate) full: bool,
 }
 
@@ -83,6 +85,9 @@ impl Disk {
             return None;
         }
         self.syncing = std::mem::take(&mut self.waiting);
+        if std::mem::take(&mut self.hangs) {
+            return Some(rng.range(4_000, 6_000));
+        }
         Some(match (self.slow, rng.one_in(50)) {
             (true, _) => rng.range(100, 800),
             (false, true) => rng.range(10, 200),

@@ -1,5 +1,5 @@
-//! Fault injection: crashes of masters, agents and frameworks; paused masters; slow, full, corrupt and lost disks;
-//! network partitions and refused links.
+//! Fault injection: crashes of masters, agents and frameworks; paused masters; slow, hung, full, corrupt and lost
+//! disks; network partitions and refused links.
 
 use super::masters::End;
 use super::*;
@@ -147,6 +147,7 @@ impl World {
         self.note(format_args!("fault: the disk of machine {machine} is slow"));
         self.machines[machine].disk.slow = true;
         let duration = self.rng.range(500, 4_000);
+        self.machines[machine].disk.hangs = duration > 3_500;
         self.after(duration, Event::DiskMended { machine });
     }
 

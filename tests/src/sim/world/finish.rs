@@ -14,7 +14,7 @@ impl World {
         self.heal_network();
         for machine in 0..self.machines.len() {
             let host = &mut self.machines[machine];
-            host.disk.slow = false;
+            (host.disk.slow, host.disk.hangs) = (false, false);
             host.disk.full = false;
             host.cut_from_clients_until = 0;
             let incarnation = host.incarnation;
