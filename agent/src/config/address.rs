@@ -42,7 +42,7 @@ pub(super) fn detect_address(
     found.unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
-/// Warns if the agent listens on loopback, where the clients of a master on another address do not look for it.
+/// Warns if the agent listens on loopback while its master does not, so that the cluster may span several hosts.
 pub(super) fn warn_of_loopback(listen: SocketAddr, masters: &[String]) {
     if listen.ip().is_loopback()
         && let Some(master) = remote_masters(masters).next()

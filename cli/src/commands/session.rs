@@ -141,13 +141,14 @@ pub(crate) fn agent_unreachable(agent: &Agent, cause: impl std::fmt::Display) ->
 
 /// Returns the remedy for an agent that has a loopback address as its host name, but registered from another address.
 pub(crate) fn loopback_hint(agent: &Agent) -> String {
-    let is_loopback = |ip: IpAddr| ip.to_canonical().is_loopback();
+    let (info, source) = (&agent.agent_info, agent.pid().parse::<SocketAddr>());
     match (
-        agent.agent_info.hostname.parse(),
-        agents::address(agent).parse::<SocketAddr>(),
+        info.hostname.parse::<IpAddr>(),
+        source.map(|source| source.ip().to_canonical()),
     ) {
-        (Ok(host), Ok(address)) if is_loopback(host) && !is_loopback(address.ip()) => {
-            format!("; it listens on {host} only: restart it with `--listen {address}`")
+        (Ok(host), Ok(source)) if host.is_loopback() && !source.is_loopback() => {
+            let address = SocketAddr::new(source, info.port() as u16);
+            format!("; it listens on the loopback address of {source}: restart it with `--listen {address}`")
         }
         _ => String::new(),
     }
@@ -242,10 +243,10 @@ mod tests {
     fn only_a_remote_agent_on_loopback_gets_the_remedy() {
         let hint = |hostname: &str, address: &str| {
             let mut agent = Agent::default();
-            (agent.agent_info.hostname, agent.pid) = (hostname.to_owned(), Some(format!("agent@{address}")));
+            (agent.agent_info.hostname, agent.pid) = (hostname.to_owned(), Some(address.to_owned()));
             loopback_hint(&agent)
         };
-        assert!(hint("127.0.0.1", "10.0.0.7:5051").ends_with("`--listen 10.0.0.7:5051`"));
+        assert!(hint("127.0.0.1", "10.0.0.7:40123").ends_with("`--listen 10.0.0.7:5051`"));
         assert_eq!(
             hint("127.0.0.2", "127.0.0.1:5051") + &hint("node1", "10.0.0.7:5051"),
             ""

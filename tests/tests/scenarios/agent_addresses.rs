@@ -69,9 +69,7 @@ fn checks_use_the_host_name_and_an_agent_on_loopback_is_reported() -> anyhow::Re
         for command in [&logs[..], &exec] {
             until("the remedy", async || shows(command, &remedy).await).await?;
             let output = user.run(command).await?;
-            let is_named = output
-                .stderr
-                .contains(&format!("the agent at {address} is unreachable"));
+            let is_named = output.stderr.contains("the agent at 127.0.0.1:5051 is unreachable");
             ensure!(
                 output.code == 3 && is_named && !output.stderr.contains("master"),
                 "{output:?}"
