@@ -74,7 +74,8 @@ impl Hosts {
         format!("{}-{name}", self.prefix)
     }
 
-    pub(crate) fn namespace_file(&self, name: &str) -> PathBuf {
+    /// The file of a host's network namespace, for `nsenter`.
+    pub fn namespace_file(&self, name: &str) -> PathBuf {
         Path::new("/run/netns").join(self.namespace(name))
     }
 

@@ -1,6 +1,6 @@
 //! The unit files in `docs/systemd` pass `systemd-analyze verify`, and use only commands and settings that exist.
 
-mod page;
+pub(crate) mod page;
 mod procedures;
 mod tasks_unit;
 

@@ -9,6 +9,24 @@ const REPEAT: &str = "; repeat until it succeeds";
 /// Exported variables and the umask last from one block to the next, as in a terminal.
 const SESSION: &str = "touch /run/session; . /run/session; trap '{ export -p; umask -p; } > /run/session' EXIT";
 
+/// Hosts that run scripts as root.
+pub(crate) trait Shell {
+    /// Runs a script that must succeed, and returns its standard output.
+    fn run(&self, host: &str, script: &str) -> anyhow::Result<String>;
+    /// Repeats a script until it succeeds.
+    fn until(&self, host: &str, script: &str) -> anyhow::Result<String>;
+}
+
+impl Shell for Systems {
+    fn run(&self, host: &str, script: &str) -> anyhow::Result<String> {
+        Systems::run(self, host, script)
+    }
+
+    fn until(&self, host: &str, script: &str) -> anyhow::Result<String> {
+        Systems::until(self, host, script)
+    }
+}
+
 /// A shell block and its enclosing headings.
 struct Block {
     headings: Vec<String>,
@@ -16,13 +34,13 @@ struct Block {
     has_run: bool,
 }
 
-pub(super) struct Page<'a> {
-    systems: &'a Systems,
+pub(crate) struct Page<'a> {
+    shell: &'a dyn Shell,
     blocks: Vec<Block>,
 }
 
 impl<'a> Page<'a> {
-    pub(super) fn parse(systems: &'a Systems, text: &str) -> Self {
+    pub(crate) fn parse(shell: &'a dyn Shell, text: &str) -> Self {
         let (mut blocks, mut headings) = (Vec::new(), Vec::new());
         let mut lines = text.lines();
         while let Some(line) = lines.next() {
@@ -40,11 +58,11 @@ impl<'a> Page<'a> {
                 headings.push(heading.to_owned());
             }
         }
-        Page { systems, blocks }
+        Page { shell, blocks }
     }
 
     /// Runs the blocks below the heading that begins with `section`.
-    pub(super) fn run(&mut self, section: &str) -> anyhow::Result<()> {
+    pub(crate) fn run(&mut self, section: &str) -> anyhow::Result<()> {
         let is_below = |block: &&mut Block| block.headings.iter().any(|heading| heading.starts_with(section));
         let blocks: Vec<_> = self.blocks.iter_mut().filter(is_below).collect();
         ensure!(!blocks.is_empty(), "no block is below `{section}`");
@@ -55,8 +73,8 @@ impl<'a> Page<'a> {
             let script = format!("{SESSION}\n{}", block.script);
             for host in place.trim_end_matches(REPEAT).replace(" and ", ", ").split(", ") {
                 match place.ends_with(REPEAT) {
-                    true => self.systems.until(host, &script)?,
-                    false => self.systems.run(host, &script)?,
+                    true => self.shell.until(host, &script)?,
+                    false => self.shell.run(host, &script)?,
                 };
             }
             block.has_run = true;
