@@ -128,7 +128,9 @@ fn instance_of(model: &Model, volume_id: &str, role: &str) -> Option<String> {
     };
     let mut services = model.workloads.iter().filter(|workload| workload.kind == SERVICE);
     let service = services.find(|service| service.name == name && service.role == role)?;
-    Some(quoted(&format!("{name}.{index}")) + &service.framework_flag())
+    // A restore may bring back an earlier volume of the instance. Replacing it would destroy the current one.
+    let is_current = service.details["volumes"].as_array()?.iter().any(|id| id == volume_id);
+    is_current.then(|| quoted(&format!("{name}.{index}")) + &service.framework_flag())
 }
 
 fn volume_id(volume: &Resource) -> &str {

@@ -304,7 +304,8 @@ fn a_lost_volume_names_the_command_that_gives_it_up() {
     let mut model = healthy(4, 40);
     let service = model.workloads[0].clone();
     let instance = format!("{}.2", service.name);
-    let ids = [format!("{instance}.set.0"), "my table".to_owned()];
+    let ids = [format!("{instance}.set.0"), format!("{instance}.old.0")];
+    model.workloads[0].details["volumes"] = serde_json::json!([ids[0]]);
     model.agents[1].problems = Vec::from(ids.clone().map(|id| Problem {
         kind: Some(problem::Kind::VolumeLost.into()),
         detail: Some("/x is missing".to_owned()),
@@ -323,7 +324,7 @@ fn a_lost_volume_names_the_command_that_gives_it_up() {
     let found = findings(&model, NOW);
     let replace = format!("`proffer service replace {instance} --destroy-volumes`.");
     let destroy = format!(
-        "`proffer volumes destroy {} 'my table' --role {}`.",
+        "`proffer volumes destroy {} {instance}.old.0 --role {}`.",
         model.agents[1].id, service.role
     );
     assert!(
