@@ -20,6 +20,9 @@ const KIND: &str = "service";
 /// The minimum interval between publications.
 const INTERVAL: Duration = Duration::from_millis(250);
 
+/// The maximum number of volume ids in a workload's details.
+const VOLUMES_MAX: usize = 200;
+
 /// Publishes each change until the catalogue's sender is dropped.
 pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher: Publisher) {
     loop {
@@ -51,11 +54,18 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
     let minimum = service.spec.update.minimum_healthy.unwrap_or_default() * f64::from(wanted);
     let mut instances: Vec<&Instance> = service.instances.iter().collect();
     instances.sort_by_key(|instance| (instance.ready, Reverse(instance.crash_looping), instance.index));
+    // The masters advise a replacement only for a lost volume in this list. For any other, such as one that a restore
+    // has brought back, a replacement would give up the instance's current data.
+    let current = instances.iter().filter(|instance| instance.held.is_none());
+    let volumes = current
+        .filter_map(|instance| instance.volumes.as_ref())
+        .flat_map(|location| &location.volumes);
     let details = json!({
         "version": service.version,
         "instance_version": service.instance_version,
         "rolls": service.update.state == UpdateState::Rolling,
         "image": service.spec.image,
+        "volumes": volumes.take(VOLUMES_MAX).collect::<Vec<_>>(),
     });
     Subject {
         kind: KIND.to_owned(),
@@ -307,6 +317,32 @@ mod tests {
         assert_eq!(
             (reverted.state(), reverted.reason()),
             ("rolled back", "the canary failed")
+        );
+    }
+
+    #[test]
+    fn holds_and_old_addresses_are_findings() {
+        let with_volume = |held: Option<&str>| {
+            published(&[false], 1, |service| {
+                service.instances[0].held = held.map(str::to_owned);
+                service.instances[0].volumes = Some(crate::catalogue::VolumeLocation {
+                    index: 0,
+                    agent_id: "a1".to_owned(),
+                    host: "h1".to_owned(),
+                    volumes: vec!["web.0.a.0".to_owned()],
+                    ports: Vec::new(),
+                });
+            })
+        };
+        let held = with_volume(Some("two copies"));
+        assert_eq!((held.finding(), held.reason()), ("service-held", "web.0: two copies"));
+        assert!(with_volume(None).details().contains("web.0.a.0") && !held.details().contains("web.0.a.0"));
+        let outdated = published(&[true], 1, |service| {
+            service.instances[0].old_address = Some("old".to_owned())
+        });
+        assert_eq!(
+            (outdated.finding(), outdated.reason()),
+            ("service-outdated", "web.0: old")
         );
     }
 

@@ -43,7 +43,8 @@ command: exec sh "$MESOS_SANDBOX/datanode.sh" start
 readiness: {command: sh "$MESOS_SANDBOX/datanode.sh" ready, interval_seconds: 3}
 members:
   # A DataNode with the old address of the NameNode serves nobody, and cannot ask it.
-  gate: test "$NAMENODE_HTTP" != "{{service.${{ name }}-namenode.http}}" || sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }}
+  # The current address is empty while the NameNode is not ready.
+  gate: case "{{service.${{ name }}-namenode.http}}" in "" | "$NAMENODE_HTTP") sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }} ;; esac
 before_stop: '[ "$STOP_REASON" != remove ] || sh "$MESOS_SANDBOX/datanode.sh" decommission'
 {% if revision > 1 %}
 # A DataNode is removed even if its decommission fails. The upgrade must not report success then.

@@ -86,6 +86,28 @@ async fn a_valid_address_causes_no_restart_and_neither_does_a_cycle() {
     bench.await_catalogue(|catalogue| !is_reported(catalogue)).await;
 }
 
+#[tokio::test]
+async fn a_task_without_recorded_addresses_is_assumed_to_hold_the_current_ones() {
+    let mut bench = Bench::start().await;
+    bench.put_fields(DB).await;
+    bench.run_next("a1").await;
+    bench.put_fields(APP).await;
+    bench
+        .master
+        .update(testing::status(&"app.0.old".into(), "a2", TaskState::TaskRunning));
+    let log = bench.directory.path().join("tasks.log");
+    let is_stored = async {
+        while !std::fs::read_to_string(&log)
+            .unwrap()
+            .contains(r#""service.db.sql":["a1:31000"]"#)
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), is_stored).await.unwrap();
+    assert_eq!(bench.services.remote().catalogue().services["app"].update.outdated, 0);
+}
+
 #[test]
 fn a_launch_with_addresses_is_read_and_written_whole() {
     let stored: serde_json::Value = serde_json::from_str(include_str!("launch-with-addresses.json")).unwrap();

@@ -54,6 +54,31 @@ fn a_volume_record_with_ports_and_growth_is_read_and_written_whole() {
     assert_eq!(serde_json::to_value(record).unwrap(), stored);
 }
 
+#[tokio::test]
+async fn a_volume_record_that_a_restore_brings_back_is_deleted() {
+    let mut master = FakeMaster::start().await;
+    let state = Kept::of(master.masters(), "services/restored");
+    let services = run(Config::replicated(master.masters(), "restored")).await.unwrap();
+    master.subscribe().await;
+    services
+        .remote()
+        .wait_for(|catalogue| catalogue.connected)
+        .await
+        .unwrap();
+    state
+        .put("home/3f2a9c01d4e7", include_str!("volume-set-with-ports.json"))
+        .await
+        .unwrap();
+    master.break_stream();
+    master.subscribe().await;
+    let is_deleted = async {
+        while state.get("home/3f2a9c01d4e7").await.unwrap().is_some() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), is_deleted).await.unwrap();
+}
+
 #[test]
 fn the_record_of_a_move_is_read_and_written_whole() {
     let stored: serde_json::Value = serde_json::from_str(include_str!("volume-set-moving.json")).unwrap();
