@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout)]
 
 mod access;
+mod agent_addresses;
 mod agent_recovery;
 mod backup;
 mod bad_calls;
@@ -43,6 +44,7 @@ mod primes;
 mod python;
 mod quota;
 mod reconciliation;
+mod repair_campaign;
 mod rootless;
 mod run;
 mod service_proxies;
