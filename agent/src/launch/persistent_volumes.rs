@@ -97,8 +97,7 @@ impl PersistentVolumes {
         let found = discovery::find(layout, &catalog, &journaled)?;
         for volume in &found {
             tracing::warn!(
-                role = volume.role,
-                volume_id = volume.id,
+                path = %layout.volume(volume).unwrap_or_default().display(),
                 "found a persistent volume on disk that is not in the agent's journal; its data is kept"
             );
         }
@@ -289,11 +288,16 @@ impl PersistentVolumes {
             let path = path.display();
             format!("the volume was destroyed, but its data could not be removed from {path}: {error}")
         };
+        // Removing the last image releases the shared mount, on which a concurrent creation would rely. Removing a
+        // directory may take long, and needs no lock.
+        let lock = Observation::of(&self.layout, &path)
+            .has_image
+            .then(|| self.store.lock());
         match self.disk.remove_volume(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.exists() => {}
             result => result.map_err(describe)?,
         }
-        let mut store = self.store.lock();
+        let mut store = lock.unwrap_or_else(|| self.store.lock());
         store.sizes.remove(&path);
         // Removes the volume's parent directories if they are empty.
         for parent in path.ancestors().skip(1).take(2) {
