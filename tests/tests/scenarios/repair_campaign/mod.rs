@@ -46,16 +46,18 @@ const DIAGNOSTICS: &str =
 #[test]
 #[ignore = "run by .ci/run slow"]
 fn a_few_repairs_lose_no_data() -> anyhow::Result<()> {
-    run("repairs", 8)
+    let actions = "restore,power-cut,hung-disk,old-master,damaged-journal,lost-certificate,cloned-agent,\
+                   missing-volume,move,export-import";
+    run("repairs", 10, Some(actions))
 }
 
 #[test]
 #[ignore = "run by .ci/run long"]
 fn five_hundred_repairs_lose_no_data() -> anyhow::Result<()> {
-    run("many-repairs", 500)
+    run("many-repairs", 500, None)
 }
 
-fn run(name: &str, default_count: usize) -> anyhow::Result<()> {
+fn run(name: &str, default_count: usize, default_actions: Option<&str>) -> anyhow::Result<()> {
     require_isolation!();
     if !can_have_hosts() {
         return Ok(());
@@ -67,7 +69,8 @@ fn run(name: &str, default_count: usize) -> anyhow::Result<()> {
     let variable = |name: &str| std::env::var(name).ok();
     let seed = variable("PROFFER_SEED").map_or(Ok(1), |seed| seed.parse())?;
     let count = variable("PROFFER_CAMPAIGN_COUNT").map_or(Ok(default_count), |count| count.parse())?;
-    let plan = plan(seed, count, variable("PROFFER_CAMPAIGN_ACTIONS").as_deref())?;
+    let actions = variable("PROFFER_CAMPAIGN_ACTIONS");
+    let plan = plan(seed, count, actions.as_deref().or(default_actions))?;
     let program = match variable("PROFFER_CAMPAIGN_PROGRAM") {
         Some(program) => std::fs::canonicalize(program)?,
         None => proffer_tests::cluster::built("proffer-under-test")?,
