@@ -5,7 +5,8 @@
 //!
 //! A restored group keeps the cluster id, so agents and frameworks reconnect to it. The old group may have advanced
 //! after the backup, so a restore makes three counters jump ahead. These are the raft term (part of new ids), the log
-//! index (the version of framework state entries) and the version of each agent's layout.
+//! index (the version of framework state entries) and the version of each agent's layout. They jump to the current
+//! time, so they also exceed those of an earlier restore of the same backup.
 //!
 //! An agent's layout is the list of its reservations and volumes.
 
@@ -23,10 +24,10 @@ use crate::driver::{self, RegistryBackup};
 use crate::log::Position;
 use crate::work_directory::{self, WorkDirectory};
 
-/// The amount by which a restore raises the term. It exceeds the number of elections since any useful backup.
+/// The amount by which a restore raises the term if the clock is behind. It exceeds the number of elections since any
+/// useful backup.
 const TERM_JUMP: u64 = 1_000_000;
-/// The amount by which a restore raises the log index and the layout versions. It exceeds the number of changes since
-/// any useful backup. After 8,000 restores, versions still fit exactly in a JSON number.
+/// The same for the log index and the layout versions. It exceeds the number of changes since any useful backup.
 const VERSION_JUMP: u64 = 1 << 40;
 
 /// A decoded and verified backup.
@@ -160,12 +161,23 @@ impl Backup {
             version: version.to_owned(),
         }];
         let position = Position {
-            index: head.index + VERSION_JUMP,
-            term: head.term + TERM_JUMP,
+            index: restored_version(head.index),
+            term: jump(head.term, unix_time::now().as_millis(), TERM_JUMP),
         };
         directory.restore(&registry, position, &head.cluster_id, &head.cluster)?;
         Ok(())
     }
+}
+
+/// Returns the time, which grows faster than the counter, unless it is behind.
+fn jump(counter: u64, time: u128, fallback: u64) -> u64 {
+    let time = u64::try_from(time).ok().filter(|time| *time > counter);
+    time.unwrap_or(counter + fallback)
+}
+
+/// Microseconds since 1970 fit exactly in a JSON number.
+fn restored_version(version: u64) -> u64 {
+    jump(version, unix_time::now().as_micros(), VERSION_JUMP)
 }
 
 /// Removes the state that applied only to the old group.
@@ -176,7 +188,8 @@ fn reset_for_restore(registry: &mut Registry) {
     registry.removed_members.drain(..excess);
     for agent in &mut registry.agents {
         // An agent ignores a layout older than its own.
-        agent.layout.get_or_insert_with(Layout::default).version += VERSION_JUMP;
+        let layout = agent.layout.get_or_insert_with(Layout::default);
+        layout.version = restored_version(layout.version);
         // The agent remembers only its latest starts, and the one in the backup may be older.
         agent.start = None;
     }
@@ -232,6 +245,25 @@ mod tests {
                 "{length} bytes"
             );
         }
+    }
+
+    #[test]
+    fn a_second_restore_of_a_backup_is_ahead_of_the_first() -> anyhow::Result<()> {
+        let restore = || {
+            let directory = tempfile::tempdir()?;
+            let backup = Backup::decode(sample_file().into()).map_err(anyhow::Error::msg)?;
+            backup.restore(directory.path(), "new:5050", "1")?;
+            let file = from_work_directory(directory.path(), "1")?;
+            anyhow::Ok(Backup::decode(file.into()).map_err(anyhow::Error::msg)?.head)
+        };
+        let first = restore()?;
+        while unix_time::now().as_millis() <= u128::from(first.term) {
+            std::thread::yield_now();
+        }
+        let second = restore()?;
+        assert!(second.term > first.term && second.index > first.index);
+        assert_eq!(jump(50, 40, 1000), 1050);
+        Ok(())
     }
 
     #[test]

@@ -58,6 +58,10 @@ pub fn read(path: &Path) -> Result<Option<Arc<Authority>>, Error> {
         source,
     })?;
     restrict_permissions(path);
+    // A file copied by hand is not synced, so a power cut could empty it. A read-only mount may refuse the sync.
+    for copied in [Some(path), path.parent()].into_iter().flatten() {
+        let _ = fs::File::open(copied).and_then(|file| file.sync_all());
+    }
     Ok(Some(Arc::new(authority)))
 }
 
