@@ -235,11 +235,19 @@ impl Service {
             .range((now + 1, 0)..)
             .next()
             .map(|(due, _)| *due);
-        let timer = self.counters.timers.first().map(|(at, _)| *at);
+        // Another input may have come between the expiry of a timer and its tick.
+        let timers = self
+            .counters
+            .timers
+            .first()
+            .map(|(at, _)| *at)
+            .into_iter()
+            .chain(self.next_join_at);
+        let timer = timers.min().map(|at| at.max(now + 1));
         let times = [due, timer, self.rollout.deadline(now), self.blue_green.retires_at()];
         let times = times
             .into_iter()
-            .chain([self.stops.wake_at(now), self.next_join_deadline(now), self.next_join_at]);
+            .chain([self.stops.wake_at(now), self.next_join_deadline(now)]);
         times.flatten().filter(|time| *time > now).min()
     }
 

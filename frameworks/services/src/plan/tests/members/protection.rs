@@ -99,6 +99,27 @@ fn a_timeout_replaces_only_a_minority_and_an_open_port_proves_no_join() {
 }
 
 #[test]
+fn a_timer_that_expires_before_another_input_still_wakes_the_plan() {
+    let mut joining = Bench::replicated(3, "members: {}");
+    joining.lose(1);
+    joining.request(1, InstanceAction::Replace);
+    joining.start(1, true);
+    let mut crash_looping = Bench::ready(1, "backoff: {initial_ms: 1, max_ms: 1, reset_after_seconds: 5}");
+    for _ in 0..restart_backoff::CRASH_LOOP_FAILURES {
+        crash_looping.end(0);
+        crash_looping.wait(10);
+        crash_looping.start(0, true);
+    }
+    for mut bench in [joining, crash_looping] {
+        bench.now += JOIN;
+        bench.step(Input::Undrain("other".to_owned()));
+        assert_eq!(bench.plan.wake_at(bench.now), Some(bench.now + 1));
+        bench.wait(1);
+        assert_ne!(bench.plan.wake_at(bench.now), Some(bench.now + 1));
+    }
+}
+
+#[test]
 fn only_voters_count() {
     for (voters, is_held) in [(5, false), (3, true), (0, false)] {
         let mut bench = Bench::replicated(5, &format!("members: {{voters: {voters}}}"));
