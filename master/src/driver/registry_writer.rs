@@ -8,6 +8,7 @@
 //! A cache that fails is immediately rebuilt from the whole registry. A cache that falls behind is discarded, and
 //! rebuilt after a delay. If rebuilds keep failing, the cache is rebuilt at the next start.
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -100,6 +101,7 @@ impl RegistryWriter {
         let thread = thread::Builder::new().name("registry".to_owned()).spawn(move || {
             let _fatal = fatal::OnPanic(fatal::abort);
             worker.run();
+            worker.close();
         })?;
         Ok(Self {
             jobs,
@@ -301,7 +303,7 @@ impl Worker {
 
     fn rebuild(&mut self, index: u64, registry: &RegistrySnapshot) {
         // sled must release the files before they are reopened.
-        self.registry = None;
+        self.close();
         self.unflushed_since = Some(Instant::now());
         self.index = index;
         match AppliedRegistry::rebuild(&self.path, &registry.to_wire(), index) {
@@ -328,6 +330,15 @@ impl Worker {
         self.discard();
         self.shared.failed.store(true, Ordering::Relaxed);
         self.shared.notify.notify_one();
+    }
+
+    /// Closes the cache, unless its disk has failed: sled panics if its last sync does.
+    fn close(&mut self) {
+        if let Some(registry) = self.registry.take()
+            && File::open(&self.path).and_then(|cache| cache.sync_all()).is_err()
+        {
+            registry.abandon();
+        }
     }
 
     fn discard(&mut self) {
