@@ -20,7 +20,7 @@ use serde::Serialize;
 use self::client::VolumeClient;
 pub(crate) use self::client::VolumeRef;
 #[cfg(feature = "services")]
-pub(crate) use self::copy::copy;
+pub(crate) use self::copy::{check_readable, copy};
 use super::reservations::reserved;
 use super::{ClusterArgs, ListArgs, OnCluster, OrFail, OutputArgs, agents, print_list};
 use crate::exit::Failure;

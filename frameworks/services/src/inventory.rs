@@ -83,6 +83,13 @@ impl Inventory {
         Some(self.agents.as_ref()?.get(agent_id)?.1)
     }
 
+    /// Returns true if the masters are known not to have this agent.
+    pub fn lacks(&self, agent_id: &str) -> bool {
+        self.agents
+            .as_ref()
+            .is_some_and(|agents| !agents.contains_key(agent_id))
+    }
+
     pub fn active_agents(&self) -> impl Iterator<Item = &AgentMetadata> {
         let agents = self.agents.iter().flat_map(BTreeMap::values);
         agents.filter_map(|(metadata, state)| (*state == AgentState::Active).then_some(metadata))
@@ -96,6 +103,7 @@ impl Inventory {
         let mut found: Vec<&VolumeSet> = found
             .filter(|found| found.role.as_deref() == Some(role) && Some(&found.id) != move_target)
             .filter(|found| !records.is_superseded(found))
+            .filter(|found| record.is_none_or(|record| record.generation() <= found.generation()))
             .collect();
         let latest = found.iter().map(|found| found.generation().created_ms).max();
         found.retain(|found| Some(found.generation().created_ms) == latest);

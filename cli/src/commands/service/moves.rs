@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::instance::{INTERVAL, instance_path, missing_index, selected, wait};
 use super::path;
-use crate::commands::volumes::{VolumeRef, copy};
+use crate::commands::volumes::{VolumeRef, check_readable, copy};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::InstanceSelector;
 use crate::commands::workload::{SchedulerArgs, items, percent_encoded};
-use crate::commands::{OrFail, agents};
+use crate::commands::{ClusterArgs, OrFail, agents};
 use crate::exit::Failure;
 use crate::output;
 
@@ -31,6 +31,9 @@ pub(crate) struct MoveArgs {
     /// Cancel an unfinished move, so that the instance runs with its original volumes.
     #[arg(long, conflicts_with_all = ["to", "wait"])]
     cancel: bool,
+    /// Cancel even if the original volumes are lost or unreachable. That may destroy the only copy.
+    #[arg(long, requires = "cancel")]
+    destroy_volumes: bool,
     /// Also wait until the instance is ready. Limits that wait, and the one for its stop, to this number of seconds.
     #[arg(long, value_name = "SECONDS")]
     wait: Option<u64>,
@@ -42,6 +45,9 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
     let (client, cluster) = (SchedulerClient::find(scheduler).await?, &scheduler.cluster);
     let route = format!("{}/move", instance_path(id, index));
     let Some(to) = &args.to else {
+        if !args.destroy_volumes {
+            check_source(&client, cluster, id, index).await?;
+        }
         client.request("DELETE", &route, None).await?;
         return Ok(output::text(&format!("{id}.{index}: move cancelled\n"))?);
     };
@@ -52,7 +58,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
     let transfer = async {
         let timeout = Duration::from_secs(args.wait.unwrap_or(STOP_TIMEOUT_SECONDS));
         let Some((role, instance)) = await_stop(&client, id, index, &agent_id, timeout).await? else {
-            return Ok(());
+            return Ok("is already on");
         };
         for (from, to) in volumes(&role, &instance["volumes"]).zip(volumes(&role, &instance["move"]["to"])) {
             let copied = copy(cluster, &from, &to).await?;
@@ -65,9 +71,9 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
             "{route}/commit?id={}",
             instance["move"]["id"].as_str().unwrap_or_default()
         );
-        client.request("POST", &commit, None).await.map(drop)
+        client.request("POST", &commit, None).await.map(|_| "moved to")
     };
-    transfer.await.map_err(|failure: Failure| {
+    let outcome = transfer.await.map_err(|failure: Failure| {
         let remedy = format!(
             "run `proffer service move {id}.{index} --to {to}` again, or `proffer service move {id}.{index} --cancel`"
         );
@@ -76,8 +82,30 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
             format!("failed to move {id}.{index}: {}; {remedy}", failure.message),
         )
     })?;
-    output::text(&format!("{id}.{index}: moved to {to}\n"))?;
+    output::text(&format!("{id}.{index}: {outcome} {to}\n"))?;
     wait(&client, id, Some(index), &json!({}), args.wait).await
+}
+
+/// Fails if the target of a move may have the only copy of the data.
+async fn check_source(client: &SchedulerClient, cluster: &ClusterArgs, id: &str, index: u32) -> Result<(), Failure> {
+    let service = client.request("GET", &path(id), None).await?;
+    let instance = selected(&service, Some(index)).next().unwrap_or(&Value::Null);
+    if instance["move"]["stage"] != "copying" {
+        return Ok(());
+    }
+    let role = service["role"].as_str().unwrap_or_default();
+    for (from, to) in volumes(role, &instance["volumes"]).zip(volumes(role, &instance["move"]["to"])) {
+        check_readable(cluster, &from).await.map_err(|failure| {
+            let message = format!(
+                "the move is not cancelled, because its target may have the only copy: {}; save that with `proffer \
+                 volumes export {} {} --role {role} FILE`, and then run `proffer service move {id}.{index} --cancel \
+                 --destroy-volumes`",
+                failure.message, to.agent_id, to.id
+            );
+            Failure::new(failure.kind, message)
+        })?;
+    }
+    Ok(())
 }
 
 /// Waits until the volumes can be copied, and returns the service's role and the instance's status. Returns `None` if
@@ -106,7 +134,7 @@ async fn await_stop(
         let reason = plain(instance["waits_for"].as_str().unwrap_or("it is stopping")).to_string();
         if started.elapsed() >= timeout {
             return Err(Failure::failed(format!(
-                "timed out after {} s: {reason}",
+                "timed out after {} s: {reason}; the instance will still stop, and stay stopped",
                 timeout.as_secs()
             )));
         }

@@ -11,18 +11,26 @@ use crate::spec::ServiceSpec;
 impl Services {
     pub(super) fn apply_inventory(&mut self, context: &mut Context<Message>, inventory: Inventory) {
         let has_changed = self.inventory.as_ref() != Some(&inventory);
-        self.inventory = Some(inventory);
-        let stateful = self
-            .plan
-            .services()
-            .values()
-            .filter(|service| service.spec.is_stateful());
-        let instances = stateful.flat_map(|service| service.member_indices().map(move |index| (service, index)));
-        let adopted = instances.filter_map(|(service, index)| match self.locate(service, index)? {
-            Location::Found(found) => Some(self.record_for(&service.spec, found)),
+        // An instance that is held between several copies must not fall back to an earlier one if the agent of the
+        // latest leaves. It waits for that agent instead.
+        let mut adopted = self.records_for(|location| match location {
+            Location::Ambiguous(copies) => {
+                let latest = copies.iter().map(|copy| copy.generation()).max();
+                let has_left = |copy: &&VolumeSet| inventory.lacks(&copy.agent.agent_id);
+                let (latest, earlier): (Vec<_>, Vec<_>) =
+                    copies.into_iter().partition(|copy| Some(copy.generation()) == latest);
+                (!earlier.is_empty() && latest.iter().all(has_left)).then(|| latest[0])
+            }
             _ => None,
         });
-        for volume_set in adopted.collect::<Vec<_>>() {
+        adopted.retain(|set| !self.plan.services()[&set.instance.service].has_task(set.instance.index));
+        self.inventory = Some(inventory);
+        let mut found = self.records_for(|location| match location {
+            Location::Found(found) => Some(found),
+            _ => None,
+        });
+        found.retain(|set| adopted.iter().all(|other| other.instance != set.instance));
+        for volume_set in adopted.into_iter().chain(found) {
             let (instance, agent) = (&volume_set.instance, &volume_set.agent);
             let is_confirmed =
                 |record: &VolumeSet| record.id == volume_set.id && record.agent.agent_id == agent.agent_id;
@@ -39,6 +47,20 @@ impl Services {
             }
             self.publish_and_arm_timer(context);
         }
+    }
+
+    /// Returns a record for each instance for which `choose` returns volumes.
+    fn records_for<'a>(&'a self, choose: impl Fn(Location<'a>) -> Option<&'a VolumeSet>) -> Vec<VolumeSet> {
+        let stateful = self
+            .plan
+            .services()
+            .values()
+            .filter(|service| service.spec.is_stateful());
+        let instances = stateful.flat_map(|service| service.member_indices().map(move |index| (service, index)));
+        let record = |(service, index): (&Service, u32)| {
+            Some(self.record_for(&service.spec, choose(self.locate(service, index)?)?))
+        };
+        instances.filter_map(record).collect()
     }
 
     /// Finds the data of an instance. Returns `None` until there is an inventory.

@@ -60,11 +60,12 @@ impl Services {
         let replace = format!("`proffer service replace {id} --destroy-volumes`");
         Some(match self.locate(service, id.index)? {
             Location::AsRecorded | Location::Found(_) => return None,
-            Location::Ambiguous(candidates) => {
+            Location::Ambiguous(mut candidates) => {
+                candidates.sort_by_key(|copy| copy.generation());
                 let destroy: Vec<String> = candidates.into_iter().map(destroy_command).collect();
                 format!(
-                    "several copies of its volumes exist, and any may have the current data; keep one, and destroy \
-                     the others: {}",
+                    "several copies of its volumes exist, and any may have the current data; check in `proffer \
+                     status` that the one to keep is not lost, and destroy the others, listed oldest first: {}",
                     destroy.join(" or ")
                 )
             }

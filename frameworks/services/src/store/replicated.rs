@@ -47,6 +47,9 @@ const RESTARTS: &str = "restarts/";
 /// The masters' size limit for a value.
 const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
+/// A restore raises the versions of new writes by more than this. A move that spans so many writes is treated alike.
+const RESTORE_GAP: u64 = 1_000_000;
+
 /// The stored form of a service.
 #[derive(Serialize, Deserialize)]
 struct StoredService {
@@ -124,6 +127,7 @@ impl Replicated {
             Some(parse(entry).map(|restarts| (service, restarts)))
         });
         let restarts = restarts.collect::<Result<BTreeMap<String, u64>, StoreError>>()?;
+        let claimed_at = services.iter().map(|entry| entry.version).max().unwrap_or_default();
         let written = services.iter().map(|entry| (entry.key.clone(), entry.version));
         let written = written.collect();
         let mut past: BTreeMap<String, Version> = BTreeMap::new();
@@ -154,7 +158,10 @@ impl Replicated {
         let recovered = Recovered {
             framework_id: id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()),
             restarts,
-            volume_sets: volume_sets.iter().map(parse).collect::<Result<_, _>>()?,
+            volume_sets: volume_sets
+                .iter()
+                .map(|entry| parse_volume_set(entry, claimed_at))
+                .collect::<Result<_, _>>()?,
             services,
             launches: launches.collect::<Result<Vec<Launch>, _>>()?,
         };
@@ -335,6 +342,18 @@ fn parse<T: DeserializeOwned>(entry: &Entry) -> Result<T, StoreError> {
     })
 }
 
+/// Parses the record of a volume set. `current` is the version of a new write.
+///
+/// A move from before a restore may have been committed since, so repeating or cancelling it could destroy the current
+/// data. It is dropped, which leaves both copies to the [inventory](crate::inventory).
+fn parse_volume_set(entry: &Entry, current: u64) -> Result<VolumeSet, StoreError> {
+    let mut volume_set: VolumeSet = parse(entry)?;
+    volume_set
+        .move_target
+        .take_if(|_| current.saturating_sub(entry.version) > RESTORE_GAP);
+    Ok(volume_set)
+}
+
 fn state_error(action: &'static str, key: &str) -> impl FnOnce(StateError) -> StoreError + use<> {
     let key = key.to_owned();
     move |source| StoreError::State { action, key, source }
@@ -345,6 +364,17 @@ mod tests {
     use super::*;
     use crate::spec::ServiceSpec;
     use crate::versions::Change;
+
+    #[test]
+    fn a_move_survives_a_failover_but_not_a_restore() {
+        let entry = Entry {
+            key: "home/db".to_owned(),
+            value: include_str!("../../tests/scheduler/volume-set-moving.json").into(),
+            version: 40,
+        };
+        assert!(parse_volume_set(&entry, 5_000).unwrap().move_target.is_some());
+        assert!(parse_volume_set(&entry, 1 << 40).unwrap().move_target.is_none());
+    }
 
     #[test]
     fn oversized_history_drops_the_oldest_but_keeps_the_last_completed() {

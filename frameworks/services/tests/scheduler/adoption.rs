@@ -181,6 +181,20 @@ async fn a_record_from_before_a_replacement_or_a_move_is_corrected() {
         .await;
     list_agents(&bench.master, vec![agent("a2", &[]), agent("a3", &[MOVED])]);
     bench.bound_to("a3", MOVED).await;
+    // The source of the move is stale, even if it is the only copy.
+    list_agents(&bench.master, vec![agent("a2", &[SECOND])]);
+    let db = bench.held("no agent has them now").await;
+    assert_eq!(db.volumes.unwrap().agent_id, "a3");
+}
+
+#[tokio::test]
+async fn a_held_instance_waits_if_the_agent_of_its_latest_copy_leaves() {
+    let bench = Bench::with_db(vec![agent("a2", &[SECOND])]).await;
+    bench.bound_to("a2", SECOND).await;
+    list_agents(&bench.master, vec![agent("a2", &[SECOND]), agent("a3", &[MOVED])]);
+    bench.held("several copies").await;
+    list_agents(&bench.master, vec![agent("a2", &[SECOND])]);
+    bench.held("its volumes were on a3").await;
 }
 
 #[tokio::test]

@@ -78,6 +78,49 @@ async fn an_instance_moves_off_a_drained_agent_and_its_dependents_follow() -> an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_is_not_cancelled_while_its_source_is_lost() -> anyhow::Result<()> {
+    require_isolation!();
+    let builder = Cluster::builder("services-cancel").role("data").agents(AGENTS);
+    let mut cluster = builder.agent_arg("--disk-isolation=du").start().await?;
+    let services = Services::start_with(&mut cluster, "services", &["--role", "data"]).await?;
+    services
+        .put("db", &spec("db", json!({"volumes": [volume("data")]})))
+        .await?;
+    let source = ready(&services, "db", 0).await?["agent_id"].take();
+    let agents = cluster.operator().get_agents().await?.agents;
+    let mut ids = agents.into_iter().filter_map(|agent| Some(agent.agent_info.id?.value));
+    let target = ids.find(|id| source != **id).context("another agent")?;
+    let directories = (0..AGENTS).map(|index| cluster.local().agent_work_directory(index).join("volumes/data"));
+    let directory = directories
+        .into_iter()
+        .find(|path| path.exists())
+        .context("the source")?;
+    let begin = format!("/v1/services/db/instances/0/move?to={target}");
+    services.ask("POST", &begin, "", 202).await?;
+    until("the instance to stop", async || {
+        Ok(services.ask("GET", "/v1/services/db", "", 200).await?["instances"][0]["move"]["stage"] == "copying")
+    })
+    .await?;
+    std::fs::remove_dir_all(directory)?;
+
+    let shell = Shell::of(&mut cluster);
+    let refused = shell.output("service move db.0 --cancel").await?;
+    let message = String::from_utf8(refused.stderr)?;
+    ensure!(!refused.status.success() && message.contains("is missing"), "{message}");
+    let file = cluster.local().directory().join("saved.tar");
+    let commands = message.split('`').filter_map(|part| part.strip_prefix("proffer "));
+    for command in commands.filter(|command| *command != "status") {
+        shell.run(&command.replace("FILE", &file.to_string_lossy())).await?;
+    }
+    let import = shell.remedy("status", "volumes import").await?;
+    shell.run(&import.replace("FILE", &file.to_string_lossy())).await?;
+    ensure!(ready(&services, "db", 0).await?["agent_id"] == source);
+    services.stop().await?;
+    cluster.expect_error("a persistent volume is lost");
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_held_replacement_can_be_forced_and_a_service_can_start_over() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-quorum").role("data").start().await?;
