@@ -39,7 +39,10 @@ impl std::fmt::Debug for Authority {
 
 /// The text is not a valid cluster key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid cluster key: expected a PEM-encoded P-256 key in PKCS#8; create one with `proffer access key`")]
+#[error(
+    "invalid cluster key: expected a PEM-encoded P-256 key in PKCS#8; copy it from another master, or for a new cluster \
+     create one with `proffer access key`"
+)]
 pub struct KeyError;
 
 impl Authority {

@@ -63,6 +63,9 @@ pub(super) async fn ready(context: Context) -> Response {
     let Some(leader) = context.handle.leader() else {
         return not_ready("there is no leader");
     };
+    if context.handle.log_progress().stalled_for().is_some() {
+        return not_ready("a write to this master's log hangs");
+    }
     if context.is_leader() {
         let probe = tokio::time::timeout(DRIVER_TIMEOUT, context.view()).await;
         match probe {

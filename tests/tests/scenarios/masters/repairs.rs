@@ -43,6 +43,8 @@ async fn repair_reported_disk(cluster: &mut Cluster, master: usize) -> anyhow::R
         Ok(status().await? == (Some(7), true))
     })
     .await?;
+    let (code, _) = cluster.administrator()?.http("GET", &address, "/readyz", "").await?;
+    ensure!(code == 503, "a master with a hung disk is ready");
     cluster.local().kill_master(master);
     cluster.local().restart_master(master).await?;
     until("a healthy cluster", async || Ok(status().await? == (Some(0), false))).await
