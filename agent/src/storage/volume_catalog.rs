@@ -26,7 +26,7 @@ pub(crate) struct Entry {
     pub(crate) content: i32,
 }
 
-/// What a volume is known to hold.
+/// The last known content of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 pub(crate) enum Content {
     /// It has had no files so far.

@@ -16,7 +16,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use rustix::fs::{FileType, Timespec, Timestamps};
+use rustix::fs::{FileType, Timestamps};
 
 use self::directory::LayerDirectory;
 pub(crate) use self::pending::PendingLayer;
@@ -173,7 +173,7 @@ impl Unpacker<'_> {
         content: &mut impl Read,
         prefix: Option<&Path>,
     ) -> io::Result<()> {
-        let times = times(entry.modified);
+        let times = crate::tar::timestamps(entry.modified);
         let path = self.directory.resolve_parent(path)?;
         let Some(name) = path.file_name().map(OsStr::as_bytes) else {
             // The layer's root.
@@ -299,17 +299,6 @@ fn copy(
         }
     }
     Ok(())
-}
-
-fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
-    let time = Timespec {
-        tv_sec: seconds,
-        tv_nsec: nanoseconds.into(),
-    };
-    Timestamps {
-        last_access: time,
-        last_modification: time,
-    }
 }
 
 /// Returns a relative path without `.` and `..`.

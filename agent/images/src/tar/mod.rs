@@ -10,6 +10,7 @@ mod sparse;
 use std::io::{self, Read};
 
 use ::tar::{EntryType, Header};
+use rustix::fs::{Timespec, Timestamps};
 
 pub use self::sparse::Sparse;
 
@@ -299,6 +300,18 @@ impl Extensions {
 pub fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
     let excerpt: String = String::from_utf8_lossy(name).chars().take(200).collect();
     io::Error::new(error.kind(), format!("entry `{}`: {error}", excerpt.escape_debug()))
+}
+
+/// Converts an entry's modification time to the times to set on its file.
+pub fn timestamps((seconds, nanoseconds): (i64, u32)) -> Timestamps {
+    let time = Timespec {
+        tv_sec: seconds,
+        tv_nsec: nanoseconds.into(),
+    };
+    Timestamps {
+        last_access: time,
+        last_modification: time,
+    }
 }
 
 pub(crate) fn truncated() -> io::Error {

@@ -10,9 +10,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
-use proffer_images::tar::{Entry, Kind, Reader, with_entry_name};
+use proffer_images::tar::{Entry, Kind, Reader, timestamps, with_entry_name};
 use proffer_units::format_bytes;
-use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::files::{self, proc_path, restorable_mode};
@@ -325,15 +325,4 @@ fn set_time(file: &File, modified: (i64, u32)) -> io::Result<()> {
         &times,
         AtFlags::empty(),
     )?)
-}
-
-fn timestamps((seconds, nanoseconds): (i64, u32)) -> Timestamps {
-    let time = Timespec {
-        tv_sec: seconds,
-        tv_nsec: nanoseconds.into(),
-    };
-    Timestamps {
-        last_access: time,
-        last_modification: time,
-    }
 }
