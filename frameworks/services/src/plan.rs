@@ -642,8 +642,14 @@ impl Plan {
             (vacant && service.is_wanted(instance.index) || is_parked) && !is_orphan && !has_lost_volumes
         });
         let abandoned = self.abandoned.remove(main);
-        // A sidecar's id alone is not enough to rebuild its instance's launch.
-        let Some(service) = free.filter(|_| abandoned.is_some() || main == update.task_id) else {
+        let pinned = self.volume_sets.of(instance);
+        let pinned = pinned.filter(|set| Some(&set.agent.agent_id) == update.agent_id.as_ref());
+        // A launch cannot be rebuilt from a sidecar's id alone, nor without its ports, which discovery needs.
+        let can_rebuild = |spec: &ServiceSpec| {
+            let has_ports = pinned.map_or(spec.ports.is_empty(), |set| set.missing_ports(spec).next().is_none());
+            main == update.task_id && has_ports
+        };
+        let Some(service) = free.filter(|service| abandoned.is_some() || can_rebuild(&service.spec)) else {
             return match abandoned {
                 Some((launch, _)) => self.kill_orphans(&launch, effects),
                 None => self.kill_orphan(&update.task_id, effects),
@@ -651,10 +657,15 @@ impl Plan {
         };
         let version = service.instance_version;
         let (launch, checks) = abandoned.unwrap_or_else(|| {
-            let launch = Launch {
+            let mut launch = Launch {
                 sidecars: LaunchedSidecar::all_of(&service.spec),
                 ..Launch::unknown(main, instance.clone(), version, update.agent_id.clone())
             };
+            if let Some(pinned) = pinned {
+                let ports = service.spec.ports.iter();
+                let ports = ports.filter_map(|port| pinned.ports.iter().find(|kept| kept.name == port.name));
+                (launch.agent, launch.ports) = (pinned.agent.clone(), ports.cloned().collect());
+            }
             (launch, CheckResults::default())
         });
         match service.assign_launch(now, launch, true) {

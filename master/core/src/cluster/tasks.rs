@@ -117,16 +117,16 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
     status
 }
 
-/// Reconciles the master's tasks with the authoritative list from a registering agent. If `was_unreachable` is set, a
+/// Reconciles the master's tasks with the authoritative list from a registering agent. If `was_missing` is set, a
 /// running task that is new to this master is reported as reachable, because an earlier leader may have reported it as
-/// unreachable. The frameworks in `unknown_frameworks` have executors on the agent but are not registered, so the agent
-/// is told to shut them down.
+/// unreachable or unknown. The frameworks in `unknown_frameworks` have executors on the agent but are not registered, so
+/// the agent is told to shut them down.
 pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     agent: AgentSlot,
     reported: Vec<v1::Task>,
-    was_unreachable: bool,
+    was_missing: bool,
     mut unknown_frameworks: BTreeSet<v1::FrameworkId>,
 ) {
     orphans::remove_all(cluster, agent);
@@ -148,7 +148,7 @@ pub(crate) fn reconcile_reported(
             }
             None if !has_former_agent_id => {
                 let slot = adopt(cluster, framework, agent, message);
-                if was_unreachable && !cluster.tasks[slot].state().is_terminal() {
+                if was_missing && !cluster.tasks[slot].state().is_terminal() {
                     report_reachable(cluster, step, slot, v1::TaskStatus::default());
                 }
                 held.push(slot);

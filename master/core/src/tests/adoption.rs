@@ -148,3 +148,14 @@ fn a_created_volume_is_recorded_until_it_is_destroyed() {
            answer accepted",
     );
 }
+
+#[test]
+fn frameworks_learn_of_the_tasks_of_an_agent_that_the_registry_lacked() {
+    check(
+        "> given 0ms f1 subscribes
+         > 1ms a1 registers cpus:1 tasks=f1/t1:RUNNING:cpus,1
+           propose admit a1
+           a1 <- registered as m1-A0001
+           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent has reregistered",
+    );
+}

@@ -110,6 +110,7 @@ fn a_task_that_is_known_on_another_agent_is_killed_and_holds_what_it_has_until_t
     check(
         "> given 0ms f1 subscribes
          > given 0ms a1 registers cpus:4;mem:1024 tasks=f1/t1:RUNNING:cpus,1;mem,32
+           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent has reregistered
            f1 <- offers o1 a1 cpus:3;mem:992
          > given 1ms a2 registers cpus:4;mem:1024 tasks=f1/t1:RUNNING:cpus,1;mem,32:#1
            a2 <- kill f1/t1

@@ -376,6 +376,35 @@ fn a_member_on_a_lost_agent_is_replaced_at_once_and_never_adopted() {
 }
 
 #[test]
+fn a_task_without_a_record_is_adopted_only_if_its_ports_are_known() {
+    for is_pinned in [true, false] {
+        let volume = if is_pinned { VOLUME } else { "mem: 32" };
+        let mut bench = Bench::ready(1, &format!("ports: [{{name: sql}}], {volume}"));
+        let task = bench.task(0);
+        let record = bench.plan.volume_sets().all().next().cloned();
+        if let Some(mut record) = record {
+            let port = crate::agent_metadata::PortAssignment {
+                name: "sql".to_owned(),
+                port: 5432,
+            };
+            record.ports = vec![port];
+            bench.step(Input::Adopted(Box::new(record)));
+        }
+        for state in [ObservedState::Lost, ObservedState::Running] {
+            bench.step(Input::Task(TaskUpdate {
+                agent_id: Some("a0".to_owned()),
+                ..news(&task, state)
+            }));
+        }
+        let ports = bench.service().slots[&0]
+            .task
+            .as_ref()
+            .map(|launch| launch.ports[0].port);
+        assert_eq!((ports, bench.kills.is_empty()), (is_pinned.then_some(5432), is_pinned));
+    }
+}
+
+#[test]
 fn an_instance_of_a_service_without_members_restarts_at_once() {
     let mut bench = Bench::ready(3, "mem: 32");
     bench.set_ready(0, false);

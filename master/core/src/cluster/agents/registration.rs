@@ -348,7 +348,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
         connection,
         register,
         from,
-        ..
+        is_admission,
     } = registration;
     cluster.connections.insert(connection, Some(slot));
     let ping_at = step.now.plus(step.config.ping_interval);
@@ -386,7 +386,9 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     access_policy::send(cluster, step, slot, &[]);
     resource_layout::send(cluster, step, slot);
     let unknown = executors::reconcile_reported(cluster, slot, register.executors);
-    tasks::reconcile_reported(cluster, step, slot, register.tasks, was_unreachable, unknown);
+    // After a restore, the tasks of an agent that the backup lacks may have been reported as unknown.
+    let was_missing = was_unreachable || is_admission;
+    tasks::reconcile_reported(cluster, step, slot, register.tasks, was_missing, unknown);
     quota::enforce_limits(cluster, step, slot);
     agent_usage::refresh(cluster, slot);
     allocation::reactivate_agent(cluster, slot);
