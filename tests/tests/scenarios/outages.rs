@@ -178,6 +178,7 @@ async fn shared_machines(site: &mut Site) -> anyhow::Result<()> {
         site.process(agent).kill();
     }
     status.agrees().await?;
+    status.expect_restarts();
     for agent in &agents {
         site.restart(agent).await?;
     }
@@ -188,6 +189,7 @@ async fn shared_machines(site: &mut Site) -> anyhow::Result<()> {
 
 /// Restarts these machines, the only ones that are down, and waits until the cluster is healthy.
 async fn power_on(site: &mut Site, status: &mut Status, machines: &[(&str, &[&str])]) -> anyhow::Result<()> {
+    status.expect_restarts();
     for (machine, processes) in machines {
         site.hosts.heal(machine)?;
         for process in *processes {

@@ -67,6 +67,13 @@ impl Status {
         self.truth.push((Instant::now(), down));
     }
 
+    /// Records that the failed processes are about to start one by one, so that each may be either down or up.
+    pub(super) fn expect_restarts(&mut self) {
+        let down = self.down().clone();
+        self.truth
+            .extend([(Instant::now(), Down::new()), (Instant::now(), down)]);
+    }
+
     fn down(&self) -> &Down {
         &self.truth.last().expect("the truth has a beginning").1
     }
