@@ -117,6 +117,7 @@ impl<'a> VolumeClient<'a> {
         }
     }
 
+    #[cfg(feature = "services")]
     pub(super) async fn digest(&self) -> Result<String, Failure> {
         #[derive(Deserialize)]
         struct Response {

@@ -91,7 +91,8 @@ async fn a_task_without_recorded_addresses_is_assumed_to_hold_the_current_ones()
     let mut bench = Bench::start().await;
     bench.put_fields(DB).await;
     bench.run_next("a1").await;
-    bench.put_fields(APP).await;
+    // A task without a record is adopted only if it needs no ports.
+    bench.put_fields("id: app, env: {DB: '{{service.db.sql}}'}").await;
     bench
         .master
         .update(testing::status(&"app.0.old".into(), "a2", TaskState::TaskRunning));
