@@ -9,7 +9,7 @@ type Asset = (&'static str, &'static str, &'static [u8]);
 const STYLE: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 8] = [
+static ASSETS: [Asset; 8] = [
     ("proffer.css", STYLE, include_bytes!("../static/proffer.css")),
     ("icon.svg", "image/svg+xml", include_bytes!("../static/icon.svg")),
     ("main.js", SCRIPT, include_bytes!("../static/main.js")),
