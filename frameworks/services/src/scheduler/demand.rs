@@ -9,6 +9,7 @@ use proffer_sdk::Context;
 
 use super::{Message, Services};
 use crate::placement;
+use crate::plan::{Phase, Service};
 use crate::spec::ServiceSpec;
 
 type MissingByRole<'a> = BTreeMap<&'a str, Vec<(&'a ServiceSpec, u32)>>;
@@ -61,6 +62,15 @@ impl Services {
             missing.entry(role).or_default().push((&service.spec, count));
             with_volumes.extend(service.has_stable_identity().then_some(role));
         }
+        // A launch that reserves resources reaches the allocator only after their commit, and would use up the demand
+        // that was declared meanwhile.
+        let stable = self
+            .plan
+            .services()
+            .values()
+            .filter(|service| service.has_stable_identity());
+        let is_starting = |service: &&Service| service.slots.values().any(|slot| matches!(slot.phase, Phase::Starting));
+        with_volumes.extend(stable.filter(is_starting).map(|service| self.role_of(service)));
         missing.retain(|role, _| active.contains(*role) && !with_volumes.contains(role));
         missing
     }
