@@ -13,6 +13,7 @@ pub mod backup_file;
 pub mod codec;
 pub mod compiled;
 mod deprecated;
+pub mod demand;
 pub mod domain;
 pub mod exit;
 pub mod expansion;

@@ -31,6 +31,6 @@ pub fn task_label<'a>(task: &'a v1::TaskInfo, key: &str) -> Option<&'a str> {
     value(task.labels.as_ref(), key)
 }
 
-fn value<'a>(labels: Option<&'a v1::Labels>, key: &str) -> Option<&'a str> {
+pub(crate) fn value<'a>(labels: Option<&'a v1::Labels>, key: &str) -> Option<&'a str> {
     labels?.labels.iter().find(|label| label.key == key)?.value.as_deref()
 }
