@@ -26,6 +26,9 @@ pub const LONG_RUNNING: &str = "long_running";
 pub const ELASTIC: &str = "elastic_notice_ms";
 /// The status label with the Unix time in milliseconds at which the master will kill an elastic task.
 pub const LEAVE_BY: &str = "leave_by_ms";
+/// The label that the master adds to a task with a `max_completion_time`: the Unix time in milliseconds at which that
+/// ends. A later leader learns it from the agent.
+pub const ENDS_BY: &str = "ends_by_ms";
 
 const OPTIONS: &str = "options";
 
@@ -59,6 +62,11 @@ pub struct RequestOptions {
     pub gang: bool,
     /// True if no two of the tasks may share a host name.
     pub one_per_host: bool,
+    /// True if the members of a gang should be on as many agents as have room. By default they are packed.
+    pub spread: bool,
+    /// True if the request only lets its role have ordinary offers, as if no demand were declared. Its resources and
+    /// its count do not matter. The role's other requests keep their effect on held resources.
+    pub any_offers: bool,
     /// The conditions on agents, in addition to the role's offer constraints.
     pub constraints: Option<RoleConstraints>,
     /// The agents on which the tasks must not run.
@@ -80,6 +88,8 @@ impl RequestOptions {
             ),
             ("gang", flag(self.gang)),
             ("one_per_host", flag(self.one_per_host)),
+            ("spread", flag(self.spread)),
+            ("any_offers", flag(self.any_offers)),
             (
                 "constraints",
                 constraints.map(|text| String::from_utf8_lossy(&text).into_owned()),
@@ -152,6 +162,8 @@ impl RequestOptions {
             }
             "gang" => self.gang = flag()?,
             "one_per_host" => self.one_per_host = flag()?,
+            "spread" => self.spread = flag()?,
+            "any_offers" => self.any_offers = flag()?,
             "constraints" => {
                 self.constraints = Some(json::decode(text.as_bytes()).map_err(|rejection| rejection.within(key))?);
             }
@@ -200,6 +212,11 @@ pub fn elastic_notice(labels: Option<&v1::Labels>) -> Option<Duration> {
     value(labels, ELASTIC)?.parse().ok().map(Duration::from_millis)
 }
 
+/// Returns the value of the label [`ENDS_BY`].
+pub fn ends_by(labels: Option<&v1::Labels>) -> Option<u64> {
+    value(labels, ENDS_BY)?.parse().ok()
+}
+
 /// Returns the Unix time in milliseconds by which an elastic task must have left, if the status is such a notice.
 pub fn leave_by(status: &v1::TaskStatus) -> Option<u64> {
     value(status.labels.as_ref(), LEAVE_BY)?.parse().ok()
@@ -217,6 +234,8 @@ mod tests {
             time_limit: Some(Duration::from_millis(1500)),
             gang: true,
             one_per_host: true,
+            spread: true,
+            any_offers: true,
             constraints: Some(RoleConstraints {
                 groups: vec![Group::default()],
             }),

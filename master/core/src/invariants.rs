@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use proffer_proto::resources::Resources;
 
-use crate::allocation::{admission, agent_usage, inverse_offers, optimistic, revocable};
+use crate::allocation::{admission, agent_usage, inverse_offers, optimistic, revocable, waiting};
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::Pending;
 use crate::cluster::frameworks::StreamState;
@@ -37,7 +37,7 @@ pub fn check(master: &Master) -> Result<(), String> {
     check_matches_registry(master, leader)?;
     check_layouts(master, leader)?;
     check_streams(leader)?;
-    leader.gangs.check(leader)?;
+    waiting::check(leader)?;
     leader.allocator().check()
 }
 

@@ -12,7 +12,7 @@
 //! | folder | contents |
 //! |---|---|
 //! | `state` | the registry, configuration, inputs and effects, ids, timers, plain records |
-//! | `allocation` | offers, the allocator, quota, gangs, revocable resources |
+//! | `allocation` | offers, the allocator, quota, holds for waiting work, revocable resources |
 //! | `cluster` | the life cycles of agents, frameworks, tasks and executors |
 //! | `calls` | scheduler and operator calls, authorization, read-only views |
 //!
@@ -43,6 +43,7 @@ mod state;
 mod tests;
 
 pub use allocation::allocator;
+pub use allocation::waiting::{Stall, StallKind};
 pub use calls::view;
 pub use master::Master;
 pub use proffer_proto::Rejection;

@@ -11,7 +11,10 @@ use proffer_proto::internal::registry::change::Body;
 use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::scheduler::call::Type as CallType;
 
-use crate::allocation::{self, Allocation, evacuation, gangs, offer_hoarding, offers, quota, revocable};
+use crate::allocation::{
+    self, Allocation, evacuation, offer_hoarding, offers, quota, revocable,
+    waiting::{self, gangs},
+};
 use crate::calls::view::View;
 use crate::calls::{
     LeaderState, agent_messages, authorization, credential_revocation, framework_state, operator, operator_events,
@@ -335,7 +338,7 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::UpdateRetry(framework) => pending_updates::retry(leader, step, framework),
             Timer::HoardingPenalty(framework) => offer_hoarding::start_trial(leader, step, framework),
             Timer::Gang(gang) => gangs::cancel_unplaced(leader, step, gang),
-            Timer::GangScan => gangs::request_full_scan(leader),
+            Timer::WaitingScan => waiting::request_scan(leader),
             Timer::Revocable => revocable::request_scan(leader),
             Timer::Preemption(agent) => revocable::on_deadline(leader, step, agent),
             Timer::InverseOffer(agent, framework) => evacuation::on_filter_expired(leader, agent, framework),

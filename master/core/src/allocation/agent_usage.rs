@@ -1,7 +1,7 @@
 //! Resource accounting per agent.
 //!
 //! For every agent, offered + allocated + free = total. Resources of executors and orphaned tasks count as allocated.
-//! Resources that are *withheld* for a pending operation or a waiting gang count as offered. Revocable
+//! Resources that are *withheld* for a pending operation or for waiting work count as offered. Revocable
 //! resources are not part of the total. The real resources that are set aside for them (their *backing*) are counted
 //! instead.
 //!
@@ -47,7 +47,7 @@ pub(crate) fn release(allocation: &mut Allocation, slot: AgentSlot, resources: &
 }
 
 /// Recomputes the agent's free resources and passes them to the allocator. Also marks the agent as changed, so that
-/// gang scheduling and the lending of revocable resources revisit it.
+/// waiting work and the lending of revocable resources revisit it.
 pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let total = &allocation.base.agents[slot].total;
     let usage = &mut allocation.agent_usage[slot];
@@ -58,7 +58,7 @@ pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     }
     let free = free(allocation, slot);
     allocation.allocator.set_free(slot, free);
-    allocation.gangs.mark_changed(slot);
+    allocation.waiting.mark_changed(slot);
     revocable::mark_dirty(allocation, slot);
 }
 

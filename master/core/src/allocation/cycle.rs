@@ -5,7 +5,7 @@
 //! module then offers the resources again.
 
 use crate::allocation::offers::{self, NewOffers};
-use crate::allocation::{Allocation, admission, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
+use crate::allocation::{Allocation, admission, evacuation, offer_hoarding, optimistic, quota, revocable, waiting};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
@@ -20,20 +20,20 @@ pub(crate) fn may_postpone(allocation: &Allocation) -> bool {
     !optimistic::has_detached_copies(allocation)
 }
 
-/// Serves waiting gangs (tasks that must launch together) first, then all frameworks in policy order. Then reassigns
+/// Serves the work that resources are held for first, then all frameworks in policy order. Then reassigns
 /// hoarded and revocable resources to the frameworks that wait for them.
 pub(crate) fn run(allocation: &mut Allocation, step: &mut Step<'_>) {
     admission::resume_frameworks(allocation, step);
     evacuation::update_inverse_offers(allocation, step);
     quota::relax_limits(allocation, step);
     revocable::prepare(allocation, step);
-    gangs::schedule_gangs(allocation, step);
     let mut new_offers = NewOffers::new();
+    waiting::schedule(allocation, step, &mut new_offers);
     make_offers(allocation, step, &mut new_offers);
     let demand_changed = allocation.allocator.take_demand_changed();
     let mut hoarded = offer_hoarding::find_hoarded(allocation, step, demand_changed);
     while offer_hoarding::rescind_next(allocation, step, &mut hoarded) {
-        gangs::schedule_gangs(allocation, step);
+        waiting::schedule(allocation, step, &mut new_offers);
         make_offers(allocation, step, &mut new_offers);
     }
     optimistic::update_copies(allocation, step, demand_changed, &mut new_offers);

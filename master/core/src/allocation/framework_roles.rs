@@ -33,9 +33,11 @@ pub(crate) fn on_subscribed(
     options: SubscriptionOptions,
 ) {
     allocation.framework_allocations[slot].demand = None;
+    allocation.waiting.set_declaring(slot, false);
     apply_info(allocation, slot, info, options);
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.allocator.revive(*framework_role);
+        allocation.waiting.declines.forget(*framework_role);
     }
 }
 
@@ -100,6 +102,7 @@ pub(crate) fn update_active(allocation: &mut Allocation, slot: FrameworkSlot) {
         let active = wants_offers && state.subscribed && !state.suppressed;
         allocation.allocator.set_framework_role_active(*framework_role, active);
     }
+    allocation.waiting.mark_stale();
     offer_hoarding::update_priority(allocation, slot);
     optimistic::update_participation(allocation, slot);
 }

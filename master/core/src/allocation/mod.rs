@@ -1,4 +1,4 @@
-//! Resource allocation: offers, resource accounting, quota, gangs, revocable resources and inverse offers.
+//! Resource allocation: offers, resource accounting, quota, waiting work, revocable resources and inverse offers.
 //!
 //! The `cluster` and `calls` modules report changes to this module, for example with [`deactivate_agent`]. This module
 //! never needs to know why a change happened.
@@ -10,9 +10,9 @@ mod cycle;
 pub(crate) mod demand;
 pub(crate) mod evacuation;
 pub(crate) mod framework_roles;
-pub(crate) mod gangs;
 pub(crate) mod inverse_offers;
 pub(crate) mod launch;
+pub(crate) mod member_shape;
 mod offer_clock;
 pub(crate) mod offer_hoarding;
 pub(crate) mod offer_preferences;
@@ -21,6 +21,7 @@ pub(crate) mod optimistic;
 pub(crate) mod quota;
 pub(crate) mod revocable;
 pub(crate) mod task_resources;
+pub(crate) mod waiting;
 pub(crate) mod withheld_resources;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,6 @@ use agent_usage::AgentUsage;
 use allocator::{AgentDescription, Decision, HierarchicalAllocator};
 use evacuation::Evacuations;
 use framework_roles::FrameworkAllocation;
-use gangs::Gangs;
 use inverse_offers::InverseOffers;
 use offer_clock::OfferClock;
 use offer_hoarding::Hoarding;
@@ -47,6 +47,7 @@ use offers::Offer;
 use optimistic::OptimisticOffers;
 use quota::RecoveredCapacity;
 use revocable::RevocableState;
+use waiting::{Waiting, gangs};
 use withheld_resources::WithheldResources;
 
 pub(crate) use cycle::{may_postpone, run, set_timers};
@@ -62,9 +63,9 @@ pub(crate) struct Allocation {
     pub(crate) offer_clock: OfferClock,
     /// The frameworks whose offers [`admission`] control has paused.
     pub(crate) throttled: BTreeSet<FrameworkSlot>,
-    /// Resources that are withheld from offers, for a pending operation or a waiting gang.
+    /// Resources that are withheld from offers, for a pending operation or for waiting work.
     pub(crate) withheld: BTreeMap<WithheldNumber, WithheldResources>,
-    pub(crate) gangs: Gangs,
+    pub(crate) waiting: Waiting,
     inverse: InverseOffers,
     pub(crate) evacuations: Evacuations,
     hoarding: Hoarding,
@@ -97,6 +98,7 @@ impl Allocation {
             framework_allocations: self.framework_allocations.snapshot(),
             offers: self.offers.clone(),
             withheld: self.withheld.clone(),
+            waiting: self.waiting.snapshot(),
             inverse: self.inverse.clone(),
             evacuations: self.evacuations.clone(),
             revocable: self.revocable.snapshot(),
@@ -149,7 +151,7 @@ pub(crate) fn sync_agent(allocation: &mut Allocation, slot: AgentSlot) {
 /// Stops offering an agent and rescinds its offers. Its tasks keep running.
 pub(crate) fn deactivate_agent(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     allocation.allocator.set_agent_active(slot, false);
-    gangs::leave_agent(allocation, slot);
+    waiting::leave_agent(allocation, slot);
     offers::rescind_agent(allocation, step, slot);
 }
 
@@ -161,6 +163,7 @@ pub(crate) fn reactivate_agent(allocation: &mut Allocation, slot: AgentSlot) {
 
 /// Removes an agent from the allocator. All its resources must have been released.
 pub(crate) fn remove_from_allocator(allocation: &mut Allocation, slot: AgentSlot) {
+    waiting::leave_agent(allocation, slot);
     allocation.allocator.remove_agent(slot);
     quota::agent_resolved(allocation, slot);
 }
@@ -187,11 +190,13 @@ pub(crate) fn add_framework(allocation: &mut Allocation, framework: Framework) -
 pub(crate) fn deactivate_framework(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     offers::withdraw_framework(allocation, step, slot);
     gangs::cancel_for_framework(allocation, step, slot);
+    waiting::release_framework(allocation, slot);
 }
 
 /// Removes a framework that has left the registry. All its resources must have been released.
 pub(crate) fn remove_framework(allocation: &mut Allocation, slot: FrameworkSlot) -> Option<Framework> {
     allocation.timers.cancel(Timer::HoardingPenalty(slot));
+    waiting::forget_framework(allocation, slot);
     optimistic::remove_framework(allocation, slot);
     let framework = allocation.frameworks.remove(slot)?;
     allocation.framework_allocations.reset(slot);

@@ -74,6 +74,6 @@ pub(super) fn for_role(allocation: &Allocation, slot: FrameworkSlot, role: &str)
         revocable: framework.has(Capability::RevocableResources),
         no_refinement: framework.uses_mesos_api() && !framework.has(Capability::ReservationRefinement),
         constraints: state.options.constraints.get(role).cloned(),
-        demand: state.demand.as_ref().map(|demand| demand.shapes_for(role)),
+        demand: state.demand.as_ref().and_then(|demand| demand.shapes_for(role)),
     }
 }

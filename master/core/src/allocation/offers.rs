@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::resources::Resources;
-use proffer_proto::v1;
+use proffer_proto::{demand, v1};
 
 use crate::allocation::admission::{self, BacklogKind};
-use crate::allocation::gangs::BackfillLease;
+use crate::allocation::waiting::{BackfillLease, Dedication};
 use crate::allocation::{Allocation, agent_usage, evacuation, inverse_offers, offer_hoarding, optimistic, revocable};
 use crate::state::config::PlantedBug;
 use crate::state::sequence_numbers::OfferNumber;
@@ -37,9 +37,10 @@ pub(crate) struct Offer {
     pub(crate) deadline: Option<Timestamp>,
     /// After this time, the offer is rescinded as soon as another framework waits for it.
     pub(crate) rescindable_after: Option<Timestamp>,
-    /// Set if the resources belong to a waiting gang (tasks that launch together), which lends them to short tasks
-    /// only.
+    /// Set if the resources are held for waiting work, which may preempt the tasks that use them.
     pub(crate) backfill: Option<BackfillLease>,
+    /// Set if the offer was made for one request of declared demand.
+    pub(crate) dedication: Option<Box<Dedication>>,
 }
 
 /// The offers made in the current step of the master's state machine. They are sent when the step ends.
@@ -81,6 +82,7 @@ pub(crate) fn create(
         deadline: step.config.offer_timeout.map(|timeout| step.now.plus(timeout)),
         rescindable_after: response_timeout.map(|response_timeout| step.now.plus(response_timeout)),
         backfill: None,
+        dedication: None,
     };
     allocation.agent_usage[agent].offers.insert(number);
     allocation.framework_allocations[framework].offers.insert(number);
@@ -108,13 +110,27 @@ pub(crate) fn expire(allocation: &mut Allocation, step: &mut Step<'_>) {
 pub(crate) fn to_wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) -> v1::Offer {
     let agent = &allocation.agents[offer.agent];
     let role = &allocation.framework_roles[offer.framework_role].role;
+    let dedication = offer.dedication.as_deref();
+    // An agent's own attribute of that name must not pass for a dedication.
+    let attributes = agent
+        .info
+        .attributes
+        .iter()
+        .filter(|attribute| attribute.name != demand::REQUEST);
+    let request = dedication.and_then(|dedication| dedication.request.id.as_deref());
+    let lent_until = dedication
+        .and_then(Dedication::time_limit)
+        .map(|limit| offer.created_at.plus(limit));
     v1::Offer {
         id: offer_id(allocation, number),
         framework_id: allocation.frameworks[offer.framework].id.clone(),
         agent_id: agent.id.clone(),
         hostname: agent.info.hostname.clone(),
         resources: offer.resources.clone().allocate(role).to_wire(),
-        attributes: agent.info.attributes.clone(),
+        attributes: attributes
+            .cloned()
+            .chain(request.map(demand::request_attribute))
+            .collect(),
         url: Some(agent.url()),
         executor_ids: agent.executors_of(&allocation.frameworks[offer.framework].id),
         unavailability: allocation.evacuations.window(offer.agent),
@@ -124,8 +140,12 @@ pub(crate) fn to_wire(allocation: &Allocation, number: OfferNumber, offer: &Offe
         domain: agent.info.domain.clone(),
         deadline: offer.deadline.map(Timestamp::to_wire),
         patient_until: offer.rescindable_after.map(Timestamp::to_wire),
-        shared: optimistic::is_shared(allocation, offer.framework_role).then_some(true),
-        lent_until: offer.backfill.map(|backfill| backfill.until.to_wire()),
+        shared: (dedication.is_none() && optimistic::is_shared(allocation, offer.framework_role)).then_some(true),
+        lent_until: offer
+            .backfill
+            .map(|backfill| backfill.until)
+            .or(lent_until)
+            .map(Timestamp::to_wire),
     }
 }
 
@@ -167,6 +187,7 @@ pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<O
     let offer = allocation.offers.remove(&number)?;
     allocation.agent_usage[offer.agent].offers.remove(&number);
     allocation.framework_allocations[offer.framework].offers.remove(&number);
+    allocation.waiting.declines.on_offer_ended(&offer);
     optimistic::detach_copies(allocation, number);
     Some(offer)
 }

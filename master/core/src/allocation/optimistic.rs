@@ -249,6 +249,7 @@ fn create_copy(
         deadline: offer.deadline,
         rescindable_after: offer.rescindable_after,
         backfill: None,
+        dedication: None,
     };
     offers::announce(allocation, copy_number, &copied_offer, new_offers);
     allocation.optimistic.insert(copy_number, copy);

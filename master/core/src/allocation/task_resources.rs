@@ -4,11 +4,12 @@
 use proffer_proto::resources::Resources;
 use proffer_proto::{secrets, v1};
 
-use crate::allocation::{Allocation, agent_usage, demand, evacuation, offer_preferences};
+use crate::allocation::{Allocation, agent_usage, evacuation, offer_preferences};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
-use crate::state::task::{BackfillState, Task};
+use crate::state::task::{BackfillState, Lifetime, Task};
 use crate::state::task_record::TaskRecord;
+use crate::state::time::Timestamp;
 
 /// Records a launched task, and counts its resources as in use. `message` is the task as the API shows it. `resources`
 /// are its parsed resources, with `allocation_info` removed so that they can be subtracted from the agent's total.
@@ -19,11 +20,12 @@ pub(crate) fn launch(
     framework_role: FrameworkRoleSlot,
     (message, resources): (v1::Task, Resources),
     backfill: Option<BackfillState>,
+    now: Timestamp,
 ) {
-    demand::record_launch(allocation, framework_role, agent, &resources);
     // The last argument is `reported_by_agent`.
     let task = insert(allocation, slot, agent, framework_role, resources, message, false);
-    allocation.tasks[task].backfill = backfill;
+    let record = &mut allocation.tasks[task];
+    (record.backfill, record.launched_at) = (backfill, now);
     allocation.counters.tasks += 1;
     hold(allocation, agent, &[task]);
 }
@@ -42,6 +44,7 @@ pub(crate) fn insert(
     // The stored task is shown to API readers, so it must not contain secrets.
     secrets::hide_in_task(&mut message);
     let id = message.task_id.clone();
+    let (lifetime, launched_at) = (Lifetime::new(&message), allocation.elected);
     let task = allocation.tasks.insert(Task {
         framework,
         agent,
@@ -53,6 +56,8 @@ pub(crate) fn insert(
         launch_sequence: 0,
         acknowledged: None,
         pending_kill: None,
+        lifetime,
+        launched_at,
         backfill: None,
         preempted: false,
         gang: None,
@@ -79,6 +84,7 @@ pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskS
             continue;
         }
         task.holds_resources = true;
+        allocation.waiting.elastic.add(task);
         allocation.allocator.charge(task.framework_role, &task.resources);
         allocation.agent_usage[agent].hold(&task.resources);
     }
@@ -92,6 +98,7 @@ pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
         return;
     }
     task.holds_resources = false;
+    allocation.waiting.elastic.remove(slot, task);
     let (agent, resources) = (task.agent, std::mem::take(&mut task.resources));
     allocation.allocator.credit(task.framework_role, &resources);
     agent_usage::release(allocation, agent, &resources);

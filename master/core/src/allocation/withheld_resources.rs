@@ -1,5 +1,5 @@
 //! Withheld resources: resources that are not offered until an operation, such as RESERVE, is committed to the
-//! registry, or until a gang (tasks that must launch together) can launch.
+//! registry, or until the waiting work that they are held for can start.
 //!
 //! A task that follows such an operation in the same ACCEPT waits for the commit, and is reported as staging meanwhile.
 //! If it is killed while it waits, it is never launched.
@@ -30,8 +30,8 @@ pub(crate) struct WithheldResources {
     pub(crate) waiting: Vec<Vec<v1::TaskId>>,
     /// Waiting tasks that were killed.
     pub(crate) killed: BTreeSet<v1::TaskId>,
-    /// True if the resources are held for a gang rather than for an operation.
-    pub(crate) is_for_gang: bool,
+    /// True if the resources are held for waiting work rather than for an operation.
+    pub(crate) is_held: bool,
 }
 
 impl WithheldResources {
@@ -48,7 +48,7 @@ impl WithheldResources {
             operations: Vec::new(),
             waiting: Vec::new(),
             killed: BTreeSet::new(),
-            is_for_gang: false,
+            is_held: false,
         }
     }
 

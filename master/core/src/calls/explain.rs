@@ -4,7 +4,7 @@
 //! entry counts each agent under the one reason that prevents an offer, such as a quota limit or an offer filter.
 //!
 //! The allocator supplies the reasons for free resources, from the same checks that it uses to make offers. This module
-//! adds why an agent or framework role is inactive, and which offers or gangs hold the resources that are not free.
+//! adds why an agent or framework role is inactive, and which offers or waiting tasks hold the resources that are not free.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use proffer_proto::v1::master::response::{self, explain};
 
 use crate::allocation::allocator::Reason;
 use crate::allocation::offers::Offer;
-use crate::allocation::{gangs, optimistic, revocable};
+use crate::allocation::{optimistic, revocable, waiting};
 use crate::calls::LeaderState;
 use crate::calls::view::VisibilityFilter;
 use crate::cluster::frameworks;
@@ -167,6 +167,9 @@ fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, agent_slot: AgentSlot
         resources: free.available_to(role),
         ..Detail::default()
     };
+    let is_own =
+        |hold: &waiting::Holder| hold.framework_role == slot && (hold.start_by.is_some() || !hold.resources.is_empty());
+    let own_hold = waiting::holders(leader, agent_slot).into_iter().find(is_own);
     let kind = match leader.allocator().check_eligibility(slot, agent_slot) {
         Ok(resources) => {
             detail.resources = resources;
@@ -176,6 +179,15 @@ fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, agent_slot: AgentSlot
         Err(Reason::FrameworkRoleInactive) => inactive_role_reason(leader, slot),
         Err(Reason::Limit { role, resource }) => {
             return ((Kind::Limit as i32, Some((role, resource))), detail);
+        }
+        Err(_) if own_hold.is_some() => {
+            detail.until = own_hold.as_ref().and_then(|hold| hold.start_by);
+            detail.holders.extend(own_hold.map(ResourceHolder::from_hold));
+            Kind::Gang
+        }
+        // A filter on the leftovers is not the cause if the resources that matter are held.
+        Err(Reason::Filtered(_)) if is_only_held(leader, slot, agent_slot, free) => {
+            find_holders(leader, slot, agent_slot, &Reason::NothingFree, &mut detail)
         }
         Err(Reason::Filtered(until)) => {
             detail.until = Some(until);
@@ -190,7 +202,15 @@ fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, agent_slot: AgentSlot
     ((kind as i32, None), detail)
 }
 
-/// Finds the reason when the free resources do not suffice. The rest may be offered, held for gangs or lent.
+/// Returns true if the framework role would be offered the agent without the holds of waiting work.
+fn is_only_held(leader: &LeaderState, slot: FrameworkRoleSlot, agent: AgentSlot, mut free: Resources) -> bool {
+    for hold in waiting::holders(leader, agent) {
+        free += hold.resources;
+    }
+    !leader.allocator().is_filtered(slot, agent, &free) && leader.allocator().meets_preferences(slot, &free)
+}
+
+/// Finds the reason when the free resources do not suffice. The rest may be offered, held for waiting work or lent.
 fn find_holders(
     leader: &LeaderState,
     slot: FrameworkRoleSlot,
@@ -206,10 +226,11 @@ fn find_holders(
     let is_usable = |offer: &&Offer| !offer.resources.available_to(role).is_empty();
     let holders = offers.into_iter().filter(is_usable);
     let holders: Vec<ResourceHolder> = holders.map(ResourceHolder::from_offer).collect();
-    let gang_holders = gangs::holders(leader, agent_slot).into_iter();
-    let gang_holders: Vec<ResourceHolder> = gang_holders
-        .map(|(role, resources)| ResourceHolder::new(role, resources, None))
-        .collect();
+    let holds = waiting::holders(leader, agent_slot)
+        .into_iter()
+        .filter(|hold| !hold.resources.is_empty());
+    let gang_holders: Vec<ResourceHolder> = holds.map(ResourceHolder::from_hold).collect();
+    let start_by = gang_holders.iter().filter_map(|holder| holder.deadline).min();
     let loans = revocable::allocations_on(leader, agent_slot);
     let backing = leader.agent_usage[agent_slot].backing.available_to(role);
     let borrower = loans.borrowers.first().filter(|_| !backing.is_empty());
@@ -222,7 +243,11 @@ fn find_holders(
         }
         if !holders.is_empty() && leader.allocator().meets_preferences(slot, &combined) {
             detail.resources = combined;
-            detail.until = loans.until.filter(|_| kind == Kind::Lent);
+            detail.until = match kind {
+                Kind::Lent => loans.until,
+                Kind::Gang => start_by,
+                _ => None,
+            };
             detail.holders = holders;
             return kind;
         }
@@ -271,7 +296,7 @@ fn inactive_role_reason(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
     }
 }
 
-/// A framework role that holds resources on an agent, in an offer, for a gang or as a borrower.
+/// A framework role that holds resources on an agent, in an offer, for waiting work or as a borrower.
 struct ResourceHolder {
     framework_role: FrameworkRoleSlot,
     resources: Resources,
@@ -289,6 +314,10 @@ impl ResourceHolder {
             rescindable_after: None,
             deadline,
         }
+    }
+
+    fn from_hold(hold: waiting::Holder) -> Self {
+        ResourceHolder::new(hold.framework_role, hold.resources, hold.start_by)
     }
 
     fn from_offer(offer: &Offer) -> Self {

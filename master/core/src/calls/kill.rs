@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use proffer_proto::v1::scheduler::call::Kill;
 use proffer_proto::v1::{self, KillPolicy};
 
-use crate::allocation::{gangs, withheld_resources};
+use crate::allocation::{waiting::gangs, withheld_resources};
 use crate::calls::LeaderState;
 use crate::calls::accept::validate;
 use crate::cluster::{event_recording, frameworks, proposals, reconcile};

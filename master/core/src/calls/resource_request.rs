@@ -1,13 +1,18 @@
 //! The REQUEST call: a framework declares the resources that it needs. Each request has a *shape*, the resources of one
 //! task, and a count.
 
-use proffer_proto::limits::SHAPES_MAX;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proffer_proto::demand::{REQUESTS_MAX, RequestOptions};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::scheduler::call::Request;
+use proffer_proto::v1::scheduler::offer_constraints::RoleConstraints;
 use proffer_proto::{Rejection, v1};
 
-use crate::allocation::allocator::{Quantities, Shape};
-use crate::allocation::demand::{self, RequestedShape};
+use crate::allocation::allocator::{Constraints, Quantities};
+use crate::allocation::demand;
+use crate::allocation::member_shape::MemberShape;
 use crate::calls::LeaderState;
 use crate::cluster::agents;
 use crate::state::effect::Answer;
@@ -22,21 +27,30 @@ pub(crate) fn request(
     request: RequestId,
     call: &Request,
 ) -> Result<(), Rejection> {
-    if call.requests.len() > SHAPES_MAX {
+    if call.requests.len() > REQUESTS_MAX {
         let problem = format!("contains {} requests", call.requests.len());
-        return Err(Rejection::new("requests", problem, format!("up to {SHAPES_MAX}")));
+        return Err(Rejection::new("requests", problem, format!("up to {REQUESTS_MAX}")));
     }
-    let mut shapes = Vec::new();
+    let (mut shapes, mut ids) = (Vec::new(), BTreeSet::new());
     for (index, entry) in call.requests.iter().enumerate() {
-        let checked = check(leader, slot, entry);
-        shapes.push(checked.map_err(|rejection| rejection.at(index).within("requests"))?);
+        let at_index = |rejection: Rejection| rejection.at(index).within("requests");
+        let checked = check(leader, slot, entry).map_err(at_index)?;
+        if let Some(id) = checked.id.as_ref().filter(|id| !ids.insert((*id).clone())) {
+            let problem = format!("is {id:?}, which an earlier request has");
+            return Err(at_index(Rejection::new(
+                "options.id",
+                problem,
+                "an id that is unique within the call",
+            )));
+        }
+        shapes.push((Arc::new(checked), entry.count()));
     }
     step.effects.answer(request, Answer::Accepted);
     demand::replace(leader, slot, shapes);
     Ok(())
 }
 
-fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Result<RequestedShape, Rejection> {
+fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Result<demand::Request, Rejection> {
     if request.resources.is_empty() {
         return Err(Rejection::new("resources", "is empty", "the minimum resources wanted"));
     }
@@ -66,12 +80,43 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
     if request.count() == 0 {
         return Err(Rejection::new("count", "is 0", "1 or more"));
     }
-    Ok(RequestedShape {
+    let options = RequestOptions::read(request)?;
+    if options.id.is_some() && resources.is_empty() {
+        return Err(Rejection::new("resources", "are all zero", "the resources of one task"));
+    }
+    let constraints = options
+        .constraints
+        .as_ref()
+        .map(|constraints| compiled(leader, slot, constraints));
+    Ok(demand::Request {
         role: role.map(str::to_owned),
-        shape: Shape {
-            agent,
-            resources: Quantities::from_resources(&resources),
-            count: request.count(),
-        },
+        id: options.id,
+        quantities: Quantities::from_resources(&resources),
+        shape: Arc::new(MemberShape::from_request(agent, &resources)),
+        is_gang: options.gang,
+        one_per_host: options.one_per_host,
+        is_spread: options.spread,
+        is_any_offers: options.any_offers,
+        time_limit: options.time_limit,
+        constraints: constraints
+            .transpose()
+            .map_err(|rejection| rejection.within("options.constraints"))?,
+        avoid: options.avoid.into_iter().collect(),
     })
+}
+
+/// Compiles constraints, unless the framework's current demand has them: it is declared again after most launches.
+fn compiled(
+    leader: &LeaderState,
+    slot: FrameworkSlot,
+    source: &RoleConstraints,
+) -> Result<(RoleConstraints, Arc<Constraints>), Rejection> {
+    let mut known = leader.framework_allocations[slot]
+        .demand
+        .iter()
+        .flat_map(|demand| demand.constraints());
+    match known.find(|(known, _)| known == source) {
+        Some(known) => Ok(known.clone()),
+        None => Ok((source.clone(), Arc::new(Constraints::compile(source)?))),
+    }
 }

@@ -19,7 +19,7 @@ use proffer_proto::v1::scheduler::call::Reconcile;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 
-use crate::allocation::{gangs, withheld_resources};
+use crate::allocation::{waiting::gangs, withheld_resources};
 use crate::cluster::{Cluster, tasks, update_replay};
 use crate::state::agent::Phase;
 use crate::state::effect::Answer;

@@ -15,7 +15,7 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskId, TaskState, TaskStatus, scheduler};
 
 use crate::allocation::admission::{self, BacklogKind};
-use crate::allocation::{gangs, task_resources};
+use crate::allocation::{task_resources, waiting::gangs};
 use crate::cluster::pending_updates::{self, UpdateKey};
 use crate::cluster::{Cluster, agents, orphans, tasks};
 use crate::state::call_error::CallError;

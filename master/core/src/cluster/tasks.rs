@@ -12,7 +12,7 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 
-use crate::allocation::{framework_roles, gangs, task_resources};
+use crate::allocation::{framework_roles, task_resources, waiting::gangs};
 use crate::cluster::pending_updates::{self, UpdateKey};
 use crate::cluster::{Cluster, orphans};
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};

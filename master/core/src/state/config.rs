@@ -92,6 +92,10 @@ pub enum PlantedBug {
     LimitsIgnored,
     /// A gang is launched without one of its members.
     PartialGangs,
+    /// No resources are held for declared demand.
+    NothingHeld,
+    /// Resources that are held for declared demand are never offered.
+    HeldForever,
     /// Schedulers that lag behind their event stream still get offers.
     SlowReadersFlooded,
     /// Invalid calls are accepted.

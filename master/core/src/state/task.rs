@@ -1,13 +1,16 @@
 //! The leader's records of tasks and orphans.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use proffer_proto::demand;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, KillPolicy, TaskState};
 
 use crate::state::sequence_numbers::GangNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::task_record::TaskRecord;
+use crate::state::time::Timestamp;
 
 /// A task that has not completed.
 #[derive(Debug, Clone)]
@@ -31,10 +34,13 @@ pub(crate) struct Task {
     pub(crate) acknowledged: Option<[u8; 16]>,
     /// A kill that was requested while the agent was disconnected, with its optional kill policy.
     pub(crate) pending_kill: Option<Box<Option<KillPolicy>>>,
-    /// Set for a backfill task. It runs on resources held for a waiting *gang* (tasks that are launched all or none),
-    /// and is killed when the gang needs them.
+    pub(crate) lifetime: Lifetime,
+    /// The time of the launch, or of the election if an earlier leader launched the task.
+    pub(crate) launched_at: Timestamp,
+    /// Set for a preemptible backfill task. It runs on resources held for waiting work, and is killed when that needs
+    /// them.
     pub(crate) backfill: Option<BackfillState>,
-    /// True if the task was killed to preempt its revocable resources.
+    /// True if the task was killed to preempt its revocable resources, or as an elastic task.
     pub(crate) preempted: bool,
     /// The task's gang, if the gang has the option `together`. Such a gang is killed as a whole if a member fails to
     /// start.
@@ -43,9 +49,42 @@ pub(crate) struct Task {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BackfillState {
-    /// The gang needs the resources, so the task is being killed.
+    /// The waiting work needs the resources, so the task is being killed.
     Preempting,
     Running,
+}
+
+/// The master's knowledge of when a task will free its resources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// It is killed at this time at the latest.
+    Until(Timestamp),
+    /// It finishes by itself.
+    Unknown,
+    /// It runs until it is stopped, and the master may stop it after a notice of this many milliseconds.
+    Elastic(u64),
+    /// It runs until it is stopped.
+    LongRunning,
+}
+
+impl Lifetime {
+    pub(crate) fn new(task: &v1::Task) -> Self {
+        let labels = task.labels.as_ref();
+        let is_service = task.discovery.is_some() || task.health_check.is_some();
+        match (demand::elastic_notice(labels), demand::ends_by(labels).map(Timestamp)) {
+            (Some(notice), _) => Lifetime::Elastic(u64::try_from(notice.as_millis()).unwrap_or(u64::MAX)),
+            (None, Some(end)) => Lifetime::Until(end),
+            (None, None) if is_service || demand::is_long_running(labels) => Lifetime::LongRunning,
+            (None, None) => Lifetime::Unknown,
+        }
+    }
+}
+
+/// Returns a task's `max_completion_time`.
+pub(crate) fn time_limit(info: &v1::TaskInfo) -> Option<Duration> {
+    u64::try_from(info.max_completion_time?.nanoseconds)
+        .ok()
+        .map(Duration::from_nanos)
 }
 
 impl Task {

@@ -34,8 +34,8 @@ pub(crate) enum Timer {
     HoardingPenalty(FrameworkSlot),
     /// The deadline of a waiting gang.
     Gang(GangNumber),
-    /// The next full scan for waiting gangs.
-    GangScan,
+    /// The next pass over the waiting gangs and requests.
+    WaitingScan,
     /// The next scan of revocable resources.
     Revocable,
     /// The end of a preemption's grace period, or a kill retry.
@@ -58,7 +58,7 @@ impl Timer {
             self,
             Timer::Offers
                 | Timer::Admission
-                | Timer::GangScan
+                | Timer::WaitingScan
                 | Timer::Revocable
                 | Timer::Filters
                 | Timer::ForwardedRequests

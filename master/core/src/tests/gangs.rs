@@ -132,13 +132,13 @@ fn a_gang_that_waits_has_what_becomes_free_before_anybody_else() {
            answer EXPLAIN; f2 *: OFFERED 2
          > 7ms a1 updates f1/x1 FINISHED #1
            f1 <- update x1 FINISHED on a1 #1
-           a1 <- launch f1/t2 cpus:3;mem:32
-           a2 <- launch f1/t1 cpus:3;mem:32
+           a1 <- launch f1/t1 cpus:3;mem:32
+           a2 <- launch f1/t2 cpus:3;mem:32
            f2 <- offers o6 a1 cpus:1
          > 8ms f1 reconciles
            answer accepted
-           f1 <- update t2 STAGING on a1 (reconciliation): the latest state of the task
-           f1 <- update t1 STAGING on a2 (reconciliation): the latest state of the task",
+           f1 <- update t1 STAGING on a1 (reconciliation): the latest state of the task
+           f1 <- update t2 STAGING on a2 (reconciliation): the latest state of the task",
     );
 }
 
@@ -205,8 +205,8 @@ fn of_two_gangs_the_older_gets_what_the_younger_brings() {
            f1 <- update t1 FINISHED on a1 #1
          > 4ms a2 updates f1/t2 FINISHED #1
            f1 <- update t2 FINISHED on a2 #1
-           a1 <- launch f2/u2 cpus:3;mem:32
-           a2 <- launch f2/u1 cpus:3;mem:32
+           a1 <- launch f2/u1 cpus:3;mem:32
+           a2 <- launch f2/u2 cpus:3;mem:32
            f1 <- offers o5 a2 cpus:1;mem:32",
     );
 }
@@ -247,9 +247,9 @@ fn a_place_on_an_agent_that_is_lost_is_sought_elsewhere() {
            f1 <- offers o3 a3 cpus:1;mem:992
          > 4ms a1 registers
            a1 <- registered as m1-A0001
-           a1 <- launch f1/t3 cpus:3;mem:32
+           a1 <- launch f1/t1 cpus:3;mem:32
            a2 <- launch f1/t2 cpus:3;mem:32
-           a3 <- launch f1/t1 cpus:3;mem:32",
+           a3 <- launch f1/t3 cpus:3;mem:32",
     );
 }
 
@@ -272,8 +272,8 @@ fn what_an_agent_that_is_drained_or_deactivated_has_is_no_place() {
          > 4ms operator reactivates a1
            propose stand a1 on
            answer accepted
-           a1 <- launch f1/t2 cpus:3;mem:32
-           a2 <- launch f1/t1 cpus:3;mem:32",
+           a1 <- launch f1/t1 cpus:3;mem:32
+           a2 <- launch f1/t2 cpus:3;mem:32",
     );
 }
 
@@ -433,9 +433,9 @@ fn a_gang_has_no_more_than_the_limit_of_its_role() {
            answer accepted
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=60000 offers=o1 refuse=100
            answer accepted
-           f1 <- offers o3 a2 cpus{allocated to a}:1;mem{allocated to a}:1024
+           f1 <- offers o3 a2 cpus{allocated to a}:4;mem{allocated to a}:1024
          > 2ms operator explains f1
-           answer EXPLAIN; f1 a: FILTERED 1 a1 [cpus:1;mem:992] until 100001ms, LIMIT 1 a2 [cpus:3] of a for cpus
+           answer EXPLAIN; f1 a: OFFERED 1, FILTERED 1 a1 [cpus:4;mem:1024] until 100001ms
          > 2ms f1 declines o3 refuse=100
            answer accepted
          > 3ms operator quotas a=/cpus,6
@@ -461,12 +461,12 @@ fn a_gang_takes_nothing_that_is_kept_free_for_a_guarantee() {
          > 1ms f1 gangs g1 t1:cpus,2;mem,32 t2:cpus,2;mem,32 wait=60000 offers=o1
            answer accepted
          > 2ms operator gets GET_AGENTS
-           answer GET_AGENTS; a1 active=true total [cpus:4;mem:1024] allocated [] offered [cpus{allocated to a}:2;mem{allocated to a}:32]
+           answer GET_AGENTS; a1 active=true total [cpus:4;mem:1024] allocated [] offered []
          > 3ms f2 subscribes roles=b
            propose put f2
            answer accepted
            f2 <- subscribed as m1-F0002
-           f2 <- offers o2 a1 cpus{allocated to b}:2;mem{allocated to b}:992",
+           f2 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024",
     );
 }
 
@@ -527,10 +527,9 @@ fn what_a_gang_holds_is_lent_and_rescinded_when_it_is_whole() {
            propose put f2
            answer accepted
            f2 <- subscribed as m1-F0002
-           f2 <- offers o2 a1 mem:992
+           f2 <- offers o2 a1 cpus:4;mem:32 lent until 55001ms, o3 a1 mem:992
          > 1002ms tick
-           f2 <- offers o3 a1 cpus:4;mem:32 lent until 55001ms
-         > 1003ms f2 accepts o3 launch=b1:cpus,1;mem,16 refuse=0
+         > 1003ms f2 accepts o2 launch=b1:cpus,1;mem,16 refuse=0
            answer accepted
            f2 <- update b1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].max_completion_time` is missing, but a backfill offer requires it; accepted: at most 53998000000 nanoseconds, the remaining time of the backfill offer
          > 1004ms tick
@@ -576,10 +575,9 @@ fn a_task_on_what_is_lent_is_killed_when_the_gang_is_whole() {
            propose put f2
            answer accepted
            f2 <- subscribed as m1-F0002
-           f2 <- offers o2 a1 mem:992
+           f2 <- offers o2 a1 cpus:4;mem:32 lent until 55001ms, o3 a1 mem:992
          > 1002ms tick
-           f2 <- offers o3 a1 cpus:4;mem:32 lent until 55001ms
-         > 1003ms f2 accepts o3 launch=b1:cpus,1;mem,16 max=10000 refuse=100
+         > 1003ms f2 accepts o2 launch=b1:cpus,1;mem,16 max=10000 refuse=100
            answer accepted
            a1 <- launch f2/b1 cpus:1;mem:16
          > 1004ms a1 updates f2/b1 RUNNING #1

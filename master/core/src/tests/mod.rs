@@ -30,6 +30,7 @@ mod gangs;
 mod gangs_random;
 mod history;
 mod hoarding;
+mod holds;
 mod maintenance;
 mod malformed;
 mod mesos;
@@ -787,7 +788,7 @@ impl World {
                 }],
                 _ => Vec::new(),
             },
-            labels: drain::labels_of(task),
+            labels: drain::labels_of(task).or_else(|| holds::labels_of(task)),
             ..v1::Task::default()
         }
     }
@@ -1036,21 +1037,6 @@ impl World {
         }
     }
 
-    /// `cpus,4;mem,100`, with the options `count`, `on` and `role`
-    fn wanted(&self, text: &str, words: &Words<'_>) -> v1::Request {
-        let option = |key: &str| words.options.get(key);
-        let resources = Resources::parse(&text.replace(',', ":")).expect("resources");
-        let resources = match option("role") {
-            Some(role) => resources.allocate(role),
-            None => resources,
-        };
-        v1::Request {
-            agent_id: option("on").map(|agent| self.id(agent).into()),
-            resources: resources.to_wire(),
-            count: option("count").map(|count| count.parse().expect("a number")),
-        }
-    }
-
     fn asked(&self, text: &str) -> call::reconcile::Task {
         let (task, agent) = text
             .split_once('@')
@@ -1093,7 +1079,7 @@ impl World {
                 }),
                 executor: executor.clone().filter(|_| !grouped).map(Box::new),
                 max_completion_time: words.options.get("max").map(|millis| nanoseconds(millis)),
-                labels: drain::labels_of(task),
+                labels: drain::labels_of(task).or_else(|| holds::labels_of(task)),
                 ..v1::TaskInfo::default()
             }
         });

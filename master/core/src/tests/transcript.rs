@@ -276,10 +276,12 @@ impl World {
                     let until = until.map(|until| format!(" until {until}ms")).unwrap_or_default();
                     let lent = offer.lent_until.map(|until| until.nanoseconds / 1_000_000);
                     let lent = lent.map(|until| format!(" lent until {until}ms")).unwrap_or_default();
+                    let request = proffer_proto::demand::offered_request(offer);
+                    let request = request.map(|id| format!(" for {id}")).unwrap_or_default();
                     let executors = offer.executor_ids.iter().map(|id| format!(" executor {id}"));
                     let executors: String = executors.collect();
                     format!(
-                        "{} {} {resources}{until}{lent}{executors}",
+                        "{} {} {resources}{until}{request}{lent}{executors}",
                         self.offer_name(&offer.id),
                         offer.hostname
                     )

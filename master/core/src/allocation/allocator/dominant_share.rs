@@ -6,7 +6,7 @@ use super::resource_vector::{INLINE_KINDS, ResourceVector};
 impl ResourceVector {
     /// Returns the largest fraction of `total` that these amounts take of any resource kind, scaled by 2^32. Kinds that
     /// `total` lacks are ignored.
-    pub(super) fn dominant_share(&self, total: &ResourceVector) -> u64 {
+    pub(crate) fn dominant_share(&self, total: &ResourceVector) -> u64 {
         let (mut max_amount, mut max_total) = (0u64, 1u64);
         let mut update_max = |amount: u64, total: u64| {
             // Tests amount / total > max_amount / max_total without a division.

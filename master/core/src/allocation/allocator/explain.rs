@@ -8,7 +8,7 @@ use super::hierarchical::HierarchicalAllocator;
 use super::resource_vector::ResourceVector;
 
 impl HierarchicalAllocator {
-    pub(super) fn amounts(&self, resources: &Resources) -> ResourceVector {
+    pub(crate) fn amounts(&self, resources: &Resources) -> ResourceVector {
         let mut amounts = ResourceVector::default();
         for entry in resources {
             // Skip a resource kind that the allocator has never seen: no offer preference can mention it.

@@ -20,8 +20,8 @@ use super::offer_filters::OfferFilters;
 use super::resource_vector::{CPUS, MEM, ResourceKinds, ResourceVector, is_plain};
 use super::role_tree::RoleTree;
 use super::{
-    AgentDescription, AgentOrder, AgentSlot, CPUS_MIN, Decision, FrameworkRoleSlot, MEM_MIN, OfferPreferences,
-    OfferPriority, Policy, Quantities, Quota, Slot,
+    AgentDescription, AgentOrder, AgentSlot, CPUS_MIN, Constraints, Decision, FrameworkRoleSlot, MEM_MIN,
+    OfferPreferences, OfferPriority, Policy, Quantities, Quota, Slot,
 };
 use crate::state::time::Timestamp;
 
@@ -161,6 +161,12 @@ impl HierarchicalAllocator {
 
     pub(super) fn framework_role(&self, slot: FrameworkRoleSlot) -> Option<&FrameworkRole> {
         self.framework_roles.get(slot.index())?.as_ref()
+    }
+
+    /// Returns true if the agent satisfies the constraints.
+    pub(crate) fn satisfies(&self, agent: AgentSlot, constraints: &Constraints) -> bool {
+        self.agent(agent)
+            .is_some_and(|agent| constraints.accept(&agent.properties.describe()))
     }
 
     pub(super) fn total(&self) -> &ResourceVector {

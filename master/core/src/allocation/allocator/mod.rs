@@ -35,7 +35,6 @@ mod contention;
 mod dominant_share;
 mod eligibility;
 mod explain;
-mod gang_capacity;
 mod hierarchical;
 mod lending;
 mod offer_filters;
@@ -44,6 +43,7 @@ mod resource_vector;
 mod role_tree;
 #[cfg(test)]
 mod tests;
+mod waiting_queries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +57,8 @@ pub use constraints::Constraints;
 pub use hierarchical::HierarchicalAllocator;
 pub(crate) use lending::can_be_lent;
 pub use quantities::Quantities;
-pub(crate) use resource_vector::is_plain;
+pub(crate) use resource_vector::{ResourceVector, is_plain};
+pub(crate) use role_tree::FairShare;
 
 use crate::state::time::Timestamp;
 

@@ -11,6 +11,7 @@ use proffer_proto::resources::{Entry, Resources};
 /// The index of CPUs in every vector.
 pub(super) const CPUS: usize = 0;
 pub(super) const MEM: usize = 1;
+const PORTS: usize = 4;
 const BUILTIN_KINDS: [&str; 5] = ["cpus", "mem", "disk", "gpus", "ports"];
 /// The number of kinds that are stored without a heap allocation.
 pub(super) const INLINE_KINDS: usize = 6;
@@ -87,7 +88,7 @@ pub(crate) fn is_plain(entry: &Entry) -> bool {
 
 /// Thousandths by resource kind. Arithmetic saturates.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ResourceVector {
+pub(crate) struct ResourceVector {
     pub(super) inline: [u64; INLINE_KINDS],
     pub(super) overflow: Vec<u64>,
 }
@@ -131,7 +132,7 @@ impl ResourceVector {
 
     // The compiler vectorizes these simple loops over the inline array.
 
-    pub(super) fn add(&mut self, other: &ResourceVector) {
+    pub(crate) fn add(&mut self, other: &ResourceVector) {
         for kind in 0..INLINE_KINDS {
             self.inline[kind] = self.inline[kind].saturating_add(other.inline[kind]);
         }
@@ -140,7 +141,7 @@ impl ResourceVector {
         }
     }
 
-    pub(super) fn subtract(&mut self, other: &ResourceVector) {
+    pub(crate) fn subtract(&mut self, other: &ResourceVector) {
         for kind in 0..INLINE_KINDS {
             self.inline[kind] = self.inline[kind].saturating_sub(other.inline[kind]);
         }
@@ -154,7 +155,7 @@ impl ResourceVector {
     }
 
     /// Returns true if `self` has at least as much of every kind as `other`.
-    pub(super) fn contains(&self, other: &ResourceVector) -> bool {
+    pub(crate) fn contains(&self, other: &ResourceVector) -> bool {
         let mut all = true;
         for kind in 0..INLINE_KINDS {
             all &= self.inline[kind] >= other.inline[kind];
@@ -163,7 +164,7 @@ impl ResourceVector {
     }
 
     /// Returns the element-wise minimum.
-    pub(super) fn elementwise_min(&self, other: &ResourceVector) -> ResourceVector {
+    pub(crate) fn elementwise_min(&self, other: &ResourceVector) -> ResourceVector {
         let mut elementwise_min = self.clone();
         for kind in 0..INLINE_KINDS {
             elementwise_min.inline[kind] = elementwise_min.inline[kind].min(other.inline[kind]);
@@ -174,10 +175,39 @@ impl ResourceVector {
         elementwise_min
     }
 
+    pub(crate) fn add_ports(&mut self, count: u64) {
+        self.increase(PORTS, count.saturating_mul(1000));
+    }
+
+    pub(crate) fn times(&self, factor: usize) -> ResourceVector {
+        let mut product = self.clone();
+        for amount in product.inline.iter_mut().chain(&mut product.overflow) {
+            *amount = amount.saturating_mul(factor as u64);
+        }
+        product
+    }
+
+    /// Returns how many times `part` fits into `self`.
+    pub(crate) fn quotient(&self, part: &ResourceVector) -> usize {
+        if !self.contains(part) {
+            return 0;
+        }
+        let quotient = part.iter().map(|(kind, amount)| self.get(kind) / amount).min();
+        quotient.map_or(0, |quotient| usize::try_from(quotient).unwrap_or(usize::MAX))
+    }
+
     /// Iterates over the non-zero amounts.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, u64)> + '_ {
         let all = self.inline.iter().chain(&self.overflow).copied().enumerate();
         all.filter(|(_, amount)| *amount > 0)
+    }
+}
+
+impl<'a> std::iter::Sum<&'a ResourceVector> for ResourceVector {
+    fn sum<I: Iterator<Item = &'a ResourceVector>>(vectors: I) -> Self {
+        let mut sum = ResourceVector::default();
+        vectors.for_each(|vector| sum.add(vector));
+        sum
     }
 }
 

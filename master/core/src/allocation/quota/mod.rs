@@ -16,7 +16,7 @@ use usage::{is_plain, is_within, self_and_ancestors};
 
 use crate::allocation::allocator::Quota;
 use crate::allocation::offers::{self, Offer};
-use crate::allocation::{Allocation, gangs};
+use crate::allocation::{Allocation, waiting};
 use crate::state::agent::Phase;
 use crate::state::config::PlantedBug;
 use crate::state::sequence_numbers::OfferNumber;
@@ -127,7 +127,7 @@ fn set_quota(allocation: &mut Allocation, quota: &wire::Quota) {
         limits: quota.limits.iter().map(limit).collect(),
     };
     allocation.allocator.set_quota(&quota.role, Some(subtracted));
-    gangs::request_full_scan(allocation);
+    waiting::request_scan(allocation);
 }
 
 /// Enforces limits after an agent reregistered or its reservations changed. Either event can take a role over its limit

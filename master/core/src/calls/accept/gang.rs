@@ -10,8 +10,10 @@ use proffer_proto::v1::{self, value};
 use proffer_proto::{Rejection, ids};
 
 use super::launcher::check_member;
-use crate::allocation::gangs::{self, GangSubmission, MemberShape};
+use crate::allocation::member_shape::MemberShape;
 use crate::allocation::offers::{self, OfferLookup};
+use crate::allocation::waiting;
+use crate::allocation::waiting::gangs::{self, GangSubmission};
 use crate::calls::{LeaderState, authorization, decline};
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -67,6 +69,14 @@ fn check(
     let minimum = check_minimum(gang).map_err(within)?;
     let max_wait = check_max_wait(step, gang).map_err(within)?;
     let members = check_members(leader, step, framework, framework_role, gang).map_err(within)?;
+    let limits = offers
+        .iter()
+        .filter_map(|number| leader.offers[number].dedication.as_ref()?.time_limit());
+    if let Some(limit) = limits.min() {
+        for (index, (info, _)) in members.iter().enumerate() {
+            waiting::check_time_limit(limit, info).map_err(|rejection| rejection.at(index).within("gang.members"))?;
+        }
+    }
     Ok(GangSubmission {
         id: gang.id.clone(),
         framework,
@@ -113,8 +123,8 @@ fn open_offers(leader: &LeaderState, framework: FrameworkSlot, accept: &Accept) 
 
 fn check_id(leader: &LeaderState, framework: FrameworkSlot, gang: &accept::Gang) -> Result<(), Rejection> {
     ids::check_chosen(&gang.id, "id")?;
-    let waiting = leader.gangs.waiting_for_framework(framework);
-    let mut names = waiting.iter().map(|number| &leader.gangs.waiting[number].id);
+    let waiting = leader.waiting.gangs.waiting_for_framework(framework);
+    let mut names = waiting.iter().map(|number| &leader.waiting.gangs.waiting[number].id);
     if names.any(|id| *id == gang.id) {
         let problem = format!("is {:?}, which a waiting gang of this framework already has", gang.id);
         return Err(Rejection::new("id", problem, "another id"));
@@ -249,6 +259,7 @@ fn member_shape(
         agent,
         resources: check_member(leader, framework, &leader.framework_roles[framework_role].role, info)?,
         ports,
+        is_amounts: false,
     })
 }
 

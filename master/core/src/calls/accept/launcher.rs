@@ -10,8 +10,8 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
 
 use super::{executor, health_checks, size_limits, validate};
-use crate::allocation::gangs;
 use crate::allocation::launch::Launcher;
+use crate::allocation::waiting;
 use crate::calls::{LeaderState, authorization};
 use crate::cluster::executors;
 use crate::state::slots::FrameworkSlot;
@@ -63,7 +63,7 @@ impl Launcher {
             let executor_id = batch.executor.as_ref().map(|info| info.executor_id.clone());
             batch
                 .tasks
-                .push(self.launch_task(leader, info, validated.resources, executor_id));
+                .push(self.launch_task(leader, step.now, info, validated.resources, executor_id));
         }
         self.send(leader, step, batch);
     }
@@ -96,7 +96,9 @@ impl Launcher {
         self.allocate_executor(leader, &info, executor_resources);
         let tasks = infos.into_iter().zip(task_resources);
         let tasks = tasks
-            .map(|(task, resources)| self.launch_task(leader, task, resources, Some(info.executor_id.clone())))
+            .map(|(task, resources)| {
+                self.launch_task(leader, step.now, task, resources, Some(info.executor_id.clone()))
+            })
             .collect();
         let launch = link::Launch {
             executor: Some(Box::new(info)),
@@ -140,7 +142,10 @@ impl Launcher {
         let metadata = size_limits::check_task(info)?;
         check_new(leader, self.framework, info)?;
         if let Some((backfill, now)) = self.backfill {
-            gangs::check_backfill_task(backfill, now, info)?;
+            waiting::check_backfill_task(backfill, now, info)?;
+        }
+        if let Some(limit) = self.dedication.as_ref().and_then(|dedication| dedication.time_limit()) {
+            waiting::check_time_limit(limit, info)?;
         }
         validate::check_command_or_executor(info)?;
         let resources = validate::check_task(info, &self.target(leader))?;
@@ -305,7 +310,7 @@ fn check_new(leader: &LeaderState, framework: FrameworkSlot, info: &v1::TaskInfo
     // Mesos frameworks may use one id per instance, and reuse it once the task has terminated.
     let is_used = state.tasks.contains(&info.task_id)
         || (!state.uses_mesos_api() && state.completed.contains(&info.task_id))
-        || leader.gangs.gang_of_task(framework, &info.task_id).is_some();
+        || leader.waiting.gangs.gang_of_task(framework, &info.task_id).is_some();
     if is_used {
         let problem = format!("is {:?}, which the framework has used before", info.task_id.value);
         return Err(Rejection::new(

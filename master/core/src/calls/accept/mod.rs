@@ -6,7 +6,7 @@
 //!
 //! An operation that changes reservations or volumes (a *conversion*) must be committed to the registry before the next
 //! operation runs. Until then, the remaining offered resources are withheld from other offers. For an ACCEPT with a
-//! gang, see [`crate::allocation::gangs`].
+//! gang, see [`crate::allocation::waiting::gangs`].
 
 mod executor;
 mod gang;
@@ -101,11 +101,24 @@ pub(crate) fn accept(
     let remaining: Resources = accepted.iter().map(|offer| &offer.resources).sum();
     let has_conversions = call.operations.iter().any(operations::is_conversion);
     let offered = has_conversions.then(|| remaining.clone());
+    let dedications = accepted.iter().filter_map(|offer| offer.dedication.as_ref());
+    let launcher = Launcher {
+        backfill: first.backfill.map(|backfill| (backfill, step.now)),
+        dedication: dedications.max_by_key(|dedication| dedication.is_lent).cloned(),
+        is_counted: has_conversions,
+        ..Launcher::new(leader, slot, first.agent, first.framework_role, remaining)
+    };
+    // A REQUEST that arrives while the call waits for a commit no longer includes these tasks.
+    for info in call
+        .operations
+        .iter()
+        .filter(|_| has_conversions)
+        .flat_map(pending_accept::tasks_of)
+    {
+        launcher.count(leader, info, &Resources::from_wire(&info.resources).unwrap_or_default());
+    }
     let pending_accept = PendingAccept {
-        launcher: Launcher {
-            backfill: first.backfill.map(|backfill| (backfill, step.now)),
-            ..Launcher::new(leader, slot, first.agent, first.framework_role, remaining)
-        },
+        launcher,
         filter_duration: checked.filter_duration,
         operations: call.operations.into_iter().enumerate().collect(),
         offered,
@@ -253,17 +266,18 @@ fn find_offers(
         if first.backfill != offer.backfill {
             let field = format!("offer_ids[{index}]");
             let problem =
-                "differs from the first offer: only one is a backfill offer, or they are from different gangs";
+                "differs from the first offer: only one is a backfill offer, or they have different end times";
             return Err(Rejection::new(
                 field,
                 problem,
-                "only regular offers, or only backfill offers from one gang",
+                "only regular offers, or only backfill offers with one `lent_until`",
             ));
         }
     }
-    let is_backfill = open
-        .first()
-        .is_some_and(|number| leader.offers[number].backfill.is_some());
+    let mut offers = open.iter().map(|number| &leader.offers[number]);
+    let is_backfill = offers.any(|offer| {
+        offer.backfill.is_some() || offer.dedication.as_ref().is_some_and(|dedication| dedication.is_lent)
+    });
     let is_launch = |operation: &Operation| operation.launch.is_some();
     if let Some(index) = call
         .operations

@@ -33,6 +33,7 @@ use task_totals::TaskTotals;
 pub(crate) use visibility::Detail;
 pub use visibility::Visibility;
 
+use crate::allocation::waiting::Stall;
 use crate::allocation::{Allocation, revocable};
 use crate::calls::{LeaderState, roles};
 use crate::cluster::{maintenance, operation_status};
@@ -103,6 +104,15 @@ impl View {
     /// Returns the time at which this master was elected.
     pub fn elected(&self) -> Timestamp {
         self.allocation.elected
+    }
+
+    /// Returns the visible framework roles whose waiting work should have started.
+    pub fn stalls(&self) -> Vec<Stall> {
+        let stalls = self.allocation.waiting.stalls.reported.iter();
+        stalls
+            .filter(|stall| self.filter().is_role_visible(&stall.framework_id, &stall.role))
+            .cloned()
+            .collect()
     }
 
     pub fn master_info(&self) -> Option<&v1::MasterInfo> {

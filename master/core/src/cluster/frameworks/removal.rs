@@ -6,7 +6,11 @@ use proffer_proto::internal::registry as wire;
 use proffer_proto::internal::registry::change::Body;
 
 use super::{Deferred, subscription};
-use crate::allocation::{self, framework_roles, gangs, offers, withheld_resources};
+use crate::allocation::{
+    self, framework_roles, offers,
+    waiting::{self, gangs},
+    withheld_resources,
+};
 use crate::cluster::proposals::{self, Proposal, Removal, propose};
 use crate::cluster::{Cluster, executors, pending_updates, tasks};
 use crate::state::change_tracking::TrackedChange;
@@ -31,6 +35,7 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
     framework_roles::update_active(cluster, slot);
     offers::rescind_framework(cluster, step, slot);
     gangs::cancel_for_framework(cluster, step, slot);
+    waiting::release_framework(cluster, slot);
     propose(
         cluster,
         step,
@@ -62,7 +67,6 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
         send::shut_down_framework(cluster, step, agent, &cluster.frameworks[slot].id.clone());
     }
     withheld_resources::detach_framework(cluster, slot);
-    gangs::forget_framework(cluster, slot);
     tasks::orphan_all(cluster, slot);
     executors::detach_framework(cluster, slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));

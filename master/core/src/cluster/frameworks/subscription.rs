@@ -10,7 +10,7 @@ use proffer_proto::{Rejection, ids, v1};
 
 use super::{Deferred, StreamState, failover, framework_info};
 use crate::allocation::offer_preferences::SubscriptionOptions;
-use crate::allocation::{self, framework_roles, gangs, offers};
+use crate::allocation::{self, framework_roles, offers, waiting::gangs};
 use crate::cluster::proposals::{Proposal, propose};
 use crate::cluster::{Cluster, operation_status, update_replay};
 use crate::state::caller::Caller;

@@ -9,7 +9,7 @@ use proffer_proto::v1::{self, scheduler};
 
 use super::{Deferred, framework_info, subscription};
 use crate::allocation::offer_preferences::SubscriptionOptions;
-use crate::allocation::{framework_roles, gangs, offers};
+use crate::allocation::{framework_roles, offers, waiting::gangs};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{Proposal, propose};
 use crate::state::change_tracking::TrackedChange;

@@ -9,8 +9,9 @@
 //! Each node keeps its active children sorted by rank. A walk down the tree finds the next framework role, and a change
 //! of one framework role moves one node per level.
 //!
-//! [`quota`] adds guarantees and limits.
+//! [`quota`] adds guarantees and limits, and [`fair_share`] computes the shares that this order leads to.
 
+mod fair_share;
 mod quota;
 
 use std::cmp::Ordering;
@@ -21,6 +22,7 @@ use super::bitset::BitSet;
 use super::resource_vector::ResourceVector;
 use crate::state::registry::WEIGHT_DEFAULT;
 use crate::state::slots::{FrameworkRoleSlot, Slot, Slots};
+pub(crate) use fair_share::FairShare;
 use quota::QuotaState;
 
 /// The value in `RoleTree::only_active` for a subtree with no active framework role, or with several.
@@ -377,6 +379,19 @@ impl RoleTree {
             let framework_role = FrameworkRoleSlot::from_index(only_active);
             (candidates.contains(only_active as usize) && predicate(framework_role)).then_some(framework_role)
         })
+    }
+
+    /// Compares two framework roles in allocation order.
+    pub(super) fn compare_roles(&self, a: FrameworkRoleSlot, b: FrameworkRoleSlot) -> Ordering {
+        match (self.leaf(a), self.leaf(b)) {
+            (Some(a), Some(b)) => self.compare(a, b),
+            (a, b) => a.cmp(&b),
+        }
+    }
+
+    /// Iterates over a framework role's leaf and its ancestors, including the root.
+    fn lineage(&self, framework_role: FrameworkRoleSlot) -> impl Iterator<Item = NodeSlot> {
+        std::iter::successors(self.leaf(framework_role), |slot| self.nodes[*slot].parent)
     }
 
     /// Compares two leaves in the order of a tree walk.

@@ -9,6 +9,8 @@
 //! A framework role is subject to the limits of all roles on its path to the root, so the limit with the least room
 //! applies.
 
+use std::collections::BTreeMap;
+
 use super::{BitSet, Node, NodeSlot, ResourceVector, RoleTree};
 use crate::allocation::allocator::resource_vector::{CPUS, MEM};
 use crate::allocation::allocator::{CPUS_MIN, MEM_MIN};
@@ -161,6 +163,52 @@ impl RoleTree {
             }
         }
         remaining
+    }
+
+    /// Returns the room under the framework role's limits, and the headroom for the guarantees of other roles, once each
+    /// framework role has `freed` its amounts.
+    pub(crate) fn quota_after(
+        &self,
+        framework_role: FrameworkRoleSlot,
+        kinds: usize,
+        freed: &BTreeMap<FrameworkRoleSlot, ResourceVector>,
+    ) -> (ResourceVector, ResourceVector) {
+        let mut consumed: BTreeMap<NodeSlot, ResourceVector> = BTreeMap::new();
+        for (owner, amounts) in freed {
+            for slot in self
+                .lineage(*owner)
+                .filter(|slot| self.nodes[*slot].quota_state.is_some())
+            {
+                consumed
+                    .entry(slot)
+                    .or_insert_with(|| self.nodes[slot].consumed.clone())
+                    .subtract(amounts);
+            }
+        }
+        let path: Vec<NodeSlot> = self.lineage(framework_role).collect();
+        let (mut remaining, mut headroom) = (ResourceVector::filled(kinds, u64::MAX), ResourceVector::default());
+        for (slot, node) in self.nodes.iter() {
+            let Some(state) = &node.quota_state else { continue };
+            let consumed = consumed.get(&slot).unwrap_or(&node.consumed);
+            if path.contains(&slot) {
+                for (kind, limit) in &state.limits {
+                    *remaining.at(*kind) = remaining.get(*kind).min(limit.saturating_sub(consumed.get(*kind)));
+                }
+            } else if node.parent.is_some_and(|parent| path.contains(&parent)) {
+                headroom.add(&state.recompute(consumed).0);
+            }
+        }
+        (remaining, headroom)
+    }
+
+    /// Returns true if no role on the path falls below its guarantee without these amounts.
+    pub(crate) fn keeps_guarantees(&self, framework_role: FrameworkRoleSlot, amounts: &ResourceVector) -> bool {
+        self.quota_states(framework_role).all(|(node, state)| {
+            let is_kept = |(kind, amount): (usize, u64)| {
+                node.consumed.get(kind).saturating_sub(amount) >= state.guarantees.get(kind)
+            };
+            amounts.iter().all(is_kept)
+        })
     }
 
     /// Returns the role on the path whose limit leaves the least of a resource kind. A tie goes to the outermost role.

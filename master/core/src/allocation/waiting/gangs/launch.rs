@@ -5,34 +5,42 @@ use std::collections::BTreeMap;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
 
-use super::{Gang, GangNumber, backfill, placement, startup};
+use super::{Gang, GangNumber, startup};
 use crate::allocation::Allocation;
 use crate::allocation::launch::Launcher;
+use crate::allocation::waiting::placement::Placement;
 use crate::state::config::PlantedBug;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// Launches the members whose resources the gang holds, and reports the other members as dropped.
-pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
-    let Some(gang) = dequeue(allocation, step, number) else {
+/// Launches the placed members, and reports the other members as dropped.
+pub(in super::super) fn launch(
+    allocation: &mut Allocation,
+    step: &mut Step<'_>,
+    number: GangNumber,
+    placements: Vec<Placement>,
+) {
+    let Some(gang) = dequeue(allocation, number) else {
         return;
     };
     let (framework, framework_role) = (gang.framework, gang.framework_role);
     let mut launched: BTreeMap<AgentSlot, Vec<v1::TaskInfo>> = BTreeMap::new();
-    let mut surplus = Vec::new();
-    for member in gang.members {
-        let mut info = member.info;
-        match member.placement.filter(|placement| placement.held) {
-            Some(placement) => {
-                info.agent_id = allocation.agents[placement.agent].id.clone();
-                info.resources = placement.resources.to_wire();
-                launched.entry(placement.agent).or_default().push(info);
-            }
-            None => surplus.push(info),
-        }
+    let mut classes: Vec<_> = gang
+        .classes
+        .into_iter()
+        .map(|(_, members)| members.into_iter())
+        .collect();
+    for placement in placements {
+        let Some(mut info) = classes[placement.class].next() else {
+            continue;
+        };
+        info.agent_id = allocation.agents[placement.agent].id.clone();
+        info.resources = placement.resources.to_wire();
+        launched.entry(placement.agent).or_default().push(info);
     }
+    let surplus: Vec<v1::TaskInfo> = classes.into_iter().flatten().collect();
     if let Some(mut infos) = launched
         .first_entry()
         .filter(|_| step.config.has_planted_bug(PlantedBug::PartialGangs))
@@ -51,17 +59,11 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
     }
 }
 
-/// Removes a waiting gang, releases its resources and rescinds its backfill offers.
-pub(super) fn dequeue(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) -> Option<Gang> {
-    let gang = allocation.gangs.waiting.get(&number)?;
-    let agents: Vec<AgentSlot> = gang.withheld.keys().copied().collect();
-    for agent in agents {
-        placement::release(allocation, number, agent);
-    }
+/// Removes a waiting gang, and releases its hold.
+pub(super) fn dequeue(allocation: &mut Allocation, number: GangNumber) -> Option<Gang> {
+    super::release(allocation, number);
     allocation.timers.cancel(Timer::Gang(number));
-    let gang = allocation.gangs.remove(number);
-    backfill::rescind_offers(allocation, step, number);
-    gang
+    allocation.waiting.gangs.remove(number)
 }
 
 /// Sends TASK_DROPPED for members that will not be launched.

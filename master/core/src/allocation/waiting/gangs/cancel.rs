@@ -12,7 +12,7 @@ use crate::state::{scheduler_events, send};
 
 /// Cancels the gang for lack of capacity.
 pub(crate) fn cancel_unplaced(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
-    let Some(gang) = allocation.gangs.waiting.get(&number) else {
+    let Some(gang) = allocation.waiting.gangs.waiting.get(&number) else {
         return;
     };
     let waited = step.now.since(gang.submitted_at).as_secs_f64();
@@ -21,7 +21,7 @@ pub(crate) fn cancel_unplaced(allocation: &mut Allocation, step: &mut Step<'_>, 
          needs {}",
         gang.id,
         gang.max_placed,
-        gang.members.len(),
+        gang.members().count(),
         gang.minimum
     );
     cancel_gang(allocation, step, number, Reason::GangDeadline, &message);
@@ -31,25 +31,23 @@ pub(crate) fn cancel_unplaced(allocation: &mut Allocation, step: &mut Step<'_>, 
 /// enters a cooldown, during which no gang of that framework may hold resources. The cooldown lasts as long as the gang
 /// waited.
 fn cancel_gang(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, reason: Reason, message: &str) {
-    let Some(gang) = launch::dequeue(allocation, step, number) else {
+    let Some(gang) = launch::dequeue(allocation, number) else {
         return;
     };
     if gang.has_held {
         let cooldown_end = step.now.plus(step.now.since(gang.submitted_at));
-        let cooldowns = &mut allocation.gangs.cooldowns;
+        let cooldowns = &mut allocation.waiting.gangs.cooldowns;
         cooldowns.retain(|_, until| *until > step.now);
         let until = cooldowns.entry(gang.framework).or_insert(cooldown_end);
         *until = cooldown_end.max(*until);
     }
-    let infos: Vec<v1::TaskInfo> = gang.members.into_iter().map(|member| member.info).collect();
+    let infos: Vec<v1::TaskInfo> = gang.classes.into_iter().flat_map(|(_, members)| members).collect();
     launch::report_dropped(allocation, step, gang.framework, &infos, reason, message);
-    // Another gang may be waiting for the released resources.
-    allocation.gangs.full_scan = true;
 }
 
 /// Cancels a framework's gangs when its subscription ends or is replaced, since a new scheduler does not know them.
 pub(crate) fn cancel_for_framework(allocation: &mut Allocation, step: &mut Step<'_>, framework: FrameworkSlot) {
-    for number in allocation.gangs.waiting_for_framework(framework) {
+    for number in allocation.waiting.gangs.waiting_for_framework(framework) {
         let message = "the framework's subscription ended before the gang was launched";
         cancel_gang(allocation, step, number, Reason::GangCancelled, message);
     }
@@ -57,8 +55,8 @@ pub(crate) fn cancel_for_framework(allocation: &mut Allocation, step: &mut Step<
 
 /// Cancels the gangs in roles that the framework has left.
 pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, framework: FrameworkSlot) {
-    for number in allocation.gangs.waiting_for_framework(framework) {
-        let framework_role = allocation.gangs.waiting[&number].framework_role;
+    for number in allocation.waiting.gangs.waiting_for_framework(framework) {
+        let framework_role = allocation.waiting.gangs.waiting[&number].framework_role;
         if !allocation.framework_roles[framework_role].subscribed {
             let message = "the framework left the gang's role before the gang was launched";
             cancel_gang(allocation, step, number, Reason::GangCancelled, message);
@@ -74,13 +72,13 @@ pub(crate) fn kill_member(
     framework: FrameworkSlot,
     task: &v1::TaskId,
 ) -> bool {
-    let Some(number) = allocation.gangs.gang_of_task(framework, task) else {
+    let Some(number) = allocation.waiting.gangs.gang_of_task(framework, task) else {
         return false;
     };
-    let Some(gang) = allocation.gangs.waiting.get_mut(&number) else {
+    let Some(gang) = allocation.waiting.gangs.waiting.get_mut(&number) else {
         return false;
     };
-    if gang.members.len() == gang.minimum {
+    if gang.members().count() == gang.minimum {
         let message = format!(
             "task {task} was killed, which leaves gang {:?} below its minimum size",
             gang.id
@@ -88,23 +86,17 @@ pub(crate) fn kill_member(
         cancel_gang(allocation, step, number, Reason::GangCancelled, &message);
         return true;
     }
-    if let Some(index) = gang.members.iter().position(|member| member.info.task_id == *task) {
-        let member = gang.members.remove(index);
-        allocation.gangs.remove_member(framework, task);
-        allocation
-            .gangs
-            .changed
-            .extend(member.placement.map(|placement| placement.agent));
-        allocation.gangs.changed.extend(member.accumulating_on);
-        let message = "the task was killed while its gang was waiting";
-        let status = scheduler_events::master_status(
-            step.now,
-            task,
-            TaskState::TaskKilled,
-            Some(Reason::GangCancelled),
-            message,
-        );
-        send::event(allocation, step, framework, scheduler_events::update(status));
+    for (_, members) in &mut gang.classes {
+        members.retain(|info| info.task_id != *task);
     }
+    gang.classes.retain(|(_, members)| !members.is_empty());
+    allocation.waiting.gangs.remove_member(framework, task);
+    super::release(allocation, number);
+    let (reason, message) = (
+        Some(Reason::GangCancelled),
+        "the task was killed while its gang was waiting",
+    );
+    let status = scheduler_events::master_status(step.now, task, TaskState::TaskKilled, reason, message);
+    send::event(allocation, step, framework, scheduler_events::update(status));
     true
 }

@@ -36,28 +36,28 @@ pub(super) fn watch(
         not_yet_running: members.iter().cloned().collect(),
         members,
     };
-    allocation.gangs.starting.insert(number, starting);
+    allocation.waiting.gangs.starting.insert(number, starting);
 }
 
 /// Handles a task's state change. Call it after the update was sent to the framework.
 pub(crate) fn task_state_changed(allocation: &mut Allocation, step: &mut Step<'_>, slot: TaskSlot) {
     let task = &allocation.base.tasks[slot];
     let Some(number) = task.gang else { return };
-    let Some(starting) = allocation.gangs.starting.get_mut(&number) else {
+    let Some(starting) = allocation.waiting.gangs.starting.get_mut(&number) else {
         return;
     };
     let state = task.state();
     if state == TaskState::TaskRunning {
         starting.not_yet_running.remove(&task.record.id());
         if starting.not_yet_running.is_empty() {
-            allocation.gangs.starting.remove(&number);
+            allocation.waiting.gangs.starting.remove(&number);
         }
         return;
     }
     if !state.is_terminal() && state != TaskState::TaskUnreachable {
         return;
     }
-    let Some(starting) = allocation.gangs.starting.remove(&number) else {
+    let Some(starting) = allocation.waiting.gangs.starting.remove(&number) else {
         return;
     };
     for id in &starting.members {
@@ -77,10 +77,11 @@ fn needs_kill(allocation: &Allocation, slot: TaskSlot) -> bool {
 }
 
 /// Drops the state of a removed framework, whose tasks are killed anyway.
-pub(crate) fn forget_framework(allocation: &mut Allocation, framework: FrameworkSlot) {
+pub(in super::super) fn forget_framework(allocation: &mut Allocation, framework: FrameworkSlot) {
     allocation
+        .waiting
         .gangs
         .starting
         .retain(|_, starting| starting.framework != framework);
-    allocation.gangs.cooldowns.remove(&framework);
+    allocation.waiting.gangs.cooldowns.remove(&framework);
 }

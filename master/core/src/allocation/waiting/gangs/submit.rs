@@ -1,17 +1,22 @@
 //! Submission of a *gang* (tasks that are launched together or not at all): it launches immediately if it fits, and
 //! waits otherwise.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::resources::Resources;
+use proffer_proto::resources::{Resources, Scalar};
 use proffer_proto::v1;
 
-use super::{Gang, Member, MemberShape, cancel, launch, schedule};
+use super::{Gang, cancel, launch};
 use crate::allocation::Allocation;
+use crate::allocation::demand::{self, AcceptedTask};
+use crate::allocation::member_shape::MemberShape;
 use crate::allocation::offers::{self, Offer};
-use crate::state::sequence_numbers::{GangNumber, OfferNumber};
+use crate::allocation::waiting::placement;
+use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
+use crate::state::task::time_limit;
 use crate::state::timers::Timer;
 
 /// A validated gang from an ACCEPT call.
@@ -41,17 +46,36 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         ..
     } = submission;
     let accepted = offers::consume_accepted(allocation, step, &offers);
-    let members = sort_members(allocation, submission.members);
-    let number = allocation.gangs.insert(Gang {
+    let offered_for = accepted
+        .iter()
+        .find_map(|offer| Some(&*offer.dedication.as_ref()?.request));
+    for (info, shape) in &submission.members {
+        let mut resources = shape.resources.clone();
+        resources += Resources::of_scalar("ports", Scalar::from_thousandths(shape.ports * 1000));
+        let (agent, resources) = (shape.agent, &resources);
+        demand::record_launch(
+            allocation,
+            submission.framework_role,
+            &AcceptedTask {
+                info,
+                agent,
+                resources,
+                offered_for,
+            },
+        );
+    }
+    let limits: Option<Vec<Duration>> = submission.members.iter().map(|(info, _)| time_limit(info)).collect();
+    let classes = group_members(allocation, submission.members);
+    let number = allocation.waiting.gangs.insert(Gang {
         id: submission.id,
         framework: submission.framework,
         framework_role: submission.framework_role,
-        members,
+        classes,
+        time_limit: limits.and_then(|limits| limits.into_iter().max()),
         minimum: submission.minimum,
         submitted_at: step.now,
         deadline: step.now.plus(max_wait),
         together: submission.together,
-        withheld: Default::default(),
         has_held: false,
         max_placed: 0,
     });
@@ -62,15 +86,26 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
     let mut others = allocation.agents.keys();
     others.retain(|agent| !agents.contains(agent));
     agents.extend(others);
-    let is_launched = schedule::try_place_all(allocation, number, &agents);
-    let used = placed_resources(allocation, number);
+    let waiter = allocation.waiting.gangs.waiting[&number].waiter(allocation, number);
+    let placements = placement::place(allocation, &waiter, &agents, waiter.count());
+    allocation
+        .waiting
+        .gangs
+        .waiting
+        .entry(number)
+        .and_modify(|gang| gang.max_placed = placements.len());
+    let is_launched = placements.len() >= submission.minimum;
+    let used = placements.iter().filter(|_| is_launched);
+    let used = used
+        .map(|placement| (placement.agent, placement.resources.clone()))
+        .collect();
     if is_launched {
-        launch::launch(allocation, step, number);
+        launch::launch(allocation, step, number, placements);
     } else if max_wait.is_zero() {
         cancel::cancel_unplaced(allocation, step, number);
     } else {
         allocation.timers.set(Timer::Gang(number), step.now.plus(max_wait));
-        schedule::request_full_scan(allocation);
+        allocation.waiting.mark_stale();
     }
     let filter_duration = if is_launched {
         filter_duration
@@ -80,37 +115,23 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
     filter_unused(allocation, step, accepted, used, filter_duration);
 }
 
-/// Sorts the members in placement order: those bound to an agent first, then by descending size.
-fn sort_members(allocation: &Allocation, mut list: Vec<(v1::TaskInfo, MemberShape)>) -> Vec<Member> {
+/// Groups the members by shape, in placement order: those bound to an agent first, then by descending size.
+fn group_members(
+    allocation: &Allocation,
+    mut list: Vec<(v1::TaskInfo, MemberShape)>,
+) -> Vec<(Arc<MemberShape>, Vec<v1::TaskInfo>)> {
     list.sort_by_key(|(_, shape)| {
         let share = allocation.allocator.share(&shape.resources);
         (shape.agent.is_none(), u64::MAX - share, u64::MAX - shape.ports)
     });
-    let mut members: Vec<Member> = Vec::with_capacity(list.len());
+    let mut classes: Vec<(Arc<MemberShape>, Vec<v1::TaskInfo>)> = Vec::new();
     for (info, shape) in list {
-        let shape_class = match members.last() {
-            Some(last) => last.shape_class + usize::from(last.shape != shape),
-            None => 0,
-        };
-        members.push(Member {
-            info,
-            shape,
-            shape_class,
-            placement: None,
-            accumulating_on: None,
-        });
+        match classes.last_mut().filter(|(last, _)| **last == shape) {
+            Some((_, members)) => members.push(info),
+            None => classes.push((Arc::new(shape), vec![info])),
+        }
     }
-    members
-}
-
-/// Returns the resources of a gang's placements.
-fn placed_resources(allocation: &Allocation, number: GangNumber) -> Vec<(AgentSlot, Resources)> {
-    let gang = allocation.gangs.waiting.get(&number);
-    let members = gang.into_iter().flat_map(|gang| &gang.members);
-    let placements = members.filter_map(|member| member.placement.as_ref());
-    placements
-        .map(|placement| (placement.agent, placement.resources.clone()))
-        .collect()
+    classes
 }
 
 /// Adds offer filters for the unused part of the offers.

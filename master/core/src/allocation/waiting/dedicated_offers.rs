@@ -1,0 +1,233 @@
+//! Dedicated offers, which carry the resources of a request's tasks to its framework, and the backoff after a framework
+//! has not used one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use proffer_proto::resources::Resources;
+use proffer_proto::{Rejection, v1};
+
+use super::placement::Placement;
+use super::waiter::Waiter;
+use crate::allocation::allocator::Quantities;
+use crate::allocation::demand::Request;
+use crate::allocation::offers::{self, NewOffers, Offer};
+use crate::allocation::{Allocation, agent_usage};
+use crate::state::sequence_numbers::OfferNumber;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+
+/// The first pause of a request with an id after an unused offer. It doubles each time.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The time for which an unused offer is remembered. Meanwhile a plain request holds nothing on that agent, which may
+/// violate a constraint that the master does not know.
+const MEMORY: Duration = Duration::from_secs(300);
+
+/// The purpose of a dedicated offer.
+#[derive(Debug, Clone)]
+pub(crate) struct Dedication {
+    pub(crate) request: Arc<Request>,
+    /// The number of tasks that the offer is for.
+    pub(crate) count: usize,
+    /// True if the resources are held for another waiter, which relies on the request's time limit.
+    pub(crate) is_lent: bool,
+}
+
+impl Dedication {
+    /// Returns the time limit that the tasks must obey.
+    pub(crate) fn time_limit(&self) -> Option<Duration> {
+        self.request.time_limit.filter(|_| self.is_lent)
+    }
+}
+
+/// Checks that a task on lent resources finishes within the time limit of its request.
+pub(crate) fn check_time_limit(limit: Duration, info: &v1::TaskInfo) -> Result<(), Rejection> {
+    let accepted = format!(
+        "at most {} nanoseconds, the time limit of the request that the resources are lent to",
+        limit.as_nanos()
+    );
+    super::backfill::check_completion_time(info, limit, accepted)
+}
+
+/// The dedicated offers of one pass.
+#[derive(Debug, Default)]
+pub(super) struct DedicatedOffers(Vec<OfferNumber>);
+
+impl DedicatedOffers {
+    /// Creates one offer for each agent of the placements.
+    pub(super) fn create(
+        &mut self,
+        allocation: &mut Allocation,
+        step: &Step<'_>,
+        (framework_role, request): (FrameworkRoleSlot, &Arc<Request>),
+        placements: Vec<Placement>,
+        is_lent: impl Fn(AgentSlot) -> bool,
+    ) {
+        for placements in placements.chunk_by(|a, b| a.agent == b.agent) {
+            let agent = placements[0].agent;
+            let resources: Resources = placements.iter().map(|placement| &placement.resources).sum();
+            allocation.allocator.charge(framework_role, &resources);
+            let number = offers::create(allocation, step, framework_role, agent, resources, false);
+            let dedication = Dedication {
+                request: request.clone(),
+                count: placements.len(),
+                is_lent: is_lent(agent),
+            };
+            allocation
+                .offers
+                .entry(number)
+                .and_modify(|offer| offer.dedication = Some(Box::new(dedication)));
+            self.0.push(number);
+        }
+    }
+
+    /// Queues the offers to be sent. The shape of a plain request is only a minimum, so its offer also gets the agent's
+    /// other free resources, like an ordinary one.
+    pub(super) fn announce(self, allocation: &mut Allocation, new_offers: &mut NewOffers) {
+        for number in self.0 {
+            let Offer {
+                framework_role,
+                agent,
+                dedication,
+                ..
+            } = &allocation.offers[&number];
+            let (framework_role, agent) = (*framework_role, *agent);
+            if dedication
+                .as_ref()
+                .is_some_and(|dedication| dedication.request.id.is_none())
+            {
+                let free = allocation.allocator.free(agent).cloned().unwrap_or_default();
+                let rest = allocation.allocator.usable_part(framework_role, agent, &free);
+                allocation.allocator.charge(framework_role, &rest);
+                allocation
+                    .offers
+                    .entry(number)
+                    .and_modify(|offer| offer.resources += &rest);
+                agent_usage::hold(allocation, agent, &rest);
+            }
+            offers::announce(allocation, number, &allocation.offers[&number], new_offers);
+        }
+    }
+}
+
+/// Drops the agents whose free resources the framework of a plain request has filtered, or that are below its minimum.
+pub(super) fn unfiltered(
+    allocation: &mut Allocation,
+    now: Timestamp,
+    waiter: &Waiter,
+    agents: &[AgentSlot],
+) -> Vec<AgentSlot> {
+    let Some(request) = waiter.request().filter(|_| waiter.is_plain()) else {
+        return agents.to_vec();
+    };
+    let is_wanted = |agent: &AgentSlot| {
+        let (allocator, usable) = (
+            &allocation.allocator,
+            super::placement::usable(allocation, waiter, *agent),
+        );
+        waiter.classes[0].shape.select_from(&usable).is_none()
+            || (!allocator.is_filtered(waiter.framework_role, *agent, &usable)
+                && allocator.meets_preferences(waiter.framework_role, &usable))
+    };
+    let (wanted, unwanted): (Vec<AgentSlot>, Vec<AgentSlot>) = agents.iter().copied().partition(is_wanted);
+    for agent in unwanted {
+        allocation
+            .waiting
+            .declines
+            .record(waiter.framework_role, request, agent, now);
+    }
+    wanted
+}
+
+/// The dedicated offers that frameworks have not used.
+#[derive(Debug, Default)]
+pub(crate) struct Declines {
+    /// The offers that have ended in this step, without a launch so far.
+    ended: Vec<(FrameworkRoleSlot, Arc<Request>, AgentSlot)>,
+    backoffs: BTreeMap<FrameworkRoleSlot, Vec<Backoff>>,
+}
+
+#[derive(Debug)]
+struct Backoff {
+    request: Arc<Request>,
+    /// The time of the last unused offer of each agent.
+    agents: BTreeMap<AgentSlot, Timestamp>,
+    last: Timestamp,
+    pause: Duration,
+}
+
+impl Declines {
+    pub(crate) fn on_offer_ended(&mut self, offer: &Offer) {
+        if let Some(dedication) = &offer.dedication {
+            self.ended
+                .push((offer.framework_role, dedication.request.clone(), offer.agent));
+        }
+    }
+
+    /// Records the launch of a task on an agent, or of a gang member on any agent. An offer for a plain request counts
+    /// as used only if the task is as large as the request.
+    pub(crate) fn mark_used(
+        &mut self,
+        framework_role: FrameworkRoleSlot,
+        agent: Option<AgentSlot>,
+        launched: &Quantities,
+    ) {
+        self.ended.retain(|(owner, request, offered)| {
+            let is_for_request = request.id.is_some() || launched.contains(&request.quantities);
+            *owner != framework_role || agent.is_some_and(|agent| agent != *offered) || !is_for_request
+        });
+    }
+
+    pub(super) fn record_unused(&mut self, now: Timestamp) {
+        for (framework_role, request, agent) in std::mem::take(&mut self.ended) {
+            self.record(framework_role, &request, agent, now);
+        }
+    }
+
+    fn record(&mut self, framework_role: FrameworkRoleSlot, request: &Arc<Request>, agent: AgentSlot, now: Timestamp) {
+        let backoffs = self.backoffs.entry(framework_role).or_default();
+        backoffs.retain(|backoff| now.since(backoff.last) < MEMORY);
+        let Some(backoff) = backoffs.iter_mut().find(|backoff| backoff.request.is_same(request)) else {
+            return backoffs.push(Backoff {
+                request: request.clone(),
+                agents: BTreeMap::from([(agent, now)]),
+                last: now,
+                pause: PAUSE_MIN,
+            });
+        };
+        // The offers of one gang are declined one after another, and count once.
+        if now.since(backoff.last) >= backoff.pause {
+            backoff.pause = PAUSE_MAX.min(2 * backoff.pause);
+        }
+        backoff.last = now;
+        backoff.agents.insert(agent, now);
+    }
+
+    /// Returns the agents that a request avoids, or `None` while it is paused altogether, as a gang is.
+    pub(super) fn avoided_agents(
+        &self,
+        framework_role: FrameworkRoleSlot,
+        request: &Request,
+        now: Timestamp,
+    ) -> Option<BTreeSet<AgentSlot>> {
+        let mut backoffs = self.backoffs.get(&framework_role).into_iter().flatten();
+        let Some(backoff) = backoffs.find(|backoff| backoff.request.is_same(request)) else {
+            return Some(BTreeSet::new());
+        };
+        let period = if request.id.is_some() { backoff.pause } else { MEMORY };
+        let recent = backoff
+            .agents
+            .iter()
+            .filter(|(_, time)| now.0.abs_diff(time.0) < period.as_millis() as u64);
+        let agents: BTreeSet<AgentSlot> = recent.map(|(agent, _)| *agent).collect();
+        (!request.is_gang || agents.is_empty()).then_some(agents)
+    }
+
+    pub(crate) fn forget(&mut self, framework_role: FrameworkRoleSlot) {
+        self.ended.retain(|(owner, ..)| *owner != framework_role);
+        self.backoffs.remove(&framework_role);
+    }
+}

@@ -1,0 +1,156 @@
+//! The queue of waiters of each framework role, its fair share, and the order in which the roles are served.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::waiter::{Class, Waiter, WaiterId};
+use crate::allocation::Allocation;
+use crate::allocation::allocator::{FairShare, ResourceVector};
+use crate::allocation::demand::Request;
+use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
+use crate::state::time::Timestamp;
+
+/// The waiters of each framework role: its gangs, oldest first, and then its requests.
+pub(super) type Queues = BTreeMap<FrameworkRoleSlot, VecDeque<Waiter>>;
+
+/// Collects the waiters that can be served `now`. Without a time, it includes those that have an offer or a backoff.
+pub(super) fn collect(allocation: &Allocation, now: Option<Timestamp>) -> Queues {
+    let mut queues = Queues::new();
+    for (number, gang) in &allocation.waiting.gangs.waiting {
+        queues
+            .entry(gang.framework_role)
+            .or_default()
+            .push_back(gang.waiter(allocation, *number));
+    }
+    for framework in &allocation.waiting.declaring {
+        for waiter in requests(allocation, *framework, now) {
+            queues.entry(waiter.framework_role).or_default().push_back(waiter);
+        }
+    }
+    queues
+}
+
+/// Returns the requests of a framework, without the tasks for which it has dedicated offers.
+fn requests(allocation: &Allocation, framework: FrameworkSlot, now: Option<Timestamp>) -> Vec<Waiter> {
+    let Some(demand) = &allocation.framework_allocations[framework].demand else {
+        return Vec::new();
+    };
+    let roles = &allocation.frameworks[framework].framework_roles;
+    let is_served = |framework_role: &&FrameworkRoleSlot| allocation.allocator.is_served_regularly(**framework_role);
+    let offers = allocation.offers_to(framework).filter(|_| now.is_some());
+    let dedications: Vec<_> = offers.filter_map(|offer| offer.dedication.as_deref()).collect();
+    let waiter = |(request, count): &(Arc<Request>, u32)| {
+        let framework_role = *match &request.role {
+            Some(role) => roles.get(role).filter(is_served)?,
+            None => roles.values().find(is_served)?,
+        };
+        let offered = dedications
+            .iter()
+            .filter(|dedication| dedication.request.is_same(request));
+        let offered: usize = offered.map(|dedication| dedication.count).sum();
+        let count = (*count as usize).saturating_sub(offered);
+        if count == 0
+            || request.is_any_offers
+            || request.quantities.iter().next().is_none()
+            || (request.is_gang && offered > 0)
+        {
+            return None;
+        }
+        Some(Waiter {
+            id: WaiterId::Request(request.clone()),
+            framework,
+            framework_role,
+            classes: vec![Class::new(allocation, request.shape.clone(), count)],
+            minimum: request.is_gang.then_some(count),
+            time_limit: request.time_limit,
+            declined: match now {
+                Some(now) => allocation
+                    .waiting
+                    .declines
+                    .avoided_agents(framework_role, request, now)?,
+                None => Default::default(),
+            },
+        })
+    };
+    demand.requests.iter().filter_map(waiter).collect()
+}
+
+/// Returns the number of a waiter's members that still wait.
+pub(super) fn remaining(allocation: &Allocation, waiter: &Waiter, now: Timestamp) -> usize {
+    if waiter.gang().is_some() {
+        return waiter.count();
+    }
+    let requests = requests(allocation, waiter.framework, Some(now));
+    let mut same = requests
+        .iter()
+        .filter(|current| current.is_same(waiter) && current.minimum == waiter.minimum);
+    same.find(|current| current.classes[0].shape == waiter.classes[0].shape)
+        .map_or(0, Waiter::count)
+}
+
+/// Returns true if a waiter could be overtaken, or could reclaim resources. Otherwise all tasks have one size, and
+/// ordinary offers share the cluster fairly.
+pub(super) fn need_holds(allocation: &Allocation, queues: &Queues) -> bool {
+    let mut waiters = queues.values().flatten();
+    let Some(first) = waiters.clone().next() else {
+        return false;
+    };
+    waiters.any(|waiter| waiter.minimum.is_some() || waiter.classes[0].amounts != first.classes[0].amounts)
+        || allocation.waiting.elastic.framework_roles().next().is_some()
+        || allocation.allocator.undeclared().next().is_some()
+}
+
+/// Returns the fair shares of the framework roles that want resources or have elastic tasks.
+pub(super) fn fair_shares(allocation: &mut Allocation, queues: &Queues) -> BTreeMap<FrameworkRoleSlot, FairShare> {
+    let elastic = allocation.waiting.elastic.framework_roles();
+    let mut wants: BTreeMap<_, _> = elastic.map(|slot| (slot, Some(ResourceVector::default()))).collect();
+    for (framework_role, waiters) in queues {
+        let mut sum = ResourceVector::default();
+        for waiter in waiters {
+            sum.add(&waiter.amounts(usize::MAX));
+        }
+        wants.insert(*framework_role, Some(sum));
+    }
+    wants.extend(
+        allocation
+            .allocator
+            .undeclared()
+            .map(|framework_role| (framework_role, None)),
+    );
+    allocation.allocator.fair_shares(&wants)
+}
+
+/// The framework roles that are below their fair share, in the order in which they got there.
+///
+/// A role keeps its place until its first waiter starts. Otherwise a role with small tasks would pass a role with large
+/// ones whenever its share is the lowest for a moment.
+#[derive(Debug, Default)]
+pub(super) struct Seniority {
+    /// Each role has a flag that is true if it has competed with another one.
+    order: Vec<(FrameworkRoleSlot, bool)>,
+}
+
+impl Seniority {
+    /// Adds the roles that have fallen below their share, in the order of `ranked`, and removes those that left.
+    pub(super) fn update(&mut self, ranked: &[FrameworkRoleSlot], shares: &BTreeMap<FrameworkRoleSlot, FairShare>) {
+        let is_below = |slot: &FrameworkRoleSlot| shares.get(slot).is_some_and(|share| share.current < share.target);
+        let mut places: BTreeMap<FrameworkRoleSlot, bool> = ranked.iter().map(|slot| (*slot, false)).collect();
+        // A role that was alone had the whole cluster as its share, so its place does not count against a newcomer.
+        self.order
+            .retain(|(slot, has_competed)| places.contains_key(slot) && (*has_competed || is_below(slot)));
+        for (slot, has_competed) in &mut self.order {
+            *has_competed |= shares.len() > 1;
+            places.insert(*slot, true);
+        }
+        let newcomers = ranked.iter().filter(|slot| !places[slot] && is_below(slot));
+        self.order.extend(newcomers.map(|slot| (*slot, shares.len() > 1)));
+    }
+
+    pub(super) fn order(&self) -> Vec<FrameworkRoleSlot> {
+        self.order.iter().map(|(slot, _)| *slot).collect()
+    }
+
+    pub(super) fn forget(&mut self, framework_role: FrameworkRoleSlot) {
+        self.order.retain(|(slot, _)| *slot != framework_role);
+    }
+}
