@@ -9,19 +9,23 @@
 //!   such a key has a higher version than any that this process wrote, another scheduler has been active in the
 //!   meantime. The repair must not undo that scheduler's writes.
 //!
-//! [`WriteCache`] records each write and does the whole repair. A scheduler that can rebuild its entries from its own
-//! data needs only [`KeyVersions`].
+//! [`WriteCache`] records each write and does the repair. A [`FencedStore`](crate::fenced_store::FencedStore) calls it
+//! for you.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
+use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 
 use crate::state::{Bytes, Entry, Outcome, State, StateError};
 
 /// The maximum number of deleted keys in a [`WriteCache`].
 const TOMBSTONES_MAX: usize = 1_000;
+
+/// The maximum number of keys that are repaired concurrently.
+const REPAIR_BATCH_MAX: usize = 64;
 
 /// The current version of every key in a namespace.
 #[derive(Debug, Clone)]
@@ -78,7 +82,11 @@ impl KeyVersions {
 /// # }
 /// ```
 #[derive(Debug, Clone, Default)]
-pub struct WriteCache(Arc<Mutex<BTreeMap<String, CachedWrite>>>);
+pub struct WriteCache {
+    writes: Arc<Mutex<BTreeMap<String, CachedWrite>>>,
+    /// The latest deleted keys, oldest first. Some may have been written again.
+    tombstones: Arc<Mutex<VecDeque<String>>>,
+}
 
 // The cache is unwind safe, because no operation can panic halfway through an update of the map.
 impl UnwindSafe for WriteCache {}
@@ -95,31 +103,51 @@ impl WriteCache {
     /// Records a value that was written or read.
     pub fn record_write(&self, key: &str, value: impl Into<Bytes>, version: u64) {
         let value = Some(value.into());
-        self.0.lock().insert(key.to_owned(), CachedWrite { value, version });
+        self.writes
+            .lock()
+            .insert(key.to_owned(), CachedWrite { value, version });
     }
 
     /// Records that a key was deleted at `version` or later. Only the latest 1,000 deletions are kept.
     pub fn record_delete(&self, key: &str, version: u64) {
-        let mut writes = self.0.lock();
+        let mut writes = self.writes.lock();
         let version = writes.get(key).map_or(version, |write| write.version.max(version));
         writes.insert(key.to_owned(), CachedWrite { value: None, version });
-        let deleted = writes.iter().filter(|(_, write)| write.value.is_none());
-        if deleted.clone().count() > TOMBSTONES_MAX
-            && let Some((oldest, _)) = deleted.min_by_key(|(_, write)| write.version)
+        let mut tombstones = self.tombstones.lock();
+        tombstones.push_back(key.to_owned());
+        if tombstones.len() > TOMBSTONES_MAX
+            && let Some(oldest) = tombstones.pop_front()
+            && writes.get(&oldest).is_some_and(|write| write.value.is_none())
         {
-            let oldest = oldest.clone();
             writes.remove(&oldest);
         }
     }
 
     /// Excludes a key from future repairs.
     pub fn forget(&self, key: &str) {
-        self.0.lock().remove(key);
+        self.writes.lock().remove(key);
+    }
+
+    /// Excludes all keys from future repairs, for example after the framework was removed.
+    pub fn clear(&self) {
+        self.writes.lock().clear();
+    }
+
+    /// The version of a key, if it exists.
+    pub fn version(&self, key: &str) -> Option<u64> {
+        let writes = self.writes.lock();
+        let existing = writes.get(key).filter(|write| write.value.is_some());
+        existing.map(|write| write.version)
+    }
+
+    /// The version of the latest write or deletion.
+    pub(crate) fn newest_version(&self) -> Option<u64> {
+        self.writes.lock().values().map(|write| write.version).max()
     }
 
     /// The versions of the existing keys that start with `prefix`. A repair changes them.
     pub fn versions(&self, prefix: &str) -> HashMap<String, u64> {
-        let writes = self.0.lock();
+        let writes = self.writes.lock();
         let existing = writes.iter().filter(|(_, write)| write.value.is_some());
         let existing = existing.filter(|(key, _)| key.starts_with(prefix));
         existing.map(|(key, write)| (key.clone(), write.version)).collect()
@@ -140,7 +168,7 @@ impl WriteCache {
         claimed: &[&str],
         is_stale: impl Fn(&str, &[u8], &[u8]) -> bool,
     ) -> Result<Option<Vec<String>>, StateError> {
-        let writes = self.0.lock().clone();
+        let writes = self.writes.lock().clone();
         let Some(newest) = writes.values().map(|write| write.version).max() else {
             return Ok(None);
         };
@@ -152,33 +180,35 @@ impl WriteCache {
         if stored.latest(claimed) > newest || !was_restored {
             return Ok(None);
         }
+        // In their original order, so that an interrupted repair leaves an earlier state.
+        let mut writes = Vec::from_iter(writes);
+        writes.retain(|(key, write)| write.value.is_none() || stored.get(key) != Some(write.version));
+        writes.sort_by_key(|(_, write)| write.version);
         let mut repaired = Vec::new();
-        for (key, write) in writes {
-            let stored_entry = state.get(&key).await?;
-            let is_lost = match (&write.value, &stored_entry) {
-                (None, stored_entry) => stored_entry
-                    .as_ref()
-                    .is_some_and(|entry| entry.version <= write.version),
-                (Some(_), None) => true,
-                (Some(value), Some(entry)) => is_stale(&key, &entry.value, value),
-            };
-            if !is_lost {
-                // The stored version may be lower than the cached one.
-                match stored_entry {
-                    Some(Entry { value, version, .. }) => self.record_write(&key, value, version),
-                    None => self.forget(&key),
+        for batch in writes.chunks(REPAIR_BATCH_MAX) {
+            let entries = try_join_all(batch.iter().map(|(key, _)| state.get(key))).await?;
+            let mut lost = Vec::new();
+            for ((key, write), entry) in batch.iter().zip(entries) {
+                let version = entry.as_ref().map(|entry| entry.version);
+                if version != stored.get(key) && claimed.iter().any(|prefix| key.starts_with(prefix)) {
+                    // Another scheduler has taken over during the repair.
+                    return Ok(None);
                 }
-                continue;
+                let is_lost = match (&write.value, &entry) {
+                    (None, _) => version.is_some_and(|version| version <= write.version),
+                    (Some(_), None) => true,
+                    (Some(value), Some(entry)) => is_stale(key, &entry.value, value),
+                };
+                match entry {
+                    _ if is_lost => lost.push((key, write, version.unwrap_or(0))),
+                    // The stored version may be lower than the cached one.
+                    Some(Entry { value, version, .. }) => self.record_write(key, value, version),
+                    None => self.forget(key),
+                }
             }
-            let expected = stored_entry.map_or(0, |entry| entry.version);
-            let outcome = match &write.value {
-                Some(value) => state.compare_and_set(&key, expected, value.clone()).await?,
-                None => state.compare_and_delete(&key, expected).await?,
-            };
-            // On a conflict, the concurrent write is newer and wins.
-            if let Outcome::Done { version } = outcome {
-                self.0.lock().insert(key.clone(), CachedWrite { version, ..write });
-                repaired.push(key);
+            let rewrites = (lost.iter()).map(|(key, write, expected)| self.rewrite(state, key, write, *expected));
+            for ((key, ..), is_rewritten) in lost.iter().zip(join_all(rewrites).await) {
+                repaired.extend(is_rewritten?.then(|| (*key).clone()));
             }
         }
         if !repaired.is_empty() {
@@ -189,5 +219,19 @@ impl WriteCache {
             );
         }
         Ok(Some(repaired))
+    }
+
+    /// Repeats one write. Returns false on a conflict, in which the concurrent write is newer and wins.
+    async fn rewrite(&self, state: &State, key: &str, write: &CachedWrite, expected: u64) -> Result<bool, StateError> {
+        let value = write.value.clone();
+        let outcome = match &value {
+            Some(value) => state.compare_and_set(key, expected, value.clone()).await?,
+            None => state.compare_and_delete(key, expected).await?,
+        };
+        if let Outcome::Done { version } = outcome {
+            let write = CachedWrite { value, version };
+            self.writes.lock().insert(key.to_owned(), write);
+        }
+        Ok(outcome.is_done())
     }
 }
