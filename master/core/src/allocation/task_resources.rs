@@ -101,6 +101,9 @@ pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     allocation.waiting.elastic.remove(slot, task);
     let (agent, resources) = (task.agent, std::mem::take(&mut task.resources));
     allocation.allocator.credit(task.framework_role, &resources);
+    if let Some(gang) = task.gang {
+        allocation.waiting.gangs.finishing.on_released(gang, agent, &resources);
+    }
     agent_usage::release(allocation, agent, &resources);
     allocation.tasks[slot].resources = resources;
     evacuation::mark_dirty(allocation, agent);

@@ -42,8 +42,7 @@ pub(crate) struct Task {
     pub(crate) backfill: Option<BackfillState>,
     /// True if the task was killed to preempt its revocable resources, or as an elastic task.
     pub(crate) preempted: bool,
-    /// The task's gang, if the gang has the option `together`. Such a gang is killed as a whole if a member fails to
-    /// start.
+    /// The gang that this leader has launched the task in.
     pub(crate) gang: Option<GangNumber>,
 }
 
@@ -90,6 +89,11 @@ pub(crate) fn time_limit(info: &v1::TaskInfo) -> Option<Duration> {
 impl Task {
     pub(crate) fn state(&self) -> TaskState {
         self.record.state()
+    }
+
+    /// Returns true if the task holds resources, and finishes by itself.
+    pub(crate) fn will_free_resources(&self) -> bool {
+        self.holds_resources && matches!(self.lifetime, Lifetime::Until(_) | Lifetime::Unknown)
     }
 
     /// Sets a newer state, unless the current one is terminal.

@@ -215,7 +215,7 @@ fn a_gang_obeys_its_options() {
            answer accepted
          > 1ms f1 revives
            answer accepted
-           f1 <- offers o1 a2 cpus{allocated to a}:1 for apart, o2 a3 cpus{allocated to a}:1 for apart, o3 a1 cpus{allocated to a}:2 for packed, o4 a1 cpus{allocated to a}:1 for spread, o5 a2 cpus{allocated to a}:1 for spread, o6 a1 cpus{allocated to a}:1;mem{allocated to a}:1024, o7 a2 cpus{allocated to a}:2;mem{allocated to a}:1024, o8 a3 cpus{allocated to a}:3;mem{allocated to a}:1024",
+           f1 <- offers o1 a2 cpus{allocated to a}:1 for apart, o2 a3 cpus{allocated to a}:1 for apart, o3 a2 cpus{allocated to a}:2 for packed, o4 a1 cpus{allocated to a}:1 for spread, o5 a3 cpus{allocated to a}:1 for spread, o6 a1 cpus{allocated to a}:3;mem{allocated to a}:1024, o7 a2 cpus{allocated to a}:1;mem{allocated to a}:1024, o8 a3 cpus{allocated to a}:2;mem{allocated to a}:1024",
     );
 }
 
@@ -298,6 +298,58 @@ fn one_role_may_have_any_offers_beside_declared_demand() {
            answer rejected: `request.requests[1].options.id` is \"x\", which an earlier request has; accepted: an id that is unique within the call
          > 3ms f1 requests cpus,1/gang
            answer rejected: `request.requests[0].options.id` is missing; accepted: an id beside `gang` and `time_limit_ms`",
+    );
+}
+
+#[test]
+fn a_small_task_does_not_split_the_resources_of_a_finishing_gang() {
+    check(
+        "> given 0ms f1 subscribes roles=a suppressed=a
+         > given 0ms a1 registers cpus:4;mem:1024
+         > given 0ms a2 registers cpus:4;mem:1024
+         > given 0ms a3 registers cpus:8;mem:1024
+         > 1ms f1 gangs g0 t0:cpus,8
+           answer accepted
+           a3 <- launch f1/t0 cpus{allocated to a}:8
+         > 1ms f1 gangs g1 t1:cpus,4 t2:cpus,4
+           answer accepted
+           a1 <- launch f1/t1 cpus{allocated to a}:4
+           a2 <- launch f1/t2 cpus{allocated to a}:4
+         > 2ms f1 requests cpus,8/id:first cpus,4/x2/id:next/gang cpus,1/id:small
+           answer accepted
+         > 2ms f1 revives
+           answer accepted
+         > 3ms a1 updates f1/t1 FINISHED #1
+           f1 <- update t1 FINISHED on a1 #1
+         > 5ms a2 updates f1/t2 FINISHED #2
+           f1 <- update t2 FINISHED on a2 #2
+           f1 <- offers o1 a1 cpus{allocated to a}:4 for next, o2 a2 cpus{allocated to a}:4 for next",
+    );
+}
+
+#[test]
+fn a_hold_behind_a_task_that_does_not_finish_expires() {
+    let mut world = World::new(Config {
+        gang_wait_max: Duration::from_secs(10),
+        ..Config::default()
+    });
+    for line in [
+        "0ms f1 subscribes roles=a",
+        "0ms a1 registers cpus:4;mem:1024",
+        "0ms f1 accepts o1 launch=t1:cpus,2",
+        "0ms f1 requests cpus,4/id:wide cpus,1/id:small",
+    ] {
+        world.line(line);
+    }
+    let first_offer = (1..40).find(|second| {
+        world.line(&format!("{second}000ms tick"));
+        world.out.contains("for small")
+    });
+    // Half of the cluster may be idle for twice the limit.
+    assert!(
+        first_offer.is_some_and(|second| (20..25).contains(&second)),
+        "{}",
+        world.out
     );
 }
 

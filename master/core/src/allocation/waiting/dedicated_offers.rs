@@ -202,7 +202,7 @@ impl Declines {
         if now.since(backoff.last) >= backoff.pause {
             backoff.pause = PAUSE_MAX.min(2 * backoff.pause);
         }
-        backoff.last = now;
+        (backoff.request, backoff.last) = (request.clone(), now);
         backoff.agents.insert(agent, now);
     }
 
@@ -214,7 +214,11 @@ impl Declines {
         now: Timestamp,
     ) -> Option<BTreeSet<AgentSlot>> {
         let mut backoffs = self.backoffs.get(&framework_role).into_iter().flatten();
-        let Some(backoff) = backoffs.find(|backoff| backoff.request.is_same(request)) else {
+        // A framework that has excluded the agents which it declined needs no pause.
+        let is_unchanged = |backoff: &&Backoff| {
+            backoff.request.is_same(request) && (request.id.is_none() || backoff.request.avoid == request.avoid)
+        };
+        let Some(backoff) = backoffs.find(is_unchanged) else {
             return Some(BTreeSet::new());
         };
         let period = if request.id.is_some() { backoff.pause } else { MEMORY };

@@ -12,6 +12,8 @@
 //! | [`pass`] | starts the waiters that fit, and gives holds to those that do not |
 //! | [`sites`], [`timeline`] | the choice of agents, from the expected ends of their tasks |
 //! | [`hold`] | the resources to withhold at a site |
+//! | [`dedicated_offers`], [`gangs`] | the start of a request, and of a gang |
+//! | [`expiry`], [`stalls`] | holds behind tasks that never finish, and violations of the invariants |
 //! | [`backfill`], [`elastic`], [`rescind`] | lending held resources, and reclaiming resources for a waiter |
 //!
 //! Nothing here is in the registry. After a failover, frameworks declare their demand and submit their gangs again.
@@ -19,6 +21,7 @@
 mod backfill;
 mod dedicated_offers;
 mod elastic;
+mod expiry;
 pub(crate) mod gangs;
 mod hold;
 mod pass;
@@ -57,6 +60,7 @@ pub(crate) struct Waiting {
     pub(crate) declines: dedicated_offers::Declines,
     pub(crate) elastic: elastic::ElasticTasks,
     pub(crate) stalls: stalls::Stalls,
+    progress: Vec<expiry::Progress>,
     pacing: schedule::Pacing,
     /// Agents whose free resources may have changed.
     changed: BTreeSet<AgentSlot>,
@@ -129,6 +133,7 @@ pub(crate) fn leave_agent(allocation: &mut Allocation, agent: AgentSlot) {
         site.release(allocation);
         allocation.waiting.mark_stale();
     }
+    gangs::finishing::leave_agent(allocation, agent);
     allocation.waiting.changed.remove(&agent);
 }
 
@@ -141,6 +146,10 @@ pub(crate) fn release_framework(allocation: &mut Allocation, framework: Framewor
 pub(crate) fn forget_framework(allocation: &mut Allocation, framework: FrameworkSlot) {
     release_framework(allocation, framework);
     gangs::forget_framework(allocation, framework);
+    allocation
+        .waiting
+        .progress
+        .retain(|progress| progress.waiter.framework != framework);
     allocation.waiting.set_declaring(framework, false);
     for framework_role in allocation.base.frameworks[framework].framework_roles.values() {
         allocation.waiting.seniority.forget(*framework_role);
@@ -163,7 +172,7 @@ fn release_where(allocation: &mut Allocation, is_obsolete: impl Fn(&Waiter) -> b
 /// # Errors
 /// A description of the first violation.
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
-    let mut count = 0;
+    let mut count = allocation.waiting.gangs.finishing.len();
     for hold in &allocation.waiting.holds {
         for (agent, site) in &hold.sites {
             if allocation

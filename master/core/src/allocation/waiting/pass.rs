@@ -24,7 +24,6 @@ use crate::allocation::allocator::{FairShare, ResourceVector};
 use crate::state::config::PlantedBug;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
-use crate::state::task::Lifetime;
 
 /// The maximum number of tasks of one request that a pass starts, or holds resources for.
 const TASKS_MAX: usize = 256;
@@ -249,8 +248,8 @@ impl<'a, 'b> Pass<'a, 'b> {
                 // Requests pack, which keeps whole agents free for large tasks.
                 let size = waiter
                     .request()
-                    .map(|_| self.allocation.allocator.dominant_share(&amounts));
-                let size = size.map(|size| if waiter.is_spread() { u64::MAX - size } else { size });
+                    .map(|_| amounts.times(1000).quotient(&waiter.classes[0].amounts));
+                let size = size.map(|size| if waiter.is_spread() { usize::MAX - size } else { size });
                 candidates.push((waiter.is_plain() && !has_site(&agent), size, agent, fitting));
             }
         }
@@ -415,7 +414,7 @@ impl<'a, 'b> Pass<'a, 'b> {
         }
         let finite = self.finite.get_or_insert_with(|| {
             let tasks = allocation.tasks.values().inspect(|_| self.timelines.work += 1);
-            let tasks = tasks.filter(|task| task.holds_resources && task.lifetime != Lifetime::LongRunning);
+            let tasks = tasks.filter(|task| task.will_free_resources());
             let tasks = tasks.map(|task| (task.framework_role, &task.resources));
             let offers = allocation
                 .offers

@@ -1,4 +1,4 @@
-//! The pacing of passes, and the upkeep of holds between them. It runs at the end of every step of the master, before
+//! The pacing of passes, and the updates of holds between them. It runs at the end of every step of the master, before
 //! ordinary offers are made.
 //!
 //! A small cluster has a pass after every change. The work of a pass grows with the cluster, so a budget limits their
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::hold::Site;
 use super::pass::Pass;
-use super::{backfill, elastic, rescind, stalls};
+use super::{backfill, elastic, expiry, gangs, rescind, stalls};
 use crate::allocation::Allocation;
 use crate::allocation::offers::NewOffers;
 use crate::state::config::PlantedBug;
@@ -56,12 +56,13 @@ pub(crate) fn request_scan(allocation: &mut Allocation) {
 /// Gives freed resources to the waiters, and starts those that are ready.
 pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mut NewOffers) {
     elastic::kill_overdue(allocation, step);
+    gangs::finishing::update(allocation, step.now);
     let waiting = &mut allocation.waiting;
     waiting.declines.record_unused(step.now);
     let changed = std::mem::take(&mut waiting.changed);
     if waiting.is_empty() {
         if waiting.pacing.next_scan.take().is_some() {
-            (waiting.seniority, waiting.stalls) = Default::default();
+            (waiting.seniority, waiting.stalls, waiting.progress) = Default::default();
             backfill::rescind_unbacked(allocation, step);
         }
         return set_timer(allocation, None);
@@ -87,6 +88,7 @@ pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_off
     }
     if is_scan {
         rescind::rescind_blocking_offers(allocation, step);
+        expiry::expire(allocation, step);
         stalls::detect(allocation, step);
     }
     // Rescinded offers have freed resources for the waiters.
@@ -102,7 +104,13 @@ pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_off
 }
 
 fn set_timer(allocation: &mut Allocation, at: Option<Timestamp>) {
-    match at.into_iter().chain(allocation.waiting.elastic.next_deadline()).min() {
+    let waiting = &allocation.waiting;
+    let deadlines = [
+        at,
+        waiting.elastic.next_deadline(),
+        waiting.gangs.finishing.next_deadline(),
+    ];
+    match deadlines.into_iter().flatten().min() {
         at if at == allocation.timers.at(Timer::WaitingScan) => {}
         Some(at) => allocation.timers.set(Timer::WaitingScan, at),
         None => allocation.timers.cancel(Timer::WaitingScan),
@@ -132,10 +140,13 @@ fn run(
     let (offers, work) = pass.finish();
     offers.announce(allocation, new_offers);
     allocation.waiting.changed.clear();
-    super::gangs::record_progress(allocation);
+    gangs::record_progress(allocation);
     if changed.is_none() {
         allocation.waiting.pacing.is_stale = false;
-        allocation.waiting.pacing.pay(step.now, work);
+        allocation
+            .waiting
+            .pacing
+            .pay(step.now, work + allocation.offers.len() / 4);
         backfill::rescind_unbacked(allocation, step);
     }
     backfill::preempt(allocation, step);

@@ -10,7 +10,6 @@ use super::waiter::Waiter;
 use crate::allocation::Allocation;
 use crate::state::slots::FrameworkRoleSlot;
 use crate::state::step::Step;
-use crate::state::task::{Lifetime, Task};
 use crate::state::time::Timestamp;
 
 /// The time between two checks, which visit all tasks.
@@ -53,12 +52,10 @@ pub(super) fn detect(allocation: &mut Allocation, step: &mut Step<'_>) {
     if now.0.abs_diff(previous.checked_at.0) < INTERVAL.as_millis() as u64 {
         return;
     }
-    let is_finite =
-        |task: &&Task| task.holds_resources && matches!(task.lifetime, Lifetime::Until(_) | Lifetime::Unknown);
     let oldest = allocation
         .tasks
         .values()
-        .filter(is_finite)
+        .filter(|task| task.will_free_resources())
         .map(|task| task.launched_at)
         .min();
     let launches = allocation.counters.tasks;

@@ -53,6 +53,17 @@ pub(in super::super) fn launch(
     }
     let message = format!("gang {:?} was launched without this task", gang.id);
     report_dropped(allocation, step, framework, &surplus, Reason::GangSurplus, &message);
+    for id in &ids {
+        if let Some(task) = allocation.frameworks[framework].tasks.get(id) {
+            allocation.tasks[task].gang = Some(number);
+        }
+    }
+    allocation
+        .waiting
+        .gangs
+        .finishing
+        .running
+        .extend((ids.len() > 1).then_some((number, ids.len())));
     // With `together`, a member that terminates before all are running causes the others to be killed.
     if gang.together {
         startup::watch(allocation, number, framework, ids);

@@ -15,6 +15,7 @@
 //! running, and it resubmits the gang.
 
 mod cancel;
+pub(super) mod finishing;
 mod launch;
 mod startup;
 mod status;
@@ -51,6 +52,7 @@ pub(crate) struct Gangs {
     members: BTreeMap<FrameworkSlot, BTreeMap<v1::TaskId, GangNumber>>,
     /// The launched gangs that have the option `together`, until all their members are running.
     starting: BTreeMap<GangNumber, StartingGang>,
+    pub(crate) finishing: finishing::Finishing,
     /// Frameworks whose gang held resources without launching, each with the end of its cooldown. Until then, its gangs
     /// may not hold resources.
     cooldowns: BTreeMap<FrameworkSlot, Timestamp>,

@@ -26,11 +26,6 @@ pub(super) fn watch(
     framework: FrameworkSlot,
     members: Vec<v1::TaskId>,
 ) {
-    for id in &members {
-        if let Some(task) = allocation.frameworks[framework].tasks.get(id) {
-            allocation.tasks[task].gang = Some(number);
-        }
-    }
     let starting = StartingGang {
         framework,
         not_yet_running: members.iter().cloned().collect(),
