@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`schedule`] | when a pass runs, and what happens between passes |
 //! | [`queues`] | the waiters of each framework role, and the order of the roles |
-//! | [`pass`] | starts the waiters that fit, and gives holds to those that do not |
+//! | [`pass`], [`start`], [`reserve`] | starts the waiters that fit, and gives holds to those that do not |
 //! | [`sites`], [`timeline`] | the choice of agents, from the expected ends of their tasks |
 //! | [`hold`] | the resources to withhold at a site |
 //! | [`dedicated_offers`], [`gangs`] | the start of a request, and of a gang |
@@ -28,9 +28,11 @@ mod pass;
 mod placement;
 mod queues;
 mod rescind;
+mod reserve;
 mod schedule;
 mod sites;
 mod stalls;
+mod start;
 mod timeline;
 mod waiter;
 

@@ -63,6 +63,7 @@ fn requests(allocation: &Allocation, framework: FrameworkSlot, now: Option<Times
             classes: vec![Class::new(allocation, request.shape.clone(), count)],
             minimum: request.is_gang.then_some(count),
             time_limit: request.time_limit,
+            is_possible: true,
             declined: match now {
                 Some(now) => allocation
                     .waiting
@@ -106,10 +107,12 @@ pub(super) fn fair_shares(allocation: &mut Allocation, queues: &Queues) -> BTree
     let mut wants: BTreeMap<_, _> = elastic.map(|slot| (slot, Some(ResourceVector::default()))).collect();
     for (framework_role, waiters) in queues {
         let mut sum = ResourceVector::default();
-        for waiter in waiters {
+        for waiter in waiters.iter().filter(|waiter| waiter.is_possible) {
             sum.add(&waiter.amounts(usize::MAX));
         }
-        wants.insert(*framework_role, Some(sum));
+        if waiters.iter().any(|waiter| waiter.is_possible) {
+            wants.insert(*framework_role, Some(sum));
+        }
     }
     wants.extend(
         allocation
@@ -136,8 +139,9 @@ impl Seniority {
         let is_below = |slot: &FrameworkRoleSlot| shares.get(slot).is_some_and(|share| share.current < share.target);
         let mut places: BTreeMap<FrameworkRoleSlot, bool> = ranked.iter().map(|slot| (*slot, false)).collect();
         // A role that was alone had the whole cluster as its share, so its place does not count against a newcomer.
-        self.order
-            .retain(|(slot, has_competed)| places.contains_key(slot) && (*has_competed || is_below(slot)));
+        self.order.retain(|(slot, has_competed)| {
+            shares.contains_key(slot) && places.contains_key(slot) && (*has_competed || is_below(slot))
+        });
         for (slot, has_competed) in &mut self.order {
             *has_competed |= shares.len() > 1;
             places.insert(*slot, true);
@@ -146,8 +150,15 @@ impl Seniority {
         self.order.extend(newcomers.map(|slot| (*slot, shares.len() > 1)));
     }
 
-    pub(super) fn order(&self) -> Vec<FrameworkRoleSlot> {
-        self.order.iter().map(|(slot, _)| *slot).collect()
+    /// Returns the order of service. A framework that is below its share only within a role above its share comes last.
+    pub(super) fn order(&self, shares: &BTreeMap<FrameworkRoleSlot, FairShare>) -> Vec<FrameworkRoleSlot> {
+        let mut order: Vec<FrameworkRoleSlot> = self.order.iter().map(|(slot, _)| *slot).collect();
+        order.sort_by_key(|slot| {
+            shares
+                .get(slot)
+                .is_some_and(|share| share.is_role_above && share.current < share.target)
+        });
+        order
     }
 
     pub(super) fn forget(&mut self, framework_role: FrameworkRoleSlot) {

@@ -92,6 +92,13 @@ impl Timeline {
         ends.map(|(_, amounts)| amounts).sum()
     }
 
+    /// Returns the amounts that are not used by long-running tasks.
+    pub(super) fn capacity(&self) -> ResourceVector {
+        let elastic = self.elastic.iter().map(|(.., amounts)| amounts);
+        let ends = self.ends.iter().map(|(_, amounts)| amounts);
+        elastic.chain(ends).chain([&self.now, &self.unknown]).sum()
+    }
+
     /// Returns the amounts of the tasks without a time limit that other framework roles launched after `since`.
     pub(super) fn overtaken(&self, framework_role: FrameworkRoleSlot, since: Timestamp) -> ResourceVector {
         let later = self
@@ -102,11 +109,13 @@ impl Timeline {
     }
 }
 
+/// On an agent with reservations, a timeline depends on the framework role and on `MemberShape::is_amounts`.
+type Viewer = Option<(FrameworkRoleSlot, bool)>;
+
 /// The timelines that one pass has built.
 #[derive(Debug, Default)]
 pub(super) struct Timelines {
-    /// By agent, and on an agent with reservations also by the framework role and the kind of shape.
-    cache: BTreeMap<AgentSlot, Vec<(Option<(FrameworkRoleSlot, bool)>, Timeline)>>,
+    cache: BTreeMap<AgentSlot, Vec<(Viewer, Timeline)>>,
     /// The number of tasks that were visited.
     pub(super) work: usize,
 }

@@ -28,6 +28,8 @@ pub(super) struct Waiter {
     /// The number of members that must start at once, or `None` if each starts by itself.
     pub(super) minimum: Option<usize>,
     pub(super) time_limit: Option<Duration>,
+    /// False if the waiter could not start even after all tasks have finished that ever will.
+    pub(super) is_possible: bool,
     /// The agents on which the framework has not used the resources that were held for this waiter.
     pub(super) declined: BTreeSet<AgentSlot>,
 }

@@ -16,6 +16,8 @@ const WHOLE: u64 = 1 << 32;
 pub(crate) struct FairShare {
     pub(crate) current: u64,
     pub(crate) target: u64,
+    /// True if the role or one of its ancestors is above its own share.
+    pub(crate) is_role_above: bool,
 }
 
 /// A node with competitors in its subtree.
@@ -42,18 +44,26 @@ impl RoleTree {
             }
         }
         let mut shares = BTreeMap::new();
-        let mut budgets = Vec::from_iter(competitors.contains_key(&self.root).then_some((self.root, WHOLE)));
-        while let Some((slot, target)) = budgets.pop() {
-            match self.nodes[slot].framework_role {
-                Some(framework_role) => drop(shares.insert(
+        let mut budgets = Vec::from_iter(
+            competitors
+                .contains_key(&self.root)
+                .then_some((self.root, WHOLE, false)),
+        );
+        while let Some((slot, target, is_role_above)) = budgets.pop() {
+            let current = self.share(slot);
+            if let Some(framework_role) = self.nodes[slot].framework_role {
+                shares.insert(
                     framework_role,
                     FairShare {
-                        current: self.share(slot),
+                        current,
                         target,
+                        is_role_above,
                     },
-                )),
-                None => budgets.extend(self.divide(slot, target, &competitors)),
+                );
+                continue;
             }
+            let children = self.divide(slot, target, &competitors).into_iter();
+            budgets.extend(children.map(|(child, part)| (child, part, is_role_above || current > target)));
         }
         shares
     }

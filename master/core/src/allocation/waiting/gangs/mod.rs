@@ -156,6 +156,7 @@ impl Gang {
             classes: self.classes.iter().map(class).collect(),
             minimum: Some(self.minimum),
             time_limit: self.time_limit,
+            is_possible: true,
             declined: Default::default(),
         }
     }
