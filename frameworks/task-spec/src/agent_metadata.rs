@@ -21,6 +21,8 @@ impl AgentMetadata {
     pub fn from_offer(offer: &Offer) -> Self {
         let text = |attribute: &Attribute| Some((attribute.name.clone(), attribute_text(attribute)?));
         let mut attributes: BTreeMap<_, _> = offer.attributes.iter().filter_map(text).collect();
+        // It marks a dedicated offer, and is no property of the agent.
+        attributes.remove(proffer_proto::demand::REQUEST);
         if let Some(domain) = offer.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
             attributes.insert("@region".to_owned(), domain.region.name.clone());
             attributes.insert("@zone".to_owned(), domain.zone.name.clone());

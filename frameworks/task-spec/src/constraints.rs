@@ -3,6 +3,7 @@
 //! The syntax is Marathon's: `[hostname, UNIQUE]`, `[rack, GROUP_BY, 3]`, `[rack, LIKE, 'r[12]']`.
 
 use std::fmt;
+use std::str::FromStr;
 
 use proffer_proto::Rejection;
 use regex::Regex;
@@ -138,6 +139,20 @@ impl fmt::Display for Constraint {
     }
 }
 
+/// Parses the form for command lines: `rack:LIKE:r[12]`.
+impl FromStr for Constraint {
+    type Err = Rejection;
+
+    fn from_str(text: &str) -> Result<Self, Rejection> {
+        let mut words = text.splitn(3, ':');
+        let (Some(attribute), Some(operator)) = (words.next(), words.next()) else {
+            let accepted = "ATTRIBUTE:OPERATOR:VALUE, such as rack:LIKE:r[12]";
+            return Err(Rejection::new("", format!("is {text:?}"), accepted));
+        };
+        Ok(Self::new(attribute, Operator::read(operator, words.next())?))
+    }
+}
+
 impl Serialize for Constraint {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (name, argument) = self.operator.words();
@@ -150,6 +165,28 @@ pub fn validate(constraints: &[Constraint]) -> Problems {
     let mut problems = Problems::from(check_count("constraints", constraints.len(), CONSTRAINTS_MAX));
     problems.push_each("constraints", constraints, Constraint::validate);
     problems
+}
+
+/// Like [`validate`], and rejects the operators that depend on where other instances run.
+pub fn validate_filters(constraints: &[Constraint]) -> Problems {
+    let mut problems = validate(constraints);
+    problems.push_each("constraints", constraints, |constraint| {
+        let accepted = "LIKE, UNLIKE, or CLUSTER with a value";
+        match constraint.operator.is_filter() {
+            true => Ok(()),
+            false => Err(Rejection::new("[1]", "is only for services", accepted)),
+        }
+    });
+    problems
+}
+
+/// Compiles constraints to a function that finds the first one that an agent violates.
+pub fn first_violated<'a>(constraints: &'a [Constraint]) -> impl Fn(&AgentMetadata) -> Option<&'a Constraint> {
+    let filters: Vec<_> = constraints.iter().map(agent_filter).collect();
+    move |agent| {
+        let index = filters.iter().position(|allows| !allows(agent))?;
+        Some(&constraints[index])
+    }
 }
 
 /// Checks the name of an attribute.

@@ -1,4 +1,4 @@
-//! The fields that describe a task, which the specifications of services and of batch jobs share.
+//! The fields that describe a task, which services, batch jobs, streaming jobs, the pool and `proffer run` share.
 //!
 //! Each field has a module with its type, parser and validation. [`document`] parses a file, [`fields`] reads its maps
 //! and collects the [`problems`], and [`task_info`] converts the result to the protocol's messages.
@@ -14,9 +14,11 @@ pub mod image;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
+pub mod offer_constraints;
 pub mod problems;
 pub mod resources;
 pub mod run;
 pub mod task_info;
+pub mod task_resources;
 pub mod values;
 pub mod volumes;

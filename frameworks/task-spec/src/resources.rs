@@ -53,6 +53,11 @@ pub fn read_size(value: Value) -> Result<f64, Rejection> {
     }
 }
 
+/// Parses a size on a command line, and returns it in MiB. The error is the accepted values.
+pub fn parse_size(text: &str) -> Result<f64, String> {
+    read_size(text.into()).map_err(|rejection| format!("expected {}", rejection.accepted))
+}
+
 impl Limits {
     pub fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
@@ -105,7 +110,7 @@ pub fn validate(
             problems.push(check_range(&field, limit, 0.0, max));
         }
     }
-    problems.push(check_range("gpus", gpus.into(), 0.0, GPUS_MAX.into()));
+    problems.push(check_range("gpus", gpus, 0, GPUS_MAX));
     problems.push(check_count("resources", custom.len(), RESOURCES_MAX));
     for (name, amount) in custom.iter().take(RESOURCES_MAX) {
         problems.push(check_custom(name, *amount));

@@ -1,6 +1,7 @@
 //! Validators that many fields share.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use proffer_proto::Rejection;
 
@@ -44,8 +45,8 @@ pub fn check_text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) -
     Ok(())
 }
 
-pub fn check_range(field: &str, value: f64, min: f64, max: f64) -> Result<(), Rejection> {
-    if (min..=max).contains(&value) {
+pub fn check_range<T: PartialOrd + Display>(field: &str, value: T, min: T, max: T) -> Result<(), Rejection> {
+    if min <= value && value <= max {
         return Ok(());
     }
     Err(Rejection::new(field, format!("is {value}"), format!("{min} to {max}")))

@@ -116,6 +116,16 @@ impl VolumeSpec {
     }
 }
 
+/// Like [`validate`], and rejects persistent volumes.
+pub fn validate_host_only(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> Problems {
+    let mut problems = validate(volumes, files, has_image);
+    problems.push_each("volumes", volumes, |volume| match volume.source {
+        VolumeSource::Host(_) => Ok(()),
+        VolumeSource::Persistent(_) => Err(Rejection::new("persistent", "is only for services", "`host`")),
+    });
+    problems
+}
+
 pub fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> Problems {
     let mut problems = Problems::from(check_count("volumes", volumes.len(), MOUNTS_MAX));
     problems.push(check_count("files", files.len(), MOUNTS_MAX));
