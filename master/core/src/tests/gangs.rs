@@ -146,13 +146,9 @@ fn a_gang_that_waits_has_what_becomes_free_before_anybody_else() {
 fn at_the_deadline_each_member_is_told_and_all_is_free_again() {
     check(
         "> given 0ms f1 subscribes can=PARTITION_AWARE
-         > given 0ms f2 subscribes
          > given 0ms a1 registers cpus:4;mem:1024
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 1ms f1 declines o1 refuse=100
-           answer accepted
-           f2 <- offers o2 a1 cpus:4;mem:1024
-         > 1ms f2 declines o2 refuse=100
            answer accepted
          > 2ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=10000
            answer accepted

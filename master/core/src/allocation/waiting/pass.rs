@@ -9,6 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use proffer_proto::v1::framework_info::capability::Type as Capability;
+
 use super::dedicated_offers::DedicatedOffers;
 use super::elastic::Surplus;
 use super::hold::Hold;
@@ -35,8 +37,9 @@ pub(super) struct Pass<'a, 'b> {
     pub(super) previous: Vec<Hold>,
     /// The amounts that `holds` need on each agent.
     pub(super) committed: BTreeMap<AgentSlot, ResourceVector>,
-    /// The agents whose free resources are left for an ordinary offer to a plain request.
-    pub(super) left_for_offers: BTreeSet<AgentSlot>,
+    /// The agents whose free resources are left for an ordinary offer to a plain request, each with the number of
+    /// holds that come before that request.
+    pub(super) left_for_offers: BTreeMap<AgentSlot, usize>,
     /// The framework roles that have their turn in this pass.
     queued: Vec<FrameworkRoleSlot>,
     pub(super) surplus: Surplus,
@@ -60,7 +63,7 @@ impl<'a, 'b> Pass<'a, 'b> {
             offers: DedicatedOffers::default(),
             previous: Vec::new(),
             committed: BTreeMap::new(),
-            left_for_offers: BTreeSet::new(),
+            left_for_offers: BTreeMap::new(),
             queued: Vec::new(),
             surplus: Surplus::default(),
             agents: Vec::new(),
@@ -107,13 +110,20 @@ impl<'a, 'b> Pass<'a, 'b> {
         self.allocation.waiting.seniority.update(&self.queued, &shares);
         self.serve_all(&mut queues, &shares);
         // Such a gang may be waiting for more agents. It must not keep resources from work that could run.
-        for waiter in std::mem::take(&mut self.oversized)
-            .into_iter()
-            .filter(|_| !has_requests)
-        {
+        for waiter in std::mem::take(&mut self.oversized) {
+            if has_requests || self.has_undeclared_rival(&waiter) {
+                continue;
+            }
             let choice = self.search(&waiter, waiter.count(), &self.agents.clone(), None, false);
             self.add_hold(waiter, choice, false);
         }
+    }
+
+    /// Returns true if another framework may want resources that it has not declared, and cannot borrow held ones.
+    fn has_undeclared_rival(&self, waiter: &Waiter) -> bool {
+        let undeclared = self.allocation.allocator.undeclared();
+        let mut frameworks = undeclared.map(|slot| self.allocation.framework_roles[slot].framework);
+        frameworks.any(|slot| slot != waiter.framework && !self.allocation.frameworks[slot].has(Capability::Backfill))
     }
 
     fn serve_all(&mut self, queues: &mut Queues, shares: &BTreeMap<FrameworkRoleSlot, FairShare>) {
@@ -209,8 +219,11 @@ impl<'a, 'b> Pass<'a, 'b> {
     }
 
     /// Returns true if the agent's free resources are due to another framework role, in an ordinary offer.
-    pub(super) fn must_yield(&mut self, waiter: &Waiter, agent: AgentSlot, is_entitled: bool) -> bool {
-        self.left_for_offers.contains(&agent)
+    /// `position` is the number of holds before the waiter.
+    pub(super) fn must_yield(&mut self, waiter: &Waiter, agent: AgentSlot, position: usize, is_entitled: bool) -> bool {
+        self.left_for_offers
+            .get(&agent)
+            .is_some_and(|earlier| *earlier <= position)
             || (!is_entitled
                 && waiter.request().is_some()
                 && self

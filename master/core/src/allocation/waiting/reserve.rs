@@ -209,7 +209,7 @@ impl Pass<'_, '_> {
         }
         let (now, mut is_first) = (self.step.now, true);
         let mut lent = backfill::preemptible_resources(self.allocation, agent);
-        for hold in &mut holds {
+        for (position, hold) in holds.iter_mut().enumerate() {
             let Some(site) = hold.sites.get_mut(&agent) else {
                 continue;
             };
@@ -223,7 +223,7 @@ impl Pass<'_, '_> {
                 false => ResourceVector::default(),
             });
             is_first = false;
-            if self.must_yield(&hold.waiter, agent, hold.is_entitled) {
+            if self.must_yield(&hold.waiter, agent, position, hold.is_entitled) {
                 site.has_progress = false;
             } else {
                 site.fill(self.allocation, (&hold.waiter, agent), expected.as_ref(), &mut lent);

@@ -57,10 +57,12 @@ impl Pass<'_, '_> {
             return 0;
         }
         candidates.sort_unstable();
-        candidates.retain(|(.., agent, _)| waiter.is_plain() || !self.must_yield(waiter, *agent, is_entitled));
+        candidates.retain(|(.., agent, _)| {
+            waiter.is_plain() || !self.must_yield(waiter, *agent, self.holds.len(), is_entitled)
+        });
         let (direct, ordinary) = candidates.split_at(candidates.partition_point(|(is_ordinary, ..)| !is_ordinary));
         let mut direct: Vec<AgentSlot> = direct.iter().map(|(.., agent, _)| *agent).collect();
-        direct.retain(|agent| !waiter.is_plain() || !self.must_yield(waiter, *agent, is_entitled));
+        direct.retain(|agent| !waiter.is_plain() || !self.must_yield(waiter, *agent, self.holds.len(), is_entitled));
         let lenders = self.borrow(waiter, &direct, &lendable);
         let mut started = self.start(waiter, &direct, wanted, &lendable);
         for agent in lenders {
@@ -148,7 +150,9 @@ impl Pass<'_, '_> {
                 .as_ref()
                 .map_or(0, fitting);
             self.timelines.work += SITE_WORK / 4;
-            self.left_for_offers.extend((more > 0).then_some(*agent));
+            if more > 0 {
+                self.left_for_offers.entry(*agent).or_insert(self.holds.len());
+            }
             count += more;
         }
         count.min(wanted)
