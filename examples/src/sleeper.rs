@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use anyhow::{Context as _, ensure};
 use proffer_proto::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
-use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task, is_over};
+use proffer_sdk::{Context, Demand, Framework, Masters, Offers, Options, Scheduler, Task, is_over};
 
 /// Launches tasks that sleep.
 #[derive(Debug, Clone, clap::Parser)]
@@ -29,30 +29,36 @@ pub struct Args {
 
 struct Sleeper {
     template: Task,
-    waiting: usize,
+    waiting: u32,
     running: HashSet<TaskId>,
     finished: usize,
     failure: Option<String>,
 }
 
+impl Sleeper {
+    fn declare_demand(&self, context: &mut Context<()>) {
+        context.set_demand(Demand::of(context.role(), self.template.shape(), self.waiting));
+    }
+}
+
 impl Scheduler for Sleeper {
     type Message = ();
 
-    async fn registered(&mut self, _: &mut Context<()>, framework_id: &FrameworkId) {
+    async fn registered(&mut self, context: &mut Context<()>, framework_id: &FrameworkId) {
         tracing::info!(framework_id = framework_id.value, "registered");
+        self.declare_demand(context);
     }
 
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
-        while self.waiting > 0 {
-            let Some(place) = matcher.place(self.template.shape()) else {
-                return;
-            };
+        while self.waiting > 0
+            && let Some(place) = matcher.place(self.template.shape())
+        {
             let task = self.template.clone().with_fresh_id();
             self.running.insert(context.launch(place, task));
             self.waiting -= 1;
         }
-        context.suppress();
+        self.declare_demand(context);
     }
 
     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
@@ -68,7 +74,7 @@ impl Scheduler for Sleeper {
             TaskState::TaskFinished => self.finished += 1,
             TaskState::TaskLost | TaskState::TaskDropped | TaskState::TaskGone | TaskState::TaskUnknown => {
                 self.waiting += 1;
-                context.revive();
+                self.declare_demand(context);
             }
             state => self.failure = Some(format!("{}: {}", state.as_str_name(), status.message())),
         }
@@ -86,7 +92,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let command = format!("sleep {}", args.seconds);
     let sleeper = Sleeper {
         template: Task::command("sleep", command).cpus(0.1).mem(32.0),
-        waiting: args.tasks,
+        waiting: args.tasks.try_into()?,
         running: HashSet::new(),
         finished: 0,
         failure: None,

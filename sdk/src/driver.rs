@@ -292,6 +292,7 @@ impl<S: Scheduler> Driver<S> {
         loop {
             let reconcile_at = self.reconciler.wake_at();
             let gate_at = self.gate.wake_at();
+            let revive_at = self.context.demand.wake_at();
             let has_capacity = !queues.backlog().is_full();
             tokio::select! {
                 event = events.next() => match event {
@@ -304,7 +305,7 @@ impl<S: Scheduler> Driver<S> {
                         return Ok(ControlFlow::Continue(Disconnected(reason)));
                     }
                 },
-                Some(call) = self.outbox.recv() => queues.send(call),
+                Some(call) = self.outbox.recv() => self.send(call, queues),
                 Some(message) = self.messages.recv(), if has_capacity => self.scheduler.message(&mut self.context, message).await,
                 () = tick(&mut self.ticks), if has_capacity => self.scheduler.tick(&mut self.context).await,
                 () = queues.backlog().wait_for_capacity(), if !has_capacity => {}
@@ -321,6 +322,7 @@ impl<S: Scheduler> Driver<S> {
                     self.release_held_offers().await;
                 }
                 () = tokio::time::sleep_until(self.next_kill_retry), if has_capacity => self.resend_kills(queues, self.kill_retry_delay.saturating_mul(2)),
+                () = tokio::time::sleep_until(revive_at.unwrap_or(reconcile_at)), if revive_at.is_some() => {}
                 call = publisher.next() => queues.send(call),
             }
             while let Some(status) = self.synthetic_updates.pop_front() {
@@ -329,6 +331,9 @@ impl<S: Scheduler> Driver<S> {
             if let Some(disconnected) = self.complete_batch(events, queues).await? {
                 return Ok(ControlFlow::Continue(disconnected));
             }
+            // The demand follows the launches, which lower the master's counts.
+            self.send_queued(queues);
+            self.context.sync_demand();
             if !self.framework_info.is_closed() && *self.framework_info.borrow() != self.context.framework {
                 self.framework_info.send_replace(self.context.framework.clone());
             }
@@ -383,6 +388,7 @@ impl<S: Scheduler> Driver<S> {
         let context = &mut self.context;
         if let Some(subscribed) = event.subscribed {
             context.framework_id = Some(subscribed.framework_id.clone());
+            context.demand.subscribed(subscribed.master_info.as_ref());
             self.on_subscribed(queues).await;
         } else if let Some(offers) = event.offers {
             match self.gate.pass_or_hold(Instant::now(), offers.offers) {
@@ -496,6 +502,7 @@ impl<S: Scheduler> Driver<S> {
         }
         if self.context.tasks.is_new(&status) {
             self.context.tasks.track(&status);
+            self.context.demand.observe_update();
             self.scheduler.update(&mut self.context, status.clone()).await;
         }
         self.context.tasks.delivered(&status);
@@ -525,6 +532,15 @@ impl<S: Scheduler> Driver<S> {
             return self.context.publisher().on_rejected(publish, reason);
         }
         tracing::warn!(kind = ?call.r#type(), reason, "the master rejected a scheduler call");
+        self.context.demand.observe_rejection(&call);
+        // One role that the master does not know must not keep the others suppressed.
+        if let Some(revive) = call.revive.as_ref().filter(|revive| revive.roles.len() > 1) {
+            for role in &revive.roles {
+                if !self.context.suppressed.contains(role) {
+                    self.context.revive_roles(vec![role.clone()]);
+                }
+            }
+        }
         for (task_id, agent_id) in launched_tasks(&call) {
             self.synthetic_updates.push_back(TaskStatus {
                 task_id: task_id.clone(),
@@ -561,11 +577,16 @@ impl<S: Scheduler> Driver<S> {
 
     fn send_queued(&mut self, queues: &CallQueues) {
         for call in self.take_launches() {
-            queues.send(call);
+            self.send(call, queues);
         }
         while let Ok(call) = self.outbox.try_recv() {
-            queues.send(call);
+            self.send(call, queues);
         }
+    }
+
+    fn send(&mut self, call: Call, queues: &CallQueues) {
+        self.context.demand.observe_call(&call);
+        queues.send(call);
     }
 
     /// Keeps the queued calls that will still be valid in the next subscription.

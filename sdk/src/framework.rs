@@ -130,6 +130,12 @@ impl Framework {
         self.capability(capability::Type::RevocableResources)
     }
 
+    /// Opts in to the offers of agents that have GPUs. [`Context::set_demand`](crate::Context::set_demand) does so too,
+    /// at the cost of one call.
+    pub fn gpus(self) -> Self {
+        self.capability(capability::Type::GpuResources)
+    }
+
     /// Adds a capability.
     pub fn capability(mut self, kind: capability::Type) -> Self {
         if !self.info.capabilities.iter().any(|existing| existing.r#type() == kind) {
@@ -171,6 +177,14 @@ impl From<Framework> for FrameworkInfo {
     fn from(framework: Framework) -> Self {
         framework.build()
     }
+}
+
+/// Adds the capability `GPU_RESOURCES`. Returns true if it was missing.
+pub(crate) fn enable_gpus(info: &mut FrameworkInfo) -> bool {
+    let gpus = capability(capability::Type::GpuResources);
+    let is_missing = !info.capabilities.contains(&gpus);
+    info.capabilities.extend(is_missing.then_some(gpus));
+    is_missing
 }
 
 fn capability(kind: capability::Type) -> Capability {

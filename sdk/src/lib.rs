@@ -6,7 +6,7 @@
 //! * [`run`] drives a [`Scheduler`]. It finds the leader among the configured [`Masters`], and resubscribes with the
 //!   same id after a disconnection. It deduplicates status updates, and acknowledges them after the scheduler has
 //!   handled them. It reconciles all known tasks after each subscription, and after a failover holds offers back until
-//!   the scheduler knows its tasks. It also retries kills and declines unused offers.
+//!   the scheduler knows its tasks. It also declares the scheduler's [`Demand`], retries kills and declines unused offers.
 //! * [`connect`] returns the raw [`Events`] and typed [`Calls`] of one subscription.
 //!
 //! | Module | Purpose |
@@ -14,7 +14,7 @@
 //! | [`offers`] | placing tasks on offers |
 //! | [`state`] | storing a framework's state on the masters |
 //! | [`restore`] | repairing that state after the masters are restored from a backup |
-//! | [`unschedulable`] | explaining why a task cannot be placed |
+//! | [`wait_reason`], [`unschedulable`] | explaining why a task waits |
 //! | [`restart_backoff`] | delaying restarts of failed tasks |
 //! | [`upload`] | sending an archive to the agent of a task |
 //! | [`testing`] | testing a framework with a fake master or a local cluster |
@@ -38,46 +38,63 @@
 //! use std::time::Duration;
 //!
 //! use proffer_sdk::offers::{Matcher, Strategy};
-//! use proffer_sdk::proto::v1::{AgentId, TaskId, TaskStatus};
-//! use proffer_sdk::{Context, Framework, Offers, Options, Scheduler, Task, is_over, run};
+//! use proffer_sdk::proto::v1::{AgentId, FrameworkId, TaskId, TaskStatus};
+//! use proffer_sdk::{Context, Demand, Framework, Offers, Options, RequestOptions, Scheduler, Task, is_over, run};
 //!
 //! const INSTANCES: usize = 3;
+//!
+//! fn server() -> Task {
+//!     Task::command("web", "exec python3 -m http.server $PORT_HTTP")
+//!         .cpus(0.5)
+//!         .mem(64.0)
+//!         .port("http")
+//!         .strategy("web", Strategy::Unique)
+//!         .kill_grace(Duration::from_secs(3))
+//!         .long_running()
+//! }
 //!
 //! #[derive(Default)]
 //! struct Web {
 //!     running: HashMap<TaskId, AgentId>,
 //! }
 //!
+//! impl Web {
+//!     fn declare_demand(&self, context: &mut Context<()>) {
+//!         let missing = INSTANCES.saturating_sub(self.running.len()) as u32;
+//!         let (mut demand, mut options) = (Demand::new(), RequestOptions::default());
+//!         options.avoid = self.running.values().cloned().collect();
+//!         demand.add_with(context.role(), server().shape(), missing, options);
+//!         context.set_demand(demand);
+//!     }
+//! }
+//!
 //! impl Scheduler for Web {
 //!     type Message = ();
+//!
+//!     async fn registered(&mut self, context: &mut Context<()>, _: &FrameworkId) {
+//!         self.declare_demand(context);
+//!     }
 //!
 //!     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
 //!         let mut matcher = Matcher::new(&offers);
 //!         for agent_id in self.running.values() {
 //!             matcher.running("web", agent_id);
 //!         }
-//!         while self.running.len() < INSTANCES {
-//!             let task = Task::command("web", "exec python3 -m http.server $PORT_HTTP")
-//!                 .cpus(0.5)
-//!                 .mem(64.0)
-//!                 .port("http")
-//!                 .strategy("web", Strategy::Unique)
-//!                 .kill_grace(Duration::from_secs(3));
-//!             let Some(place) = matcher.place(task.shape()) else { return };
+//!         while self.running.len() < INSTANCES && let Some(place) = matcher.place(server().shape()) {
 //!             let agent_id = place.agent_id.clone();
-//!             self.running.insert(context.launch(place, task), agent_id);
+//!             self.running.insert(context.launch(place, server()), agent_id);
 //!         }
-//!         context.suppress();
+//!         self.declare_demand(context);
 //!     }
 //!
 //!     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
 //!         if is_over(status.state()) {
 //!             self.running.remove(&status.task_id);
-//!             context.revive();
 //!         } else if let Some(agent_id) = status.agent_id {
 //!             // Perhaps a task of an earlier process.
 //!             self.running.insert(status.task_id, agent_id);
 //!         }
+//!         self.declare_demand(context);
 //!     }
 //! }
 //!
@@ -93,6 +110,7 @@
 
 #![warn(missing_docs)]
 
+pub mod agent_avoidance;
 mod batch;
 mod batched_calls;
 mod call_backlog;
@@ -102,9 +120,11 @@ pub mod clock;
 mod cluster_channel;
 mod connection;
 mod credential;
+mod demand_tracker;
 mod deprecated;
 mod driver;
 pub mod executor;
+pub mod fenced_store;
 mod forwarded_requests;
 mod framework;
 mod framework_id_store;
@@ -142,6 +162,7 @@ mod tasks;
 pub mod testing;
 pub mod unschedulable;
 pub mod upload;
+pub mod wait_reason;
 #[cfg(feature = "yaml")]
 pub mod yaml;
 
@@ -150,6 +171,7 @@ pub use calls::{CallError, Calls, STREAM_ID_METADATA};
 pub use cluster_channel::MasterChannel;
 pub use connection::{Disconnected, Events, SubscribeRejected, connect, connect_with};
 pub use credential::{CREDENTIAL_VARIABLE, Credential, InvalidCredential};
+pub use demand_tracker::{Demand, RequestOptions};
 #[allow(deprecated)]
 pub use deprecated::{Asker, Line, hide_contents, wishes};
 pub use driver::{Driver, RunError, run};

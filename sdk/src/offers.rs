@@ -3,10 +3,14 @@
 //! A [`Matcher`] tracks the remaining resources of a set of offers while it places tasks one by one. It combines offers
 //! from the same agent and role, and uses reserved resources before unreserved ones. It ignores persistent volumes,
 //! shared resources, and reservations for a specific service instance or for growing a volume.
+//!
+//! A *dedicated offer* is one that the master made for one request of a [`Demand`](crate::Demand). Only
+//! [`Matcher::place_for`] uses it. Dedicated and lent offers are never combined with others, so each is accepted apart.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
 
+pub use proffer_proto::demand::offered_request;
 use proffer_proto::lifecycle::{GROWS_VOLUME_LABEL, INSTANCE_LABEL};
 use proffer_proto::networks::FIRST_DYNAMIC_PORT;
 use proffer_proto::resources::{Ranges, Scalar};
@@ -76,7 +80,7 @@ impl Constraint {
         Constraint::NotEquals(attribute.into(), value.into())
     }
 
-    fn is_satisfied(&self, hostname: &str, attributes: &[Attribute]) -> bool {
+    pub(crate) fn is_satisfied(&self, hostname: &str, attributes: &[Attribute]) -> bool {
         let value_of = |name: &str| match name {
             "hostname" => Some(hostname.to_owned()),
             _ => attributes
@@ -228,12 +232,15 @@ pub struct Matcher {
     counts: HashMap<String, HashMap<String, usize>>,
 }
 
-/// The offers of one agent for one role.
+/// The offers of one agent for one role that can be accepted together.
 #[derive(Debug, Clone)]
 struct Agent {
     agent_id: AgentId,
     hostname: String,
     role: Option<String>,
+    /// The request that a dedicated offer was made for.
+    request: Option<String>,
+    is_lent: bool,
     attributes: Vec<Attribute>,
     offer_ids: Vec<OfferId>,
     offered: Vec<OfferedResource>,
@@ -261,11 +268,21 @@ impl Matcher {
         let mut indices = HashMap::new();
         for offer in offers {
             let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_ref());
-            let index = *indices.entry((&offer.agent_id.value, role)).or_insert_with(|| {
+            let request = offered_request(offer);
+            let lent_until = offer.lent_until.map(|until| until.nanoseconds);
+            let key = (
+                &offer.agent_id.value,
+                role,
+                request.map(|_| &offer.id.value),
+                lent_until,
+            );
+            let index = *indices.entry(key).or_insert_with(|| {
                 agents.push(Agent {
                     agent_id: offer.agent_id.clone(),
                     hostname: offer.hostname.clone(),
                     role: role.cloned(),
+                    request: request.map(str::to_owned),
+                    is_lent: lent_until.is_some(),
                     attributes: offer.attributes.clone(),
                     offer_ids: Vec::new(),
                     offered: Vec::new(),
@@ -287,13 +304,34 @@ impl Matcher {
         *counts.entry(agent_id.value.clone()).or_default() += 1;
     }
 
-    /// Places a task and deducts its resources. Returns `None` if it fits nowhere.
+    /// Places a task and deducts its resources. Returns `None` if it fits nowhere. Dedicated offers are not used.
     pub fn place(&mut self, shape: &TaskShape) -> Option<Placement> {
+        self.place_among(shape, |agent| agent.request.is_none())
+    }
+
+    /// Like [`place`](Self::place), on the agents for which `allows` returns true.
+    pub fn place_where(&mut self, shape: &TaskShape, allows: impl Fn(&AgentId) -> bool) -> Option<Placement> {
+        self.place_among(shape, |agent| agent.request.is_none() && allows(&agent.agent_id))
+    }
+
+    /// Places a task of the request with this id: on the request's dedicated offers, or else on ordinary ones.
+    pub fn place_for(&mut self, request: &str, shape: &TaskShape) -> Option<Placement> {
+        self.place_dedicated(request, shape)
+            .or_else(|| self.place_among(shape, |agent| agent.request.is_none() && !agent.is_lent))
+    }
+
+    /// Places a task of the request with this id on the request's dedicated offers only, as the members of a gang need.
+    pub fn place_dedicated(&mut self, request: &str, shape: &TaskShape) -> Option<Placement> {
+        self.place_among(shape, |agent| agent.request.as_deref() == Some(request))
+    }
+
+    fn place_among(&mut self, shape: &TaskShape, is_usable: impl Fn(&Agent) -> bool) -> Option<Placement> {
         let counts = self.counts.get(&shape.group);
         let chosen = self
             .agents
             .iter()
             .enumerate()
+            .filter(|(_, agent)| is_usable(agent))
             .filter_map(|(index, agent)| {
                 let count = counts.and_then(|counts| counts.get(&agent.agent_id.value));
                 let count = count.copied().unwrap_or_default();

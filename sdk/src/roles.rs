@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_proto::v1::scheduler::Call;
 use tokio::time::Instant;
 
 use crate::operator::{AccessClient, OperatorClient};
@@ -53,7 +54,7 @@ impl Roles {
         Self {
             default_role: default_role.into(),
             subscribed: BTreeSet::new(),
-            framework,
+            framework: framework.gpus(),
             masters,
             permissions: Caller::unrestricted(),
             user: None,
@@ -78,6 +79,16 @@ impl Roles {
     /// Fails if the role is not granted.
     pub fn check(&self, role: &str) -> Result<(), Forbidden> {
         self.permissions.run_as(role, None, None).map(drop)
+    }
+
+    /// Returns why no task can start in a role, with the command that grants the missing permission.
+    pub fn missing_permission(&self, role: &str) -> Option<String> {
+        self.check(role).err().map(|forbidden| Self::describe(&forbidden))
+    }
+
+    /// Describes an error of [`Self::check`] or [`Self::authorize`] for a user of the scheduler.
+    pub fn describe(forbidden: &Forbidden) -> String {
+        format!("the scheduler's credential lacks a permission: {forbidden}")
     }
 
     /// Checks that the scheduler may launch tasks in a role and, if `user` is given, as that Unix user. Asks the
@@ -141,6 +152,24 @@ impl Roles {
             tracing::debug!(%error, "failed to read the framework's user");
         }
         Some(self.build_framework(granted))
+    }
+
+    /// Subscribes to the granted roles in use, and unsubscribes from all others. Returns true if it sent an update. Call
+    /// it at the same times as [`Self::update`]. The demand of a role is declared as soon as it is subscribed.
+    pub async fn sync<M>(&mut self, context: &mut Context<M>, in_use: BTreeSet<String>) -> bool {
+        let framework = self.update(context, in_use).await;
+        framework.map(|framework| context.update_framework(framework)).is_some()
+    }
+
+    /// Prepares the next SUBSCRIBE. Call it from [`Scheduler::disconnected`](crate::Scheduler::disconnected).
+    pub fn disconnected<M>(&mut self, context: &mut Context<M>, in_use: &BTreeSet<String>) {
+        context.update_framework(self.reset(in_use.iter().map(String::as_str)));
+    }
+
+    /// Schedules a retry if the call was an UPDATE_FRAMEWORK. Call it from
+    /// [`Scheduler::rejected`](crate::Scheduler::rejected).
+    pub fn rejected(&mut self, call: &Call) {
+        self.is_update_rejected |= call.update_framework.is_some();
     }
 
     /// Records that the masters rejected an UPDATE_FRAMEWORK and still have the previous roles.

@@ -5,14 +5,18 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use proffer_proto::permissions::framework_roles;
 use proffer_proto::v1::scheduler::{Call, OfferConstraints, call, event};
 use proffer_proto::v1::{
     AgentId, ExecutorId, Filters, FrameworkId, FrameworkInfo, InverseOffer, KillPolicy, Offer, OfferId, OperationId,
     OperationStatus, Request, TaskId, TaskStatus, offer,
 };
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::calls::build;
+use crate::demand_tracker::{Demand, DemandTracker, Subscription};
+use crate::framework::enable_gpus;
 use crate::gang::Gang;
 use crate::masters::Masters;
 use crate::messages::Sender;
@@ -342,6 +346,7 @@ pub struct Context<M> {
     pub(crate) operations: OperationTable,
     pub(crate) suppressed: BTreeSet<String>,
     pub(crate) constraints: Option<OfferConstraints>,
+    pub(crate) demand: DemandTracker,
     pub(crate) launches: Vec<(Placement, Launch)>,
     pub(crate) outbox: Outbox,
     pub(crate) exit_mode: Option<ExitMode>,
@@ -355,7 +360,10 @@ impl<M> Context<M> {
         for known in &options.known_tasks {
             tasks.insert(known.clone());
         }
+        let mut demand = DemandTracker::default();
+        demand.has_own_constraints = options.offer_constraints.is_some();
         Context {
+            demand,
             framework_id: options.framework.id.clone(),
             framework: options.framework.clone(),
             connected: false,
@@ -375,6 +383,11 @@ impl<M> Context<M> {
     /// Returns the framework id, once it is known.
     pub fn framework_id(&self) -> Option<&FrameworkId> {
         self.framework_id.as_ref()
+    }
+
+    /// Returns the role of a framework that has only one: the first of its roles, or `*`.
+    pub fn role(&self) -> &str {
+        framework_roles(&self.framework).next().unwrap_or("*")
     }
 
     /// Returns true if the framework is currently subscribed.
@@ -399,6 +412,51 @@ impl<M> Context<M> {
     /// Returns a sender that delivers to [`Scheduler::message`] from other Tokio tasks.
     pub fn sender(&self) -> Sender<M> {
         self.sender.clone()
+    }
+
+    /// States the tasks that the scheduler still wants to launch, not counting those that it has launched. Call it
+    /// whenever that changes. Repeating an unchanged demand sends nothing.
+    ///
+    /// From then on the driver declares the demand, derives offer constraints from it, and revives and suppresses each
+    /// role, also after launches, role changes and resubscriptions. The framework gets the capability `GPU_RESOURCES`.
+    /// Do not also call [`request`](Self::request) or [`suppress`](Self::suppress).
+    ///
+    /// The master holds resources for a declared task that does not fit, so that smaller tasks cannot starve it.
+    pub fn set_demand(&mut self, demand: Demand) {
+        self.demand.set(demand);
+    }
+
+    /// Returns true if the master reads [`RequestOptions`](crate::RequestOptions) and makes dedicated offers. Masters
+    /// before 0.1.3 make only ordinary offers.
+    pub fn has_dedicated_offers(&self) -> bool {
+        self.demand.reads_options()
+    }
+
+    /// Queues the calls that make the master agree with the stated demand.
+    pub(crate) fn sync_demand(&mut self) {
+        let now = Instant::now();
+        if !self.connected || !self.demand.is_due(now) {
+            return;
+        }
+        let subscription = Subscription {
+            roles: framework_roles(&self.framework).map(str::to_owned).collect(),
+            suppressed: &self.suppressed,
+            constraints: self.constraints.as_ref(),
+        };
+        let changes = self.demand.changes(now, &subscription);
+        if !changes.suppress.is_empty() {
+            self.suppress_roles(changes.suppress);
+        }
+        if enable_gpus(&mut self.framework) || changes.constraints.is_some() {
+            self.constraints = changes.constraints.unwrap_or(self.constraints.take());
+            self.send_framework_update();
+        }
+        if let Some(requests) = changes.requests {
+            self.request(requests);
+        }
+        if !changes.revive.is_empty() {
+            self.revive_roles(changes.revive);
+        }
     }
 
     /// Launches a task on a placement from a [`Matcher`](crate::offers::Matcher), and returns its id.
@@ -529,11 +587,13 @@ impl<M> Context<M> {
         if let Some(constraints) = &mut self.constraints {
             constraints.role_constraints.retain(|role, _| roles.contains(role));
         }
+        self.demand.framework_updated();
         self.send_framework_update();
     }
 
     /// Replaces the offer constraints. See [`crate::offer_constraints`].
     pub fn constrain(&mut self, constraints: Option<OfferConstraints>) {
+        self.demand.has_own_constraints = constraints.is_some();
         self.constraints = constraints;
         self.send_framework_update();
     }
@@ -544,8 +604,8 @@ impl<M> Context<M> {
         self.queue(update);
     }
 
-    /// Declares the framework's demand. Repeat this after each resubscription. See
-    /// [`Calls::request`](crate::Calls::request).
+    /// Sends one [REQUEST](crate::Calls::request), which lasts until the subscription ends. Prefer
+    /// [`set_demand`](Self::set_demand).
     pub fn request(&mut self, requests: Vec<Request>) {
         self.queue(build::request(requests));
     }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use proffer_proto::secrets;
 use proffer_proto::v1::{
     CommandInfo, ContainerInfo, DiscoveryInfo, DurationInfo, Environment, ExecutorInfo, HealthCheck, Image, KillPolicy,
     Label, Labels, Port, Ports, Resource, Secret, TaskId, TaskInfo, Volume, command_info, container_info,
     discovery_info, environment, image, value, volume,
 };
+use proffer_proto::{demand, secrets};
 
 use crate::offers::{Constraint, Placement, Strategy, TaskShape, WantedPort};
 use crate::operations::scalar;
@@ -302,6 +302,23 @@ impl Task {
             value: Some(value.into()),
         });
         self
+    }
+
+    /// Marks a task that does not finish by itself. The master never holds resources in the hope that it will.
+    pub fn long_running(self) -> Self {
+        self.label(demand::LONG_RUNNING, "true")
+    }
+
+    /// Lets the master preempt the task while its role is above its fair share and another role waits. The scheduler
+    /// first gets an update for which [`leave_by`](proffer_proto::demand::leave_by) is set, and the master kills the
+    /// task after `notice`.
+    pub fn elastic(self, notice: Duration) -> Self {
+        self.label(demand::ELASTIC, notice.as_millis().to_string())
+    }
+
+    /// Names the request of the [`Demand`](crate::Demand) that the launch counts against.
+    pub fn for_request(self, id: impl Into<String>) -> Self {
+        self.label(demand::REQUEST, id)
     }
 
     /// Returns the `TaskInfo` that launches the task on a placement.

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use proffer_proto::demand::leave_by;
 use proffer_proto::v1::scheduler::{Call, call};
 use proffer_proto::v1::{AgentId, TaskId, TaskState, TaskStatus, task_status};
 
@@ -143,7 +144,7 @@ impl TaskTable {
     /// Returns true if the update should be delivered to the scheduler.
     ///
     /// These are dropped: a retransmission after a lost acknowledgement, a reconciliation response that changes
-    /// nothing, and anything after a final terminal state.
+    /// nothing, and anything after a final terminal state. The notice for an elastic task is new in any state.
     pub(crate) fn is_new(&self, status: &TaskStatus) -> bool {
         if status.uuid.as_ref().is_some_and(|uuid| self.uuids.contains(uuid)) {
             return false;
@@ -153,7 +154,7 @@ impl TaskTable {
         }
         let reconciled = status.reason() == task_status::Reason::Reconciliation;
         let delivered = self.tasks.get(&status.task_id.value).and_then(|entry| entry.delivered);
-        !(reconciled && delivered == Some((status.state(), status.healthy)))
+        !(reconciled && delivered == Some((status.state(), status.healthy))) || leave_by(status).is_some()
     }
 
     /// Returns true if the update is `TASK_UNKNOWN` for a gang member that was never placed. Its gang was cancelled

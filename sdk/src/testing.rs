@@ -59,6 +59,12 @@ pub fn offer(id: &str, agent: &str, cpus: f64, mem_mib: f64, ports: RangeInclusi
     }
 }
 
+/// Marks an offer as dedicated to the request with this id.
+pub fn dedicated(mut offer: Offer, request: &str) -> Offer {
+    offer.attributes.push(proffer_proto::demand::request_attribute(request));
+    offer
+}
+
 /// Builds a status update from an agent, with a fresh uuid.
 ///
 /// ```

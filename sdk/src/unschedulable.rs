@@ -54,6 +54,16 @@ pub enum Obstacle {
     AwaitingOffer,
 }
 
+impl Obstacle {
+    /// Returns the obstacle on an agent that violates a placement constraint.
+    pub fn unmet(constraint: impl fmt::Display) -> Self {
+        Obstacle::Rule {
+            singular: format!("does not meet {constraint}"),
+            plural: format!("do not meet {constraint}"),
+        }
+    }
+}
+
 /// The number of agents for each obstacle. Displays as one line.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {

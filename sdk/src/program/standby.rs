@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::authorization::Guard;
 use super::handle::drive;
 use super::{Config, Error, Handle, LeadershipTerm, Program};
-use crate::leadership::{Candidate, ControlListener, Fence, Leader};
+use crate::leadership::{Candidate, ControlListener, Fence, Leader, LeadershipError, Lease};
 use crate::state::State;
 
 /// A program on standby. Its control port redirects to the active process.
@@ -73,35 +73,22 @@ impl<P: Program> Standby<P> {
     /// Waits until this process is elected, and starts its scheduler.
     ///
     /// # Errors
-    /// Fails if the masters do not support framework state, or if [`Program::begin`] fails.
+    /// Fails if the masters do not support framework state, or if [`Program::begin`] fails. If it fails after
+    /// another process has taken over, this one returns to standby.
     pub async fn lead(mut self) -> Result<Handle<P>, P::Error> {
-        let state = State::of(self.config.masters.clone(), &self.config.namespace);
-        let (listener, program) = (&self.listener, &mut self.program);
-        let lease = if self.config.takes_turns {
-            let (masters, me) = (self.config.masters.clone(), Leader::new(self.control));
-            let candidate = Candidate::new(masters, &self.config.namespace, me);
-            let lease = candidate.lead(|leader| {
-                let active = leader.map(Leader::control);
-                program.stand_by(active);
-                listener.stand_by(active);
-            });
-            Some(lease.await.map_err(Error::from)?)
-        } else {
-            None
+        let (lease, mut term, (mut driver, remote)) = loop {
+            let (lease, mut term) = self.wait_for_election().await?;
+            let error = match self.program.begin(&mut term).await {
+                Ok(start) => break (lease, term, start),
+                Err(error) => error,
+            };
+            // The lease is not renewed during `begin`, so a standby may have taken over.
+            if !matches!(term.fence.check().await, Err(LeadershipError::Overtaken)) {
+                return Err(error);
+            }
+            tracing::warn!("another scheduler took over while this one was starting; returning to standby");
+            self.is_new_framework = term.is_new_framework;
         };
-        let mut term = LeadershipTerm {
-            config: self.config.clone(),
-            control: self.control,
-            fence: lease
-                .as_ref()
-                .map_or_else(|| Fence::unfenced(state.clone()), |lease| lease.fence()),
-            state,
-            is_new_framework: std::mem::take(&mut self.is_new_framework),
-            open_paths: vec!["/metrics"],
-            router: Router::new().route("/health", get(async || Json(json!({ "active": true })))),
-            background_tasks: JoinSet::new(),
-        };
-        let (mut driver, remote) = self.program.begin(&mut term).await?;
         let guard = Guard::new(
             Config {
                 control: self.control,
@@ -121,6 +108,36 @@ impl<P: Program> Standby<P> {
         let mut handle = Handle::new(self, remote, stopper, scheduler, term.background_tasks);
         handle.notify_started().await?;
         Ok(handle)
+    }
+
+    async fn wait_for_election(&mut self) -> Result<(Option<Lease>, LeadershipTerm), Error> {
+        let state = State::of(self.config.masters.clone(), &self.config.namespace);
+        let (listener, program) = (&self.listener, &mut self.program);
+        let lease = if self.config.takes_turns {
+            let (masters, me) = (self.config.masters.clone(), Leader::new(self.control));
+            let candidate = Candidate::new(masters, &self.config.namespace, me);
+            let lease = candidate.lead(|leader| {
+                let active = leader.map(Leader::control);
+                program.stand_by(active);
+                listener.stand_by(active);
+            });
+            Some(lease.await?)
+        } else {
+            None
+        };
+        let term = LeadershipTerm {
+            config: self.config.clone(),
+            control: self.control,
+            fence: lease
+                .as_ref()
+                .map_or_else(|| Fence::unfenced(state.clone()), |lease| lease.fence()),
+            state,
+            is_new_framework: std::mem::take(&mut self.is_new_framework),
+            open_paths: vec!["/metrics"],
+            router: Router::new().route("/health", get(async || Json(json!({ "active": true })))),
+            background_tasks: JoinSet::new(),
+        };
+        Ok((lease, term))
     }
 
     pub(super) async fn notify_started(&mut self, remote: &P::Remote) -> Result<(), P::Error> {

@@ -12,7 +12,7 @@ use proffer_proto::api::scheduler_server::{Scheduler, SchedulerServer};
 use proffer_proto::api::state_server::{self, StateServer};
 use proffer_proto::v1::scheduler::{Call, Event, Response as CallResponse, call, event};
 use proffer_proto::v1::{
-    FrameworkId, Offer, OfferId, OperationStatus, TaskId, TaskState, TaskStatus, master, task_status,
+    FrameworkId, MasterInfo, Offer, OfferId, OperationStatus, TaskId, TaskState, TaskStatus, master, task_status,
 };
 use proffer_proto::{calls, state as wire};
 use tokio::net::TcpListener;
@@ -81,6 +81,7 @@ struct State {
     /// Set while this master is a follower, with the leader that it redirects to.
     redirect_to: Option<Option<String>>,
     heartbeat_interval: Duration,
+    version: String,
     stream: Option<(String, EventSender)>,
     frameworks: usize,
     received: mpsc::UnboundedSender<Call>,
@@ -113,6 +114,7 @@ impl FakeMaster {
         let state = Shared(Arc::new(Mutex::new(State {
             redirect_to: None,
             heartbeat_interval: Duration::from_secs(15),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             stream: None,
             frameworks: 0,
             received,
@@ -162,6 +164,11 @@ impl FakeMaster {
     /// Sets the heartbeat interval announced to later subscriptions. No heartbeats are sent automatically.
     pub fn set_heartbeat_interval(&self, interval: Duration) {
         self.state.lock().heartbeat_interval = interval;
+    }
+
+    /// Sets the version that later subscriptions report, to imitate an older master.
+    pub fn set_version(&self, version: &str) {
+        version.clone_into(&mut self.state.lock().version);
     }
 
     /// Rejects the next call of this type. Repeated uses queue up.
@@ -436,7 +443,10 @@ impl Scheduler for Shared {
         let subscribed = event::Subscribed {
             framework_id,
             heartbeat_interval_seconds: Some(state.heartbeat_interval.as_secs_f64()),
-            master_info: None,
+            master_info: Some(MasterInfo {
+                version: Some(state.version.clone()),
+                ..MasterInfo::default()
+            }),
         };
         let subscribed = Event {
             subscribed: Some(Box::new(subscribed)),

@@ -3,6 +3,7 @@
 mod backpressure;
 mod batches;
 mod calls;
+mod demand;
 mod driver;
 mod executor;
 mod group;
@@ -12,3 +13,4 @@ mod operator;
 mod program;
 mod restart;
 mod state;
+mod wait_reason;

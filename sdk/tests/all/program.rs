@@ -97,3 +97,31 @@ async fn a_program_that_gave_way_may_have_another_turn() {
         "{ended:?}"
     );
 }
+
+/// Loses its lease during its first start, which then fails.
+struct SlowStart {
+    starts: u32,
+}
+
+impl Program for SlowStart {
+    type Scheduler = Idle;
+    type Remote = u32;
+    type Error = anyhow::Error;
+
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<Start<Self>> {
+        self.starts += 1;
+        if self.starts == 1 {
+            term.state().delete("leader").await?;
+            term.fence().check().await?;
+        }
+        Ok((Driver::new(Idle(term.state().clone()), term.options()), self.starts))
+    }
+}
+
+#[tokio::test]
+async fn a_program_that_loses_its_lease_while_starting_stands_by_again() {
+    let master = FakeMaster::start().await;
+    let standby = listen(Config::new(master.masters(), "slow"), SlowStart { starts: 0 }).await;
+    let handle = timeout(PATIENCE, standby.unwrap().lead()).await.unwrap().unwrap();
+    assert_eq!(*handle.remote(), 2);
+}

@@ -1,15 +1,12 @@
 //! Runs every command of a file once. The scheduler may be killed at any time, and started again on any host.
-//!
-//! Completed commands are remembered. Use another `--name` to run the file again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use proffer_sdk::clap::{self, Parser};
-use proffer_sdk::offers::Matcher;
+use proffer_sdk::offers::{Matcher, TaskShape};
 use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::proto::v1::{FrameworkId, TaskState, TaskStatus};
-use proffer_sdk::{Context, Driver, Offers, Scheduler, State, Task, is_over};
+use proffer_sdk::{Context, Demand, Driver, Offers, Scheduler, State, Task, is_over};
 
 /// Runs every command of a file once
 #[derive(Parser)]
@@ -18,37 +15,21 @@ struct Args {
     #[command(flatten)]
     program: program::Args,
     /// File of shell commands, one per line
-    #[arg(value_name = "FILE")]
-    commands: PathBuf,
+    file: std::path::PathBuf,
 }
 
-/// The progress of a command.
-#[derive(Debug, PartialEq)]
-enum Stage {
-    Waiting,
-    Running,
-    Done,
-}
-
-/// The scheduler. It identifies a command by its line number.
+/// The scheduler. It identifies a command by its line number, which begins the id of its task.
 struct Batch {
-    commands: BTreeMap<usize, (String, Stage)>,
+    unfinished: BTreeMap<usize, String>,
+    waiting: BTreeSet<usize>,
+    shape: TaskShape,
     state: State,
 }
 
 impl Batch {
-    /// Records a command's result. The write happens before the update is acknowledged, so after a crash either the
-    /// result is stored or the next scheduler gets the update again.
-    async fn record_result(&mut self, number: usize, state_name: &str) {
-        let stored = retry_while_unavailable(|| self.state.put(format!("done/{number}"), state_name.to_owned())).await;
-        if let Err(error) = stored {
-            tracing::error!(number, %error, "failed to record the result of a command");
-        }
-    }
-
-    /// Removes the framework when all commands are done.
-    fn teardown_if_done(&self, context: &mut Context<()>) {
-        if self.commands.values().all(|(_, stage)| *stage == Stage::Done) {
+    fn declare_demand_or_finish(&self, context: &mut Context<()>) {
+        context.set_demand(Demand::of(context.role(), &self.shape, self.waiting.len() as u32));
+        if self.unfinished.is_empty() {
             context.teardown();
         }
     }
@@ -58,90 +39,62 @@ impl Scheduler for Batch {
     type Message = ();
 
     async fn registered(&mut self, context: &mut Context<()>, _: &FrameworkId) {
-        self.teardown_if_done(context);
+        self.declare_demand_or_finish(context);
     }
 
-    /// The first offers arrive after `update` has reported all tasks of the previous scheduler.
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
-        for (number, (command, stage)) in &mut self.commands {
-            if *stage != Stage::Waiting {
-                continue;
-            }
-            let task = Task::command(number.to_string(), command.as_str()).cpus(0.1).mem(32.0);
-            let Some(place) = matcher.place(task.shape()) else {
-                return;
-            };
-            context.launch(place, task);
-            *stage = Stage::Running;
+        while let Some(place) = matcher.place(&self.shape) {
+            let Some(line) = self.waiting.pop_first() else { break };
+            context.launch(place, Task::command(line.to_string(), &self.unfinished[&line]));
         }
-        context.suppress();
+        self.declare_demand_or_finish(context);
     }
 
     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
-        // A task's id begins with its name.
-        let number = status
-            .task_id
-            .value
-            .split('-')
-            .next()
-            .and_then(|name| name.parse().ok());
-        let Some(number) = number.filter(|number| self.commands.contains_key(number)) else {
-            return;
-        };
-        let stage = match status.state() {
-            TaskState::TaskFinished => Stage::Done,
-            TaskState::TaskFailed | TaskState::TaskError | TaskState::TaskKilled => {
-                tracing::warn!(number, why = status.message(), "command failed");
-                Stage::Done
-            }
-            // The task's agent was lost, or the launch never reached the agent, so run the command again.
-            state if is_over(state) => Stage::Waiting,
-            _ => Stage::Running,
-        };
-        match stage {
-            Stage::Waiting => context.revive(),
-            Stage::Running => {}
-            Stage::Done => self.record_result(number, status.state().as_str_name()).await,
+        let (name, _) = status.task_id.value.split_once('-').unwrap_or_default();
+        let Ok(line) = name.parse() else { return };
+        self.waiting.remove(&line);
+        let state = status.state();
+        if let TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskError | TaskState::TaskKilled = state {
+            tracing::info!(line, ?state, why = status.message(), "command ended");
+            let stored = retry_while_unavailable(|| self.state.put(format!("done/{line}"), state.as_str_name()));
+            stored.await.expect("failed to store a result");
+            self.unfinished.remove(&line);
+        } else if is_over(state) && self.unfinished.contains_key(&line) {
+            // The agent was lost, or the launch never reached it.
+            self.waiting.insert(line);
         }
-        if let Some((_, current)) = self.commands.get_mut(&number) {
-            *current = stage;
-        }
-        self.teardown_if_done(context);
+        self.declare_demand_or_finish(context);
     }
 }
 
-/// Builds the scheduler when this process becomes the active one.
-struct BatchProgram {
-    commands: Vec<String>,
-}
+struct Commands(String);
 
-impl Program for BatchProgram {
+impl Program for Commands {
     type Scheduler = Batch;
     type Remote = ();
     type Error = anyhow::Error;
 
     async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Batch>, ())> {
         let state = term.state().clone();
-        let done = retry_while_unavailable(|| state.keys("done/")).await?;
-        let done: BTreeSet<String> = done.into_iter().map(|key| key.name).collect();
-        let stage = |number| match done.contains(&format!("done/{number}")) {
-            true => Stage::Done,
-            false => Stage::Waiting,
+        let mut unfinished: BTreeMap<usize, String> = self.0.lines().map(str::to_owned).enumerate().collect();
+        for key in retry_while_unavailable(|| state.keys("done/")).await? {
+            unfinished.remove(&key.name["done/".len()..].parse()?);
+        }
+        let batch = Batch {
+            waiting: unfinished.keys().copied().collect(),
+            unfinished,
+            shape: TaskShape::default().cpus(0.1).mem(32.0),
+            state,
         };
-        let commands = self.commands.iter().cloned().enumerate();
-        let commands = commands.map(|(number, command)| (number, (command, stage(number))));
-        let commands = commands.collect();
-        let batch = Batch { commands, state };
         Ok((Driver::new(batch, term.options()), ()))
     }
 }
 
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    let text = std::fs::read_to_string(&args.commands)?;
-    let commands = text.lines().map(str::to_owned).collect();
-    args.program.run(BatchProgram { commands })
+    args.program.run(Commands(std::fs::read_to_string(&args.file)?))
 }
 
 #[cfg(test)]

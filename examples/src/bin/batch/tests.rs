@@ -11,11 +11,8 @@ use super::*;
 /// Runs the program until it exits. Dropping the future simulates `kill -9`.
 async fn start(masters: Masters) -> anyhow::Result<()> {
     let config = Config::new(masters, "batch");
-    let commands = ["./first", "./second"].map(str::to_owned).into();
-    run(None, async {
-        Ok(program::listen(config, BatchProgram { commands }).await?)
-    })
-    .await
+    let commands = Commands("./first\n./second\n".to_owned());
+    run(None, async { Ok(program::listen(config, commands).await?) }).await
 }
 
 fn offer(master: &FakeMaster, id: &str) {
@@ -38,6 +35,7 @@ async fn a_command_runs_once_though_its_scheduler_is_killed() {
     assert_eq!(tasks.len(), 2);
     master.update(testing::status(&tasks[0].task_id, "a1", TaskState::TaskFinished));
     master.acknowledge().await;
+    master.call(call::Type::Suppress).await;
     first.abort();
 
     master.recover(true);
@@ -75,6 +73,7 @@ fn the_page_about_this_program_shows_it() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/first-framework.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (program, _) = include_str!("main.rs").split_once("\n#[cfg(test)]").unwrap();
+    assert!(program.lines().count() < 100, "the example has grown too long");
     let (before, rest) = page.split_once("<!-- program -->\n").unwrap();
     let (_, after) = rest.split_once("<!-- end -->").unwrap();
     let expected = format!("{before}<!-- program -->\n```rust\n{program}```\n<!-- end -->{after}");
