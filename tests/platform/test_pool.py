@@ -126,7 +126,7 @@ def test_invalid_requests_are_rejected(start_cluster):
     with Client(cluster) as pool:
         for options, expected in [
             ({"cpus": 0}, "`cpus`"),
-            ({"memory": 1}, "unknown field `memory`"),
+            ({"memory": 1}, "`memory` is an unknown field"),
             ({"secrets": {"X": "other/password"}}, "other"),
         ]:
             pool.start("bad", SLEEP, **SMALL | options)

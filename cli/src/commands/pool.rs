@@ -6,7 +6,6 @@ use std::time::Duration;
 use proffer_pool::{Config, Error};
 
 use super::exec::Signals;
-use super::run::pending;
 use super::{ClusterArgs, own_framework};
 use crate::exit::Failure;
 
@@ -32,6 +31,15 @@ pub(crate) struct PoolArgs {
     /// Time that a worker gets to leave an agent that is drained or due for maintenance.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = proffer_settings::duration)]
     drain_timeout: Duration,
+    /// Let the masters preempt workers while this role is above its fair share and another role waits.
+    #[arg(long)]
+    elastic: bool,
+    /// Time that an elastic worker gets to leave.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = proffer_settings::duration)]
+    elastic_notice: Duration,
+    /// Spread workers across agents. By default they are packed, which leaves whole agents free for large tasks.
+    #[arg(long)]
+    spread: bool,
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &PoolArgs) -> Result<(), Failure> {
@@ -46,7 +54,9 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &PoolArgs) -> Result<(), Fa
         revocable: args.revocable,
         recover: args.recover,
         drain_timeout: args.drain_timeout,
-        describe: pending::reason,
+        elastic: args.elastic,
+        elastic_notice: args.elastic_notice,
+        spread: args.spread,
     };
     let interrupt = shutdown_signal(Signals::new()?);
     proffer_pool::run(config, interrupt).await.map_err(|error| match error {

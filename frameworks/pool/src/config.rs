@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use proffer_proto::v1::master::response::Explain;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{Framework, Masters};
 
@@ -23,8 +22,12 @@ pub struct Config {
     pub recover: Option<Duration>,
     /// The time that a worker gets to leave an agent that is drained or due for maintenance.
     pub drain_timeout: Duration,
-    /// Formats the masters' explanation of why the framework gets no offers. The text follows "waiting for".
-    pub describe: fn(&Explain) -> String,
+    /// True if workers are elastic, unless their `start` says otherwise. They leave for a role below its fair share.
+    pub elastic: bool,
+    /// The time that an elastic worker gets to leave.
+    pub elastic_notice: Duration,
+    /// True to spread workers across agents, instead of packing them.
+    pub spread: bool,
 }
 
 impl Config {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_proto::v1::FrameworkId;
-use proffer_proto::v1::master::response::{Explain, get_agents};
+use proffer_proto::v1::master::response::get_agents;
 use proffer_sdk::Sender;
 use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::wait_reason::ClusterSnapshot;
 
 use crate::pool::{Drain, Input, Pool, millis};
 
@@ -21,7 +22,6 @@ pub(crate) async fn poll<M: From<Input>>(
     mut operator: OperatorClient,
     framework_id: FrameworkId,
     pool: Arc<Mutex<Pool>>,
-    describe: fn(&Explain) -> String,
     sender: Sender<M>,
 ) {
     let mut interval_factor = 1;
@@ -31,28 +31,31 @@ pub(crate) async fn poll<M: From<Input>>(
             let pool = pool.lock();
             (pool.has_tasks(), pool.has_waiting())
         };
-        let mut drains = Vec::new();
-        if has_tasks {
-            match operator.get_agents().await {
-                Ok(list) => {
-                    interval_factor = (1 + list.agents.len() / AGENTS_PER_INTERVAL).min(INTERVAL_FACTOR_MAX);
-                    drains.extend(list.agents.iter().filter_map(drain));
-                }
-                Err(error) => tracing::warn!(%error, "failed to check for draining agents; retrying"),
-            }
-        }
+        let snapshot = match (has_waiting, has_tasks) {
+            (true, _) => ClusterSnapshot::fetch(&mut operator, Some(&framework_id)).await,
+            (false, true) => operator.get_agents().await.map(|list| {
+                let mut snapshot = ClusterSnapshot::default();
+                snapshot.agents = list.agents;
+                snapshot
+            }),
+            (false, false) => Ok(ClusterSnapshot::default()),
+        };
+        let agents = snapshot.as_ref().map_or(&[][..], |snapshot| &snapshot.agents);
+        interval_factor = (1 + agents.len() / AGENTS_PER_INTERVAL).min(INTERVAL_FACTOR_MAX);
+        let drains = agents.iter().filter_map(drain).collect();
         if sender.send_bounded(Input::Drains(drains).into()).await.is_err() {
             return;
         }
-        if has_waiting {
-            let reason = match operator.explain(Some(framework_id.clone()), None).await {
-                Ok(explanation) => describe(&explanation),
-                Err(error) if error.is_rejection() => "resources".to_owned(),
-                Err(_) => "a leading master".to_owned(),
-            };
-            let explanation = Input::Explanation(format!("waiting for {reason}"));
-            let _ = sender.send_bounded(explanation.into()).await;
+        if let (Err(error), true) = (&snapshot, has_tasks) {
+            tracing::warn!(%error, "failed to check for draining agents; retrying");
         }
+        let input = match snapshot {
+            _ if !has_waiting => continue,
+            Ok(snapshot) => Input::Snapshot(Box::new(snapshot)),
+            Err(error) if error.is_rejection() => Input::Explanation("waiting for resources".to_owned()),
+            Err(_) => Input::Explanation("waiting for a leading master".to_owned()),
+        };
+        let _ = sender.send_bounded(input.into()).await;
     }
 }
 

@@ -98,16 +98,23 @@ mod tests {
     #[test]
     fn a_rejection_names_the_field() {
         assert!(start(json!({"env": null, "disk": 0, "ports": ["rpc"]})).is_ok());
+        assert!(start(json!({"mem": "2GiB", "limits": {"cpus": null}, "resources": {"licenses": 1}})).is_ok());
         for (fields, expected) in [
             (json!({"cpus": 0}), "`cpus`"),
             (json!({"mem": "1g"}), "`mem`"),
             (json!({"disk": 1e300}), "`disk`"),
             (json!({"gpus": 0.5}), "`gpus`"),
-            (json!({"memory": 1}), "unknown field `memory`"),
+            (json!({"memory": 1}), "`memory` is an unknown field"),
             (json!({"argv": ["true"]}), "`argv`"),
             (json!({"command": null}), "`argv`"),
             (json!({"limits": {"mem": 1}}), "`limits.mem`"),
             (json!({"ports": ["a-b", "A_B"]}), "`ports`"),
+            (json!({"constraints": [["hostname", "UNIQUE"]]}), "only for services"),
+            (
+                json!({"volumes": [{"path": "d", "persistent": {"size": 1}}]}),
+                "only for services",
+            ),
+            (json!({"elastic": 1}), "`elastic`"),
             (json!({"stop_signal": "HALT"}), "`stop_signal`"),
             (json!({"kill_grace_seconds": -1}), "`kill_grace_seconds`"),
         ] {
@@ -139,12 +146,12 @@ mod tests {
 
         #[test]
         fn every_accepted_start_has_a_task_and_a_demand(
-            name in "argv|cpus|mem|disk|gpus|limits|env|secrets|ports|image|fetch|files|volumes|attributes|stop_signal|kill_grace_seconds",
+            name in "argv|cpus|mem|disk|gpus|limits|env|secrets|ports|image|fetch|files|volumes|attributes|constraints|resources|elastic|stop_signal|kill_grace_seconds",
             value in value(),
         ) {
             if let Ok(spec) = start(json!({name: value})) {
                 prop_assert_eq!(spec.task("w").shape().ports.len(), spec.port_names().len());
-                prop_assert!(proffer_sdk::offer_constraints::demand(&spec.resources().join(";"), 1).is_ok());
+                prop_assert!(!proffer_sdk::Demand::new().add("*", &spec.shape(), 1).is_empty());
             }
         }
     }

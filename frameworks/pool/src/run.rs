@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_proto::v1::FrameworkInfo;
-use proffer_proto::v1::framework_info::capability;
 use proffer_sdk::{CallError, Driver, Options, RunError, Sender};
 use tokio::sync::oneshot;
 
@@ -85,7 +84,11 @@ async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output =
     let pool = Arc::new(Mutex::new(Pool::new(Settings {
         name: framework.name.clone(),
         nonce: uuid::Uuid::new_v4().simple().to_string()[..8].to_owned(),
+        role: framework.roles.concat(),
         user: config.user.clone(),
+        elastic: config.elastic,
+        elastic_notice: config.elastic_notice,
+        spread: config.spread,
         revocable: config.revocable,
         recover: config.recover.is_some(),
         drain_timeout: config.drain_timeout.as_millis() as Millis,
@@ -94,8 +97,6 @@ async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output =
         pool: pool.clone(),
         output: output.clone(),
         config: config.clone(),
-        role: framework.roles.concat(),
-        constraints: None,
         held: HeldOffers::default(),
         in_flight: None,
     };
@@ -119,7 +120,7 @@ async fn serve(config: &Config, output: &Output, interrupt: impl Future<Output =
 }
 
 fn framework(config: &Config) -> FrameworkInfo {
-    let framework = config.framework.clone().capability(capability::Type::GpuResources);
+    let framework = config.framework.clone().gpus();
     let framework = framework.failover_timeout(config.recover.unwrap_or(FAILOVER_TIMEOUT));
     if !config.revocable {
         return framework.build();

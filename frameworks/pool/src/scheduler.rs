@@ -4,23 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proffer_proto::limits::SHAPES_MAX;
-use proffer_proto::v1::scheduler::OfferConstraints;
 use proffer_proto::v1::{FrameworkId, InverseOffer, OfferId, Task, TaskId, TaskState, TaskStatus};
-use proffer_sdk::offer_constraints::{self, Attribute};
 use proffer_sdk::{Context, Offers, Scheduler};
 use proffer_units::unix_time;
 use tokio::sync::oneshot;
 
 use crate::config::Config;
 use crate::held_offers::HeldOffers;
-use crate::pool::{Demand, Effect, Input, Millis, Pool, WorkerTask};
+use crate::pool::{Effect, Input, Millis, Pool, WorkerTask};
 use crate::request::Request;
 use crate::stdio::Output;
 use crate::{monitor, recovery};
-
-/// If workers require more distinct attribute sets than this, no offer constraints are set. Unfit offers are declined.
-const CONSTRAINT_GROUPS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) enum Message {
@@ -42,9 +36,7 @@ pub(crate) struct PoolScheduler {
     pub(crate) pool: Arc<Mutex<Pool>>,
     pub(crate) output: Output,
     pub(crate) config: Config,
-    pub(crate) role: String,
     pub(crate) held: HeldOffers,
-    pub(crate) constraints: Option<OfferConstraints>,
     /// Held while a batch of requests waits for the pool to become ready.
     pub(crate) in_flight: Option<oneshot::Sender<()>>,
 }
@@ -61,7 +53,7 @@ impl PoolScheduler {
                     context.launch(placement, *task);
                 }
                 Effect::Kill(task_id) => context.kill(&task_id),
-                Effect::UpdateDemand(demand) => self.update_demand(context, &demand),
+                Effect::UpdateDemand(demand) => context.set_demand(demand),
                 Effect::AcceptInverseOffer(id) => context.accept_inverse_offers(vec![id]),
                 Effect::DeclineInverseOffer(id, retry) => {
                     context.decline_inverse_offers(vec![id], Duration::from_millis(retry))
@@ -74,19 +66,6 @@ impl PoolScheduler {
         if self.pool.lock().is_ready() {
             self.in_flight = None;
         }
-    }
-
-    fn update_demand(&mut self, context: &mut Context<Message>, demand: &Demand) {
-        if demand.counts.is_empty() {
-            return context.suppress();
-        }
-        let constraints = constraints(&self.role, demand);
-        if constraints != self.constraints {
-            self.constraints.clone_from(&constraints);
-            context.constrain(constraints);
-        }
-        context.request(requests(demand));
-        context.revive();
     }
 
     /// Adopts the listed tasks that are running, and kills all others.
@@ -110,7 +89,6 @@ impl PoolScheduler {
             self.config.operator(),
             framework_id.clone(),
             self.pool.clone(),
-            self.config.describe,
             context.sender(),
         ));
         let framework_id = framework_id.value;
@@ -142,12 +120,6 @@ impl Scheduler for PoolScheduler {
         });
     }
 
-    async fn reregistered(&mut self, context: &mut Context<Message>) {
-        // The subscription may have been built before the last change of constraints.
-        context.constrain(self.constraints.clone());
-        self.step(context, Input::Resubscribed);
-    }
-
     async fn disconnected(&mut self, _: &mut Context<Message>) {
         self.held = HeldOffers::default();
     }
@@ -157,7 +129,7 @@ impl Scheduler for PoolScheduler {
         let all = offers.iter().chain(self.held.iter()).cloned().collect();
         self.step(context, Input::Offers(all));
         if has_revocable && self.pool.lock().has_waiting() {
-            context.revive();
+            context.revive_roles(vec![context.role().to_owned()]);
         }
     }
 
@@ -188,44 +160,5 @@ impl Scheduler for PoolScheduler {
 
     async fn tick(&mut self, context: &mut Context<Message>) {
         self.step(context, Input::Tick);
-    }
-}
-
-/// With too many shapes no demand is declared, and all agents are offered. A part of the shapes would block the others.
-fn requests(demand: &Demand) -> Vec<proffer_proto::v1::Request> {
-    if demand.counts.len() > SHAPES_MAX {
-        return Vec::new();
-    }
-    let request = |(resources, count): (&String, &u32)| {
-        offer_constraints::demand(resources, *count).expect("the resources of a specification are valid")
-    };
-    demand.counts.iter().map(request).collect()
-}
-
-fn constraints(role: &str, demand: &Demand) -> Option<OfferConstraints> {
-    if demand.attributes.len() > CONSTRAINT_GROUPS_MAX || demand.attributes.iter().any(|set| set.is_empty()) {
-        return None;
-    }
-    let constraint = |(name, value): (&String, &String)| match name.as_str() {
-        "hostname" => Attribute::hostname().equals(value),
-        name => Attribute::named(name).equals(value),
-    };
-    let sets = demand.attributes.iter();
-    let groups = sets.map(|set| set.iter().map(constraint).collect::<Vec<_>>());
-    Some(offer_constraints::constraints([(role, groups)]))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_demand_stays_within_the_limit_of_shapes() {
-        let demand = |shapes| Demand {
-            counts: (1..=shapes).map(|cpus| (format!("cpus:{cpus}"), 1)).collect(),
-            ..Demand::default()
-        };
-        assert_eq!(requests(&demand(SHAPES_MAX)).len(), SHAPES_MAX);
-        assert_eq!(requests(&demand(SHAPES_MAX + 1)), []);
     }
 }

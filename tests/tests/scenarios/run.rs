@@ -213,7 +213,7 @@ async fn a_command_says_what_it_waits_for() -> anyhow::Result<()> {
     let master = cluster.masters().to_string();
     let mut waiting = Running::start(&master, "3", &["echo", "at last"])?;
     let said = waiting.error_with("waiting for").await?;
-    ensure!(said.contains("too small") && said.contains("cpus:1"), "{said}");
+    ensure!(said.contains("less than 3 cpus free (largest 1)"), "{said}");
     let mut interrupted = Running::start(&master, "3", &["true"])?;
     interrupted.error_with("waiting for").await?;
     interrupted.signal(Signal::INT)?;

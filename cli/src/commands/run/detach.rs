@@ -1,5 +1,6 @@
 //! `proffer run --detach`: submits the command as a batch job.
 
+use proffer_task_spec::constraints::{Constraint, Operator};
 use serde_json::json;
 
 use super::RunArgs;
@@ -9,20 +10,25 @@ use crate::exit::Failure;
 
 pub(super) async fn submit(cluster: &ClusterArgs, args: &RunArgs) -> Result<(), Failure> {
     let command = if args.program().is_some() { "argv" } else { "arguments" };
+    let attributes = args.attribute.iter().cloned();
+    let attributes = attributes.map(|(name, value)| Constraint::new(name, Operator::Cluster(Some(value))));
+    let constraints: Vec<Constraint> = attributes.chain(args.constraint.clone()).collect();
     let fields = json!({
         "name": args.name,
         "role": args.role,
         "user": args.user,
         "image": args.image,
         "time_limit": args.time_limit.map(|limit| limit.as_secs_f64()),
+        "constraints": constraints,
+        "volumes": args.volume,
         command: args.command,
     });
     let flags = TaskFlags {
         env: args.env.clone(),
         secret: args.secret.clone(),
         fetch: args.fetch.clone(),
-        attribute: args.attribute.clone(),
+        attribute: Vec::new(),
         upload: args.upload.clone(),
     };
-    job::submit_command(cluster, [fields, args.resources.to_job_fields()], &flags).await
+    job::submit_command(cluster, [fields, json!(args.resources.to_spec())], &flags).await
 }

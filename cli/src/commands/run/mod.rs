@@ -1,17 +1,17 @@
 //! `proffer run`: runs one command as a task of the cluster.
 //!
-//! This process acts as a framework with one task. It subscribes, accepts the first offer that fits, and copies the
-//! task's output. Then it removes the framework and exits with the task's exit code. If this process dies, the masters
+//! This process acts as a framework with one task. It declares its demand, accepts the first offer that fits, and
+//! copies the task's output. Then it removes the framework and exits with the task's exit code. If this process dies, the masters
 //! remove the framework and its task.
 
-mod constraints;
 #[cfg(feature = "jobs")]
 mod detach;
 mod input;
 mod network;
 mod outcome;
 mod output;
-pub(super) mod pending;
+mod pending;
+mod requirements;
 mod resources;
 mod scheduler;
 
@@ -20,12 +20,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use proffer_proto::output_labels;
-use proffer_proto::v1::framework_info::capability;
 use proffer_proto::v1::{ContainerId, TaskStatus};
-use proffer_sdk::offers::Constraint;
+use proffer_sdk::offers;
 use proffer_sdk::operator::AgentTokens;
 use proffer_sdk::upload::{self, Destination, UploadError};
-use proffer_sdk::{Driver, Masters, Options, RunError, Sender, Task, offer_constraints};
+use proffer_sdk::{Driver, Masters, Options, RunError, Sender, Task};
+use proffer_task_spec::constraints::{self, Constraint};
+use proffer_task_spec::task_info;
+use proffer_task_spec::volumes::{self, Mode, VolumeSource, VolumeSpec};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -35,11 +37,11 @@ use super::session::stdio::{Stream, WriteError, warn};
 use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, name_and_value, own_framework, session};
 use crate::exit::Failure;
-use constraints::{Constraints, has_network};
-use network::{HostPort, Network, PublishedPort};
+use network::{HostPort, Network, PublishedPort, has_network};
 use outcome::Outcome;
 use output::{AgentEndpoint, CopyResult, OutputStream};
 use pending::PendingReporter;
+use requirements::Requirements;
 use resources::ResourceArgs;
 use scheduler::{Event, RunScheduler, TaskControl, TaskLocation};
 
@@ -83,9 +85,16 @@ pub(crate) struct RunArgs {
     /// Directory whose contents are copied into the working directory first, up to 250 MiB.
     #[arg(long, value_name = "DIR")]
     upload: Option<PathBuf>,
+    /// Directory of the agent to mount, read-only by default; can be repeated. The agent's --host-volumes must allow it.
+    #[arg(long, value_name = "HOST_PATH:PATH[:ro|rw]", value_parser = host_volume)]
+    volume: Vec<VolumeSpec>,
     /// Run only on agents with this attribute; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
     attribute: Vec<(String, String)>,
+    /// Run only on agents that meet this constraint, such as `rack:LIKE:r[12]`; can be repeated. The operators are LIKE,
+    /// UNLIKE and CLUSTER.
+    #[arg(long, value_name = "ATTRIBUTE:OPERATOR:VALUE")]
+    constraint: Vec<Constraint>,
     /// Network to join: `default` for a private address, the name of a CNI network, or `host`. The default is `host`,
     /// except that the entry point of an image that exposes a port gets `default`.
     #[arg(long, value_name = "NAME")]
@@ -144,9 +153,9 @@ impl RunArgs {
         published.chain(self.port.iter().map(|port| port.0))
     }
 
-    /// Returns the placement constraints. A network that no agent lists is not made a constraint: an agent may have
+    /// Returns the requirements on the agent. A network that no agent lists is not among them: an agent may have
     /// gained it since its last report. If not, the launch fails, and the agent reports why the network is missing.
-    async fn constraints(&self, cluster: &ClusterArgs) -> Constraints {
+    async fn requirements(&self, cluster: &ClusterArgs, role: &str) -> Requirements {
         let mut network = self.network().required().map(str::to_owned);
         if let Some(name) = &network
             && let Ok(agents) = cluster.operator().get_agents().await
@@ -158,11 +167,18 @@ impl RunArgs {
         {
             network = None;
         }
-        Constraints {
-            attributes: self.attribute.clone(),
+        let mut shape = self.task().shape().clone();
+        let resources = self.resources.to_spec();
+        shape.scalars = resources
+            .scalars()
+            .map(|(name, amount)| (name.to_owned(), amount))
+            .collect();
+        Requirements {
+            role: role.to_owned(),
+            shape,
+            constraints: self.constraint.clone(),
             network,
-            resources: self.resources.others(),
-            host_ports: self.host_ports().flatten().collect(),
+            time_limit: self.time_limit,
         }
     }
 
@@ -191,7 +207,9 @@ impl RunArgs {
             _ => task,
         };
         let task = if self.pull { task.newest_image() } else { task };
-        let task = self.resources.apply(task).kill_grace(KILL_GRACE);
+        let limits = self.resources.to_spec().limits;
+        let task = limits.iter().fold(task, |task, (name, limit)| task.limit(name, limit));
+        let task = task.kill_grace(KILL_GRACE);
         let task = task.label(output_labels::ATTACHED, "true");
         let terminal = std::env::var("TERM").ok().filter(|_| self.tty);
         let task = terminal.into_iter().fold(task, |task, kind| task.env("TERM", kind));
@@ -203,7 +221,7 @@ impl RunArgs {
         let task = self.fetch.iter().fold(task, |task, uri| task.artifact(uri));
         let attributes = self.attribute.iter();
         let task = attributes.fold(task, |task, (name, value)| {
-            task.constraint(Constraint::equals(name, value))
+            task.constraint(offers::Constraint::equals(name, value))
         });
         let task = self.host_ports().fold(task, |task, port| match port {
             Some(port) => task.fixed_port("", port),
@@ -218,20 +236,22 @@ impl RunArgs {
     fn options(&self, cluster: &ClusterArgs, role: &str) -> Result<Options, Failure> {
         let name = format!("run-{}", self.name());
         let framework = own_framework::framework(cluster, &name, role, self.user.as_deref())
-            .capability(capability::Type::GpuResources)
+            .gpus()
             .failover_timeout(FAILOVER_TIMEOUT);
-        // Declare the minimum, so that the master can explain which offers are too small.
-        let framework = framework.minimum(role, &[&self.resources.to_text()]);
-        let framework = framework.map_err(Failure::usage)?;
-        let options = Options::new(cluster.master.clone(), framework);
-        if self.attribute.is_empty() {
-            return Ok(options);
-        }
-        let attributes = self.attribute.iter();
-        let attributes = attributes.map(|(name, value)| offer_constraints::Attribute::named(name).equals(value));
-        let attributes: Vec<_> = attributes.collect();
-        Ok(options.offer_constraints(offer_constraints::constraints([(role.to_owned(), [attributes])])))
+        // The task may be smaller than the masters' minimum offer.
+        let framework = framework.minimum(role, &[&self.resources.to_spec().to_text(0)]);
+        Ok(Options::new(cluster.master.clone(), framework.map_err(Failure::usage)?))
     }
+}
+
+fn host_volume(text: &str) -> Result<VolumeSpec, &'static str> {
+    let (host, path, mode) = match text.split(':').collect::<Vec<_>>()[..] {
+        [host, path] | [host, path, "ro"] => (host, path, Mode::Ro),
+        [host, path, "rw"] => (host, path, Mode::Rw),
+        _ => return Err("expected HOST_PATH:PATH[:ro|rw], such as /srv/data:data:rw"),
+    };
+    let (source, path) = (VolumeSource::Host(host.to_owned()), path.to_owned());
+    Ok(VolumeSpec { source, path, mode })
 }
 
 /// The reason that the command stopped waiting for the task.
@@ -245,31 +265,34 @@ enum Exit {
 /// Runs the command and returns its exit code.
 pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCode, Failure> {
     args.resources.validate()?;
+    let mut problems = constraints::validate_filters(&args.constraint);
+    problems.push(volumes::validate_host_only(&args.volume, &[], args.image.is_some()));
+    problems.into_result().map_err(Failure::usage)?;
     #[cfg(feature = "jobs")]
     if args.detach {
         return detach::submit(cluster, args).await.map(|()| ExitCode::SUCCESS);
     }
     let role = own_framework::role(cluster, args.role.as_deref()).await?;
-    let constraints = args.constraints(cluster).await;
+    let requirements = args.requirements(cluster, &role).await;
     let archive = args.upload.as_deref().map(Archive::create).transpose()?;
     let mut signals = Signals::new()?;
     let (events, mut received) = mpsc::unbounded_channel();
     let scheduler = RunScheduler {
         task: args.task(),
-        other_resources: args.resources.others(),
+        requirements: requirements.clone(),
+        volumes: task_info::mounts(&args.volume, &[], str::to_owned),
         has_input: args.interactive,
         terminal: args.tty.then(terminal::size),
         upload: archive
             .as_ref()
             .map(|archive| upload::artifact(&archive.checksum, false)),
         network: args.network(),
-        required_network: constraints.network.clone(),
         launched: None,
         refused_binds: String::new(),
         events,
     };
     let driver = Driver::new(scheduler, args.options(cluster, &role)?);
-    let mut run = Run::new(cluster, args, constraints, archive, driver.sender());
+    let mut run = Run::new(cluster, args, requirements, archive, driver.sender());
     let mut driver_task = tokio::spawn(driver.run());
     let ended = loop {
         tokio::select! {
@@ -360,7 +383,7 @@ impl<'a> Run<'a> {
     fn new(
         cluster: &'a ClusterArgs,
         args: &'a RunArgs,
-        constraints: Constraints,
+        requirements: Requirements,
         archive: Option<Archive>,
         controls: Sender<TaskControl>,
     ) -> Self {
@@ -368,7 +391,7 @@ impl<'a> Run<'a> {
             args,
             masters: cluster.master.clone(),
             controls,
-            pending: PendingReporter::new(cluster, constraints),
+            pending: PendingReporter::new(cluster, requirements),
             location: None,
             archive,
             transfers: JoinSet::new(),

@@ -1,9 +1,7 @@
 //! The container network of a `proffer run` task: `--network`, `--publish` and `--port`.
 
-use proffer_proto::networks::IF_EXPOSED_LABEL;
+use proffer_proto::networks::{self, IF_EXPOSED_LABEL};
 use proffer_proto::v1::{Attribute, Label, Labels, NetworkInfo, network_info};
-
-use super::constraints::has_network;
 
 const DEFAULT: &str = "default";
 const HOST: &str = "host";
@@ -92,6 +90,11 @@ impl Network {
             ..NetworkInfo::default()
         }]
     }
+}
+
+/// Returns true if an agent with these attributes has the network.
+pub(super) fn has_network(attributes: &[Attribute], network: &str) -> bool {
+    networks::has_network(attributes, network) == Some(true)
 }
 
 fn to_infos(network: Option<&str>, published: &[PublishedPort], ports: &[u16]) -> Vec<NetworkInfo> {

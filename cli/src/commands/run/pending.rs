@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use proffer_proto::v1::FrameworkId;
-use proffer_proto::v1::master::response::Explain;
-use proffer_proto::v1::master::response::explain::Reason;
-use proffer_proto::v1::master::response::explain::reason::Kind;
 use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::wait_reason::ClusterSnapshot;
 use tokio::time::Instant;
 
-use super::constraints::Constraints;
+use super::requirements::Requirements;
+use crate::commands::ClusterArgs;
 use crate::commands::session::stdio::warn;
-use crate::commands::{ClusterArgs, resources, why};
 use crate::exit::Failure;
 
 /// Delay before the first report, because most tasks are placed at once.
@@ -23,18 +21,18 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct PendingReporter<'a> {
     cluster: &'a ClusterArgs,
     operator: OperatorClient,
-    constraints: Constraints,
+    requirements: Requirements,
     framework_id: Option<FrameworkId>,
     next_poll: Instant,
     last_reported: Option<String>,
 }
 
 impl<'a> PendingReporter<'a> {
-    pub(super) fn new(cluster: &'a ClusterArgs, constraints: Constraints) -> Self {
+    pub(super) fn new(cluster: &'a ClusterArgs, requirements: Requirements) -> Self {
         PendingReporter {
             cluster,
             operator: cluster.operator(),
-            constraints,
+            requirements,
             framework_id: None,
             next_poll: Instant::now() + INITIAL_DELAY,
             last_reported: None,
@@ -52,72 +50,24 @@ impl<'a> PendingReporter<'a> {
         loop {
             tokio::time::sleep_until(self.next_poll).await;
             let response = match &self.framework_id {
-                Some(id) => self.operator.explain(Some(id.clone()), None).await.map(Some),
+                Some(id) => ClusterSnapshot::fetch(&mut self.operator, Some(id)).await.map(Some),
                 None => self.operator.get_master().await.map(|_| None),
             };
             match response {
-                Ok(Some(explained)) => {
-                    let unmet = self.unmet_constraint().await;
-                    self.report(unmet.unwrap_or_else(|| reason(&explained)));
-                }
+                Ok(Some(cluster)) => self.report(self.requirements.explain(&cluster)),
                 Ok(None) => {}
                 Err(error) if self.framework_id.is_none() => return self.cluster.failure(error),
-                Err(_) => self.report("a leading master".into()),
+                Err(error) if error.is_rejection() => self.report("waiting for resources".into()),
+                Err(_) => self.report("waiting for a leading master".into()),
             }
             self.next_poll = Instant::now() + INTERVAL;
         }
     }
 
-    async fn unmet_constraint(&mut self) -> Option<String> {
-        if self.constraints == Constraints::default() {
-            return None;
-        }
-        let agents = self.operator.get_agents().await.ok()?.agents;
-        self.constraints.unmet(&agents).filter(|_| !agents.is_empty())
-    }
-
-    fn report(&mut self, reason_text: String) {
-        if self.last_reported.as_ref() != Some(&reason_text) {
-            warn(format_args!("waiting for {reason_text}"));
-            self.last_reported = Some(reason_text);
-        }
-    }
-}
-
-/// Explains why no offer fits.
-pub(crate) fn reason(explained: &Explain) -> String {
-    let reasons = explained.claims.iter().flat_map(|claim| &claim.reasons);
-    let reasons: Vec<String> = reasons
-        .map(|reason| {
-            let agents = match reason.agents {
-                1 => "1 agent".to_owned(),
-                agents => format!("{agents} agents"),
-            };
-            let largest = match resources::field(&reason.largest).to_string() {
-                free if free.is_empty() => free,
-                free => format!(" (free: {free})"),
-            };
-            format!("{agents}: {}{largest}", detail(reason))
-        })
-        .collect();
-    match reasons.is_empty() {
-        true => "an agent: none has joined the cluster".to_owned(),
-        false => format!("resources; {}", reasons.join("; ")),
-    }
-}
-
-/// Describes a reason without its countdowns, which would change the text and print a new line every second.
-fn detail(reason: &Reason) -> String {
-    match reason.kind() {
-        Kind::Constraints => "an attribute does not match".to_owned(),
-        Kind::Filtered => "a required port, attribute or network is not on offer".to_owned(),
-        _ => {
-            let mut reason = reason.clone();
-            reason.until = None;
-            for holder in &mut reason.holders {
-                (holder.since, holder.until) = (None, None);
-            }
-            why::detail(&reason)
+    fn report(&mut self, message: String) {
+        if self.last_reported.as_ref() != Some(&message) {
+            warn(&message);
+            self.last_reported = Some(message);
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use proffer_sdk::Task;
+use proffer_task_spec::resources::{Limits, parse_size};
+use proffer_task_spec::task_resources::TaskResources;
 
 use crate::commands::name_and_value;
 use crate::exit::Failure;
@@ -13,69 +14,57 @@ pub(super) struct ResourceArgs {
     #[arg(long, default_value_t = 1.0, value_name = "NUMBER", value_parser = amount)]
     cpus: f64,
     /// Memory for the command, such as 256MiB or 2GiB; a plain number is in MiB.
-    #[arg(long, default_value = "256MiB", value_name = "SIZE", value_parser = mebibytes)]
+    #[arg(long, default_value = "256MiB", value_name = "SIZE", value_parser = parse_size)]
     mem: f64,
+    /// Disk space for the command's working directory, such as 10GiB.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    disk: Option<f64>,
     /// CPUs that the command may use if they are idle; by default --cpus.
     #[arg(long, value_name = "NUMBER", value_parser = amount)]
     cpus_limit: Option<f64>,
     /// Memory at which the command is killed; by default --mem.
-    #[arg(long, value_name = "SIZE", value_parser = mebibytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     mem_limit: Option<f64>,
     /// GPUs for the command.
     #[arg(long, default_value_t = 0, value_name = "NUMBER")]
-    gpus: u16,
-    /// Amount of another scalar resource, such as `licenses=1`, or `disk` in MiB; can be repeated.
+    gpus: u32,
+    /// Amount of another scalar resource, such as `licenses=1`; can be repeated.
     #[arg(long, value_name = "NAME=AMOUNT", value_parser = resource)]
     resource: Vec<(String, f64)>,
 }
 
 impl ResourceArgs {
     pub(super) fn validate(&self) -> Result<(), Failure> {
-        for (name, request, limit) in self.limits() {
-            if limit < request {
-                let unit = if name == "mem" { " MiB" } else { "" };
-                let text = format!("--{name}-limit is {limit}{unit}, less than --{name}, which is {request}{unit}");
-                return Err(Failure::usage(text));
-            }
+        if self.disk.is_some() && self.resource.iter().any(|(name, _)| name == "disk") {
+            return Err(Failure::usage(
+                "--disk and --resource disk are both set; use one of them",
+            ));
         }
-        Ok(())
+        let Some(mut problem) = self.to_spec().validate().0.into_iter().next() else {
+            return Ok(());
+        };
+        problem.field = match problem.field.split_once('.') {
+            Some(("limits", name)) => format!("--{name}-limit"),
+            Some((_, name)) => format!("--resource {name}"),
+            None if problem.field == "resources" => "--resource".to_owned(),
+            None => format!("--{}", problem.field),
+        };
+        Err(Failure::usage(problem))
     }
 
-    /// The name, request and limit of each resource that has a limit.
-    fn limits(&self) -> impl Iterator<Item = (&'static str, f64, f64)> {
-        let all = [("cpus", self.cpus, self.cpus_limit), ("mem", self.mem, self.mem_limit)];
-        { all.into_iter() }.filter_map(|(name, request, limit)| Some((name, request, limit?)))
-    }
-
-    /// Sets the task's CPUs, memory and limits.
-    pub(super) fn apply(&self, task: Task) -> Task {
-        let task = task.cpus(self.cpus).mem(self.mem);
-        self.limits()
-            .fold(task, |task, (name, _, limit)| task.limit(name, limit))
-    }
-
-    /// The requested resources besides CPUs and memory.
-    pub(super) fn others(&self) -> BTreeMap<String, f64> {
-        let gpus = (self.gpus > 0).then(|| ("gpus".to_owned(), self.gpus.into()));
-        self.resource.iter().cloned().chain(gpus).collect()
-    }
-
-    /// The same request as fields of a job.
-    #[cfg(feature = "jobs")]
-    pub(super) fn to_job_fields(&self) -> serde_json::Value {
-        let mut others: BTreeMap<String, f64> = self.resource.iter().cloned().collect();
-        let disk = others.remove("disk");
-        let limits: BTreeMap<&str, f64> = self.limits().map(|(name, _, limit)| (name, limit)).collect();
-        serde_json::json!({
-            "cpus": self.cpus, "mem": self.mem, "gpus": self.gpus, "disk": disk, "limits": limits, "resources": others,
-        })
-    }
-
-    /// All requested resources, as `cpus:1;mem:256`.
-    pub(super) fn to_text(&self) -> String {
-        let others = self.others().into_iter();
-        let others: String = others.map(|(name, amount)| format!(";{name}:{amount}")).collect();
-        format!("cpus:{};mem:{}{others}", self.cpus, self.mem)
+    pub(super) fn to_spec(&self) -> TaskResources {
+        let mut resources: BTreeMap<String, f64> = self.resource.iter().cloned().collect();
+        TaskResources {
+            cpus: self.cpus,
+            mem: self.mem,
+            disk: resources.remove("disk").or(self.disk),
+            limits: Limits {
+                cpus: self.cpus_limit,
+                mem: self.mem_limit,
+            },
+            gpus: self.gpus,
+            resources,
+        }
     }
 }
 
@@ -84,19 +73,10 @@ fn amount(text: &str) -> Result<f64, String> {
         .parse()
         .ok()
         .filter(|amount: &f64| amount.is_finite() && *amount > 0.0);
-    number.ok_or_else(|| "expected a number above 0, such as 0.5".into())
-}
-
-/// Parses a size and returns it in MiB.
-fn mebibytes(text: &str) -> Result<f64, String> {
-    let size = match text.parse::<f64>() {
-        Ok(size) => size,
-        Err(_) => proffer_settings::bytes(text)? as f64 / f64::from(1 << 20),
-    };
-    let is_size = size.is_finite() && size > 0.0;
-    is_size
-        .then_some(size)
-        .ok_or_else(|| "expected a size such as 256MiB or 2GiB".into())
+    // The masters count in thousandths.
+    number
+        .map(|amount| amount.max(0.001))
+        .ok_or_else(|| "expected a number above 0, such as 0.5".into())
 }
 
 fn resource(text: &str) -> Result<(String, f64), String> {
@@ -104,10 +84,7 @@ fn resource(text: &str) -> Result<(String, f64), String> {
     let amount = match name.as_str() {
         "cpus" | "mem" | "gpus" => return Err(format!("this resource has its own flag; use --{name}")),
         "ports" => return Err("use --port or --publish".into()),
-        _ if !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c)) => {
-            return Err("expected a name of letters, digits and `_-./`".into());
-        }
-        "disk" => mebibytes(&value)?,
+        "disk" => parse_size(&value)?,
         _ => amount(&value)?,
     };
     Ok((name, amount))
@@ -124,7 +101,7 @@ mod tests {
         let matches = command.try_get_matches_from(line.split(' '));
         let args = ResourceArgs::from_arg_matches(&matches.map_err(|error| error.to_string())?).unwrap();
         args.validate().map_err(|failure| failure.message)?;
-        Ok(args.to_text())
+        Ok(args.to_spec().to_text(0))
     }
 
     #[test]
@@ -138,11 +115,15 @@ mod tests {
             "cpus:1;mem:256;disk:1024;gpus:2;licenses:0.5"
         );
         for (line, problem) in [
-            ("--cpus-limit=0.5", "less than --cpus, which is 1"),
-            ("--mem=1GiB --mem-limit=512", "is 512 MiB, less than --mem"),
+            (
+                "--cpus-limit=0.5",
+                "`--cpus-limit` is 0.5; accepted: at least the request",
+            ),
+            ("--mem=1GiB --mem-limit=512", "`--mem-limit` is 512"),
+            ("--disk=1 --resource=disk=2", "use one of them"),
             ("--gpus=0.5", "--gpus"),
             ("--resource=gpus=1", "use --gpus"),
-            ("--resource=a;b=1", "expected a name"),
+            ("--resource=a;b=1", "`--resource` has the name"),
             ("--resource=licenses=0", "above 0"),
         ] {
             let message = parse(line).unwrap_err();
@@ -159,10 +140,10 @@ mod tests {
             ("64", 64.0),
             ("1.5GiB", 1536.0),
         ] {
-            assert_eq!(mebibytes(text), Ok(expected), "{text}");
+            assert_eq!(parse_size(text), Ok(expected), "{text}");
         }
         for bad in ["", "MiB", "-1", "0", "1 quart", "1G", "inf"] {
-            assert!(mebibytes(bad).is_err(), "{bad}");
+            assert!(parse_size(bad).is_err(), "{bad}");
         }
     }
 }

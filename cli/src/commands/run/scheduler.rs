@@ -1,21 +1,20 @@
 //! The single-task scheduler behind `proffer run`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::command_info::Uri;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
-    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Offer, TaskId, TaskInfo, TaskState,
-    TaskStatus, TtyInfo, container_info, task_status,
+    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, TaskId, TaskInfo, TaskState,
+    TaskStatus, TtyInfo, Volume, container_info, task_status,
 };
-use proffer_sdk::offers::{Matcher, is_conflict};
-use proffer_sdk::{Context, Offers, Scheduler, Task, is_over};
+use proffer_sdk::offers::is_conflict;
+use proffer_sdk::{Context, Demand, Offers, Scheduler, Task, is_over};
 use tokio::sync::mpsc;
 
-use super::constraints::has_network;
 use super::network::Network;
+use super::requirements::Requirements;
 
 /// The task's grace period after the user's first interrupt. It is so long that in practice the task runs until it
 /// exits, or until a second interrupt kills it.
@@ -59,15 +58,13 @@ pub(super) struct TaskLocation {
 /// Launches one task and reports its progress as events.
 pub(super) struct RunScheduler {
     pub(super) task: Task,
-    /// The scalar resources that the task needs besides CPUs and memory.
-    pub(super) other_resources: BTreeMap<String, f64>,
+    pub(super) requirements: Requirements,
+    pub(super) volumes: Vec<Volume>,
     /// True if the task's standard input is forwarded.
     pub(super) has_input: bool,
     pub(super) terminal: Option<TtyInfo>,
     pub(super) upload: Option<Uri>,
     pub(super) network: Network,
-    /// Offers of agents without this network are declined.
-    pub(super) required_network: Option<String>,
     pub(super) launched: Option<TaskId>,
     /// The last report shown to the user about ports that the agent did not let the task bind.
     pub(super) refused_binds: String,
@@ -108,7 +105,8 @@ impl RunScheduler {
 impl Scheduler for RunScheduler {
     type Message = TaskControl;
 
-    async fn registered(&mut self, _context: &mut Context<TaskControl>, framework_id: &FrameworkId) {
+    async fn registered(&mut self, context: &mut Context<TaskControl>, framework_id: &FrameworkId) {
+        context.set_demand(self.requirements.demand());
         self.emit(Event::Subscribed(framework_id.clone()));
     }
 
@@ -116,17 +114,7 @@ impl Scheduler for RunScheduler {
         if self.launched.is_some() {
             return;
         }
-        let required = self.required_network.as_deref();
-        let eligible = || {
-            let offers = offers.iter();
-            offers.filter(|offer| required.is_none_or(|name| has_network(&offer.attributes, name)))
-        };
-        let mut shape = self.task.shape().clone();
-        shape.scalars.extend(self.other_resources.clone());
-        // If possible, leave the CPUs and memory next to free GPUs to the tasks that need those.
-        let has_no_gpus = |offer: &&Offer| offer.resources.iter().all(|resource| resource.name != "gpus");
-        let preferred = Matcher::new(eligible().filter(has_no_gpus)).place(&shape);
-        let Some(location) = preferred.or_else(|| Matcher::new(eligible()).place(&shape)) else {
+        let Some(location) = self.requirements.place(&offers) else {
             return;
         };
         let offer = offers.iter().find(|offer| location.offer_ids.contains(&offer.id));
@@ -135,6 +123,9 @@ impl Scheduler for RunScheduler {
         let mut task = self.task.clone().with_fresh_id().at(&location);
         if let Some(command) = &mut task.command {
             command.uris.splice(..0, self.upload.clone());
+        }
+        if !self.volumes.is_empty() {
+            container_of(&mut task).volumes.clone_from(&self.volumes);
         }
         if self.has_input || self.terminal.is_some() {
             let container = container_of(&mut task);
@@ -157,7 +148,7 @@ impl Scheduler for RunScheduler {
         }
         let agent_id = location.agent_id.clone();
         let task_id = context.launch(location, task);
-        context.suppress();
+        context.set_demand(Demand::new());
         self.launched = Some(task_id.clone());
         self.emit(Event::Launched(TaskLocation {
             address: address.unwrap_or_default(),
@@ -177,7 +168,7 @@ impl Scheduler for RunScheduler {
             // The offer was gone before it was accepted.
             state if is_over(state) && never_ran => {
                 self.launched = None;
-                context.revive();
+                context.set_demand(self.requirements.demand());
             }
             // The framework stays until the output is copied, because the masters issue scoped tokens only for the
             // tasks of an existing framework.

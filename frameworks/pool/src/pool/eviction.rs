@@ -1,6 +1,7 @@
 //! Preemptions, drains and maintenance: which workers must leave, and by when.
 
 use proffer_proto::v1::{AgentId, InverseOffer, Resource, Unavailability};
+use proffer_sdk::agent_avoidance::is_maintenance_due;
 
 use super::worker::{Notice, WorkerTask, revocable};
 use super::{Effect, Millis, Pool};
@@ -25,7 +26,7 @@ impl Pool {
         if !offer.resources.is_empty() {
             let victims = self.victims(&agent_id, &offer.resources);
             self.evict(now, victims, Cause::Preemption, start);
-        } else if is_maintenance_due(&offer.unavailability, now, drain_deadline) {
+        } else if is_maintenance_due(&offer.unavailability, now, self.drain_timeout()) {
             let deadline = if start > now { start } else { drain_deadline };
             self.evict(now, self.workers_on(&agent_id), Cause::Maintenance, deadline);
         } else {
@@ -42,6 +43,7 @@ impl Pool {
     pub(super) fn drain(&mut self, now: Millis, drains: &[Drain]) {
         let drain_deadline = now.saturating_add(self.settings.drain_timeout);
         for drain in drains {
+            self.avoidance.forget_agent(&drain.agent_id.value);
             let deadline = drain.deadline.unwrap_or(drain_deadline).min(drain_deadline);
             self.evict(now, self.workers_on(&drain.agent_id), Cause::Drain, deadline);
         }
@@ -88,7 +90,7 @@ impl Pool {
     }
 
     /// Sends eviction notices (`leave` events). A worker gets a second notice only for an earlier deadline.
-    fn evict(&mut self, now: Millis, ids: Vec<String>, cause: Cause, deadline_ms: Millis) {
+    pub(super) fn evict(&mut self, now: Millis, ids: Vec<String>, cause: Cause, deadline_ms: Millis) {
         for id in ids {
             if let Some(task) = self.workers.get_mut(&id).and_then(|worker| worker.task.as_mut())
                 && task.notice.is_none_or(|notice| deadline_ms < notice.deadline_ms)
@@ -98,14 +100,6 @@ impl Pool {
             }
         }
     }
-}
-
-/// Returns true if a maintenance window begins by `drain_deadline`, and has not ended.
-pub(super) fn is_maintenance_due(window: &Unavailability, now: Millis, drain_deadline: Millis) -> bool {
-    let end = window
-        .duration
-        .map(|duration| start(window) + millis(duration.nanoseconds));
-    start(window) <= drain_deadline && end.is_none_or(|end| now < end)
 }
 
 fn start(window: &Unavailability) -> Millis {

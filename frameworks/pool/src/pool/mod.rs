@@ -19,13 +19,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::v1::{InverseOffer, Offer, OfferId, TaskId, TaskInfo, TaskStatus};
+use proffer_sdk::Demand;
+use proffer_sdk::agent_avoidance::AgentAvoidance;
 use proffer_sdk::offers::Placement;
+use proffer_sdk::wait_reason::ClusterSnapshot;
 
 use crate::event::{Event, Reason};
 use crate::request::Request;
 use crate::spec::Spec;
 pub(crate) use eviction::{Drain, millis};
-pub(crate) use placement::Demand;
 use worker::Worker;
 pub(crate) use worker::WorkerTask;
 
@@ -41,7 +43,12 @@ pub(crate) struct Settings {
     pub(crate) name: String,
     /// Makes the task ids of this process unique.
     pub(crate) nonce: String,
+    pub(crate) role: String,
     pub(crate) user: Option<String>,
+    /// The default for a worker's field `elastic`.
+    pub(crate) elastic: bool,
+    pub(crate) elastic_notice: Duration,
+    pub(crate) spread: bool,
     pub(crate) revocable: bool,
     /// True if workers keep running after [`Input::Hangup`], so that the next pool process can adopt them.
     pub(crate) recover: bool,
@@ -58,13 +65,13 @@ pub(crate) enum Input {
     Requests(Vec<Request>),
     /// The client is gone, or a signal has arrived.
     Hangup,
-    /// The framework has subscribed again, so it must declare its demand (the task sizes that it wants) again.
-    Resubscribed,
     Offers(Vec<Offer>),
     InverseOffer(Box<InverseOffer>),
     Update(Box<TaskStatus>),
     Drains(Vec<Drain>),
-    /// Why the framework gets no offers that fit.
+    /// The state of the cluster, which shows why workers wait.
+    Snapshot(Box<ClusterSnapshot>),
+    /// The message for all waiting workers, if there is no snapshot.
     Explanation(String),
     Tick,
 }
@@ -74,7 +81,6 @@ pub(crate) enum Effect {
     Emit(Event),
     Launch(Placement, Box<TaskInfo>),
     Kill(TaskId),
-    /// Declares the demand and revives offers, or suppresses them if it is empty.
     UpdateDemand(Demand),
     AcceptInverseOffer(OfferId),
     /// Declines an inverse offer, which the master repeats after this time.
@@ -99,8 +105,9 @@ pub(crate) struct Pool {
     workers: BTreeMap<String, Worker>,
     /// The worker id of each task id.
     worker_ids: BTreeMap<String, String>,
-    /// The time of the last worker failure on each agent, by agent id.
-    last_failures: BTreeMap<String, Millis>,
+    avoidance: AgentAvoidance,
+    /// The next time at which the demand changes because an agent is no longer avoided.
+    avoidance_expiry: Option<Millis>,
     /// A counter that orders `start` requests and makes task ids unique.
     sequence: u64,
     is_demand_stale: bool,
@@ -114,7 +121,8 @@ impl Pool {
             phase: Phase::Subscribing { queued: Vec::new() },
             workers: BTreeMap::new(),
             worker_ids: BTreeMap::new(),
-            last_failures: BTreeMap::new(),
+            avoidance: AgentAvoidance::default(),
+            avoidance_expiry: None,
             sequence: 0,
             is_demand_stale: false,
             effects: Vec::new(),
@@ -124,8 +132,10 @@ impl Pool {
     /// Applies one input, and returns what must be done, in order.
     pub(crate) fn step(&mut self, now: Millis, input: Input) -> Vec<Effect> {
         self.apply(now, input);
-        if std::mem::take(&mut self.is_demand_stale) {
-            self.effects.push(Effect::UpdateDemand(self.demand()));
+        let has_expired = self.avoidance_expiry.take_if(|expiry| now >= *expiry).is_some();
+        if std::mem::take(&mut self.is_demand_stale) || has_expired && self.has_waiting() {
+            self.avoidance_expiry = self.avoidance.next_expiry(now);
+            self.effects.push(Effect::UpdateDemand(self.demand(now)));
         }
         if matches!(self.phase, Phase::Closing { .. }) && self.workers.is_empty() {
             self.phase = Phase::Closed;
@@ -173,12 +183,12 @@ impl Pool {
             (_, Input::Requests(requests)) => requests.into_iter().for_each(|request| self.request(now, request)),
             (Phase::Open, Input::Hangup) if self.settings.recover => self.detach(),
             (_, Input::Hangup) => self.close(now),
-            (_, Input::Resubscribed) => self.is_demand_stale = true,
             (_, Input::Offers(offers)) => self.place(now, &offers),
             (_, Input::InverseOffer(offer)) => self.inverse_offer(now, *offer),
             (_, Input::Update(status)) => self.update(now, &status),
             (_, Input::Drains(drains)) => self.drain(now, &drains),
-            (_, Input::Explanation(message)) => self.explain(now, &message),
+            (_, Input::Explanation(message)) => self.report_waiting(now, |_, _| message.clone()),
+            (_, Input::Snapshot(snapshot)) => self.explain(now, &snapshot),
             (Phase::Closing { deadline }, Input::Tick) if now >= *deadline => {
                 self.mark_all_lost("the pool closed before the agent confirmed that the worker has stopped");
             }

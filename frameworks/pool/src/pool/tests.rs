@@ -1,8 +1,10 @@
 //! Scenarios of the state machine.
 
+use proffer_proto::demand;
 use proffer_proto::v1::task_status::Reason as Why;
-use proffer_proto::v1::{DurationInfo, Resource, Task, TaskState, TimeInfo, Unavailability};
-use proffer_sdk::testing;
+use proffer_proto::v1::{DurationInfo, Label, Resource, Task, TaskState, TimeInfo, Unavailability};
+use proffer_sdk::offers::TaskShape;
+use proffer_sdk::{RequestOptions, testing};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -14,6 +16,7 @@ struct Harness {
     now: Millis,
     /// The latest task of each worker.
     tasks: BTreeMap<String, TaskInfo>,
+    demand: Demand,
 }
 
 impl Harness {
@@ -21,13 +24,22 @@ impl Harness {
         let pool = Pool::new(Settings {
             name: "p".into(),
             nonce: "n".into(),
+            role: "*".into(),
             user: None,
+            elastic: false,
+            elastic_notice: Duration::from_secs(10),
+            spread: false,
             revocable,
             recover,
             drain_timeout: 60_000,
         });
-        let (now, tasks) = (0, BTreeMap::new());
-        Harness { pool, now, tasks }
+        let (now, tasks, demand) = (0, BTreeMap::new(), Demand::new());
+        Harness {
+            pool,
+            now,
+            tasks,
+            demand,
+        }
     }
 
     fn new() -> Self {
@@ -58,7 +70,10 @@ impl Harness {
                 format!("launch {id}")
             }
             Effect::Kill(task_id) => format!("kill {}", task_id.value.split(['-', '.']).nth(1).unwrap()),
-            Effect::UpdateDemand(demand) => format!("demand {:?}", demand.counts).replace('"', ""),
+            Effect::UpdateDemand(demand) => {
+                self.demand = demand;
+                "demand".into()
+            }
             Effect::AcceptInverseOffer(_) => "accept".into(),
             Effect::DeclineInverseOffer(_, retry) => format!("decline {retry}"),
             Effect::Detach => "detach".into(),
@@ -88,6 +103,13 @@ impl Harness {
 
     fn offer(&mut self) -> String {
         self.step(Input::Offers(vec![offer("a1")]))
+    }
+
+    /// Starts workers, offers two agents, and returns the agent of each worker.
+    fn place(&mut self, ids: &[&str]) -> Vec<String> {
+        ids.iter().for_each(|id| drop(self.start(id, 1.0)));
+        self.step(Input::Offers(vec![offer("a1"), offer("a2")]));
+        ids.iter().map(|id| self.tasks[*id].agent_id.value.clone()).collect()
     }
 
     fn update(&mut self, id: &str, state: TaskState, why: Option<Why>) -> String {
@@ -138,28 +160,71 @@ fn window(start: Millis) -> Unavailability {
     }
 }
 
+/// The demand of workers with these numbers of CPUs.
+fn demand_of(cpus: &[f64]) -> Demand {
+    let mut demand = Demand::new();
+    for cpus in cpus {
+        demand.add("*", &TaskShape::default().cpus(*cpus).mem(32.0), 1);
+    }
+    demand
+}
+
 #[test]
 fn the_demand_follows_the_waiting_workers() {
     let mut pool = Harness::new();
-    assert_eq!(pool.start("big", 8.0), "demand {cpus:8;mem:32: 1}");
-    pool.start("z", 1.0);
-    pool.start("y", 1.0);
-    assert_eq!(pool.start("x", 1.0), "demand {cpus:1;mem:32: 3, cpus:8;mem:32: 1}");
-    assert_eq!(
-        pool.offer(),
-        "launch z, launch y, demand {cpus:1;mem:32: 1, cpus:8;mem:32: 1}"
-    );
-    assert_eq!(pool.end("x"), "ended x Requested, demand {cpus:8;mem:32: 1}");
-    assert_eq!(pool.step(Input::Resubscribed), "demand {cpus:8;mem:32: 1}");
-    assert_eq!(pool.end("big"), "ended big Requested, demand {}");
+    for (id, cpus) in [("big", 8.0), ("z", 1.0), ("y", 1.0), ("x", 1.0)] {
+        assert_eq!(pool.start(id, cpus), "demand");
+    }
+    assert_eq!(pool.demand, demand_of(&[8.0, 1.0, 1.0, 1.0]));
+    assert_eq!(pool.offer(), "launch z, launch y, demand");
+    assert_eq!(pool.demand, demand_of(&[8.0, 1.0]));
+    assert_eq!(pool.end("x"), "ended x Requested, demand");
+    assert_eq!(pool.end("big"), "ended big Requested, demand");
+    assert!(pool.demand.is_empty());
     assert_eq!(pool.end("big"), "");
 }
 
 #[test]
-fn the_demand_has_the_shapes_of_all_waiting_workers() {
+fn workers_are_packed_unless_the_pool_spreads_them() {
+    for (spread, expected) in [(false, ["a1", "a1"]), (true, ["a1", "a2"])] {
+        let mut pool = Harness::new();
+        pool.pool.settings.spread = spread;
+        assert_eq!(pool.place(&["x", "y"]), expected);
+    }
+}
+
+#[test]
+fn constraints_select_the_agent() {
     let mut pool = Harness::new();
-    (1..100).for_each(|cpus| drop(pool.start(&cpus.to_string(), cpus.into())));
-    assert_eq!(pool.pool.demand().counts.len(), 99);
+    let constraints = json!([["hostname", "UNLIKE", "a[01]"]]);
+    pool.request(
+        json!({"type": "start", "id": "w", "command": "true", "cpus": 1, "mem": 32, "constraints": constraints}),
+    );
+    assert_eq!(pool.offer(), "");
+    assert_eq!(pool.step(Input::Offers(vec![offer("a2")])), "launch w, demand");
+}
+
+#[test]
+fn an_elastic_worker_leaves_at_the_notice_of_the_master() {
+    let mut pool = Harness::new();
+    pool.pool.settings.elastic = true;
+    pool.run("a");
+    pool.request(json!({"type": "start", "id": "b", "command": "true", "cpus": 1, "mem": 32, "elastic": false}));
+    pool.offer();
+    let notice = |id: &str| demand::elastic_notice(pool.tasks[id].labels.as_ref());
+    assert_eq!((notice("a"), notice("b")), (Some(Duration::from_secs(10)), None));
+    assert!(demand::is_long_running(pool.tasks["b"].labels.as_ref()));
+
+    let mut status = testing::status(&pool.tasks["a"].task_id, "a1", TaskState::TaskRunning);
+    let (key, value) = (demand::LEAVE_BY.to_owned(), Some("10000".to_owned()));
+    status.labels.get_or_insert_default().labels.push(Label { key, value });
+    assert_eq!(
+        pool.step(Input::Update(Box::new(status.clone()))),
+        "leave a Preemption 10"
+    );
+    assert_eq!(pool.step(Input::Update(Box::new(status))), "");
+    assert_eq!(pool.tick(10_000), "kill a");
+    assert_eq!(pool.update("a", TaskState::TaskKilled, None), "ended a Preempted");
 }
 
 #[test]
@@ -187,8 +252,8 @@ fn a_launch_that_never_started_is_retried_a_limited_number_of_times() {
         (TaskState::TaskGone, Why::Reconciliation),
     ];
     for (state, why) in drops.into_iter().cycle().take(19) {
-        assert_eq!(pool.offer(), "launch a, demand {}");
-        assert_eq!(pool.update("a", state, Some(why)), "demand {cpus:1;mem:32: 1}");
+        assert_eq!(pool.offer(), "launch a, demand");
+        assert_eq!(pool.update("a", state, Some(why)), "demand");
     }
     pool.offer();
     assert_eq!(pool.update("a", TaskState::TaskDropped, None), "ended a Rejected");
@@ -248,7 +313,7 @@ fn maintenance_is_declined_until_it_is_near() {
     planned.unavailability = Some(window(70_000));
     assert_eq!(pool.step(Input::Offers(vec![planned.clone()])), "");
     pool.tick(170_000);
-    assert_eq!(pool.step(Input::Offers(vec![planned])), "launch b, demand {}");
+    assert_eq!(pool.step(Input::Offers(vec![planned])), "launch b, demand");
     assert_eq!(pool.inverse_offer(70_000, Vec::new()), "decline 60000");
 }
 
@@ -256,7 +321,7 @@ fn maintenance_is_declined_until_it_is_near() {
 fn regular_resources_are_preferred_and_the_latest_borrower_is_preempted() {
     let mut pool = Harness::subscribing(true, false);
     pool.ready(Vec::new());
-    assert_eq!(pool.start("a", 1.0), "demand {cpus:1: 1, mem:32: 1}");
+    assert_eq!(pool.start("a", 1.0), "demand");
     let mut lent = offer("a1");
     lent.id = "lent".into();
     lent.resources.retain(|resource| resource.name == "cpus");
@@ -302,7 +367,7 @@ fn the_next_pool_adopts_the_running_workers() {
     first.start("b", 1.0);
     assert_eq!(
         first.step(Input::Hangup),
-        "kill leaving, ended b Requested, detach, demand {}"
+        "kill leaving, ended b Requested, detach, demand"
     );
 
     let listed = Task {
@@ -367,14 +432,30 @@ fn an_agent_with_a_recent_failure_is_the_last_choice() {
     let mut pool = Harness::new();
     pool.run("failing");
     pool.update("failing", TaskState::TaskFailed, None);
-    let place = |pool: &mut Harness, ids: &[&str]| -> Vec<String> {
-        ids.iter().for_each(|id| drop(pool.start(id, 1.0)));
-        pool.step(Input::Offers(vec![offer("a1"), offer("a2")]));
-        ids.iter().map(|id| pool.tasks[*id].agent_id.value.clone()).collect()
-    };
-    assert_eq!(place(&mut pool, &["x", "y", "z"]), ["a2", "a2", "a1"]);
-    pool.tick(300_000);
-    assert_eq!(place(&mut pool, &["later"]), ["a1"]);
+    assert_eq!(pool.place(&["x", "y", "z"]), ["a2", "a2", "a1"]);
+    pool.tick(600_000);
+    assert_eq!(pool.place(&["later"]), ["a1"]);
+}
+
+#[test]
+fn an_agent_that_keeps_failing_is_avoided_for_a_while() {
+    let mut pool = Harness::new();
+    pool.start("good", 1.0);
+    pool.step(Input::Offers(vec![offer("a2")]));
+    pool.update("good", TaskState::TaskRunning, None);
+    for id in ["x", "y", "z"] {
+        pool.run(id);
+        pool.update(id, TaskState::TaskFailed, None);
+    }
+    pool.start("w", 1.0);
+    let (mut expected, mut options) = (Demand::new(), RequestOptions::default());
+    options.avoid = vec!["a1".into()];
+    expected.add_with("*", &TaskShape::default().cpus(1.0).mem(32.0), 1, options);
+    assert_eq!(pool.demand, expected);
+    assert_eq!(pool.offer(), "");
+    assert_eq!(pool.tick(30_000), "demand");
+    assert_eq!(pool.demand, demand_of(&[1.0]));
+    assert_eq!(pool.offer(), "launch w, demand");
 }
 
 #[test]

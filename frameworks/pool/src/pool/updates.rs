@@ -1,12 +1,13 @@
 //! Handling of task status updates: an update marks a worker as running or terminated, or retries its launch.
 
+use proffer_proto::demand::leave_by;
 use proffer_proto::exit::Exit;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::{TaskState, TaskStatus, task_status};
 use proffer_sdk::is_over;
 
 use super::{Effect, Millis, Pool};
-use crate::event::{Event, Reason};
+use crate::event::{Cause, Event, Reason};
 
 /// A worker is rejected after this many dropped launches, because the cause is then probably permanent.
 const DROPPED_LAUNCHES_MAX: u32 = 20;
@@ -15,7 +16,9 @@ impl Pool {
     pub(super) fn update(&mut self, now: Millis, status: &TaskStatus) {
         let state = status.state();
         let id = self.worker_ids.get(&status.task_id.value).cloned().unwrap_or_default();
-        let Some(task) = self.workers.get_mut(&id).and_then(|worker| worker.task.as_mut()) else {
+        let worker = self.workers.get_mut(&id);
+        let Some((task, workload)) = worker.and_then(|worker| Some((worker.task.as_mut()?, worker.spec.workload())))
+        else {
             // For example a worker that was reported as lost, and whose agent has returned.
             if !is_over(state) && state != TaskState::TaskKilling {
                 self.effects.push(Effect::Kill(status.task_id.clone()));
@@ -30,6 +33,11 @@ impl Pool {
             if state == TaskState::TaskRunning && !std::mem::replace(&mut task.is_running, true) {
                 let events = [Some(Event::Running(task.location.clone())), task.leave_event(now)];
                 self.effects.extend(events.into_iter().flatten().map(Effect::Emit));
+                self.avoidance.record_running(workload, &task.agent_id.value);
+            }
+            // Clients know no other cause for a worker that must make room for another role.
+            if let Some(deadline) = leave_by(status) {
+                self.evict(now, vec![id], Cause::Preemption, deadline);
             }
             return;
         }
@@ -45,9 +53,15 @@ impl Pool {
         if state == TaskState::TaskUnreachable {
             self.effects.push(Effect::Kill(status.task_id.clone()));
         }
-        if matches!(reason, Reason::Failed | Reason::Rejected) {
-            self.last_failures.insert(task.agent_id.value.clone(), now);
+        let agent_id = &task.agent_id.value;
+        let paused = self.avoidance.paused_agents(now, workload).len();
+        match reason {
+            Reason::Failed | Reason::Rejected => self.avoidance.record_failure(now, workload, agent_id),
+            Reason::Finished => self.avoidance.record_success(workload, agent_id),
+            Reason::Lost => self.avoidance.forget_agent(agent_id),
+            _ => {}
         }
+        self.is_demand_stale |= paused != self.avoidance.paused_agents(now, workload).len();
         let exit = status.exit_status.and_then(Exit::from_wait_status);
         self.remove_worker(&id, reason, exit.map(Exit::shell_code), message(status));
     }

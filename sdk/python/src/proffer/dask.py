@@ -91,6 +91,7 @@ class ProfferCluster(SpecCluster):
             **(scheduler_options or {}),
         }
         worker = {"cls": _Worker, "options": {"cluster": self, "nthreads": threads, "memory_limit": memory_bytes}}
+        pool_options.setdefault("elastic", True)
         self._pool = Pool(name, **pool_options)
         try:
             super().__init__(

@@ -30,6 +30,9 @@ class PoolOptions(TypedDict, total=False):
     revocable: bool
     recover: float
     drain_timeout: float
+    elastic: bool
+    elastic_notice: float
+    spread: bool
     program: str | os.PathLike[str]
     # The environment of the pool process, for example with `PROFFER_CREDENTIAL`; by default this process's.
     environ: Mapping[str, str]
@@ -46,9 +49,10 @@ class Volume(TypedDict):
 class WorkerOptions(TypedDict, total=False):
     """The optional fields of a `start` request."""
 
-    disk: float
+    disk: float | str
     gpus: int
-    limits: dict[str, float]
+    resources: dict[str, float]
+    limits: Mapping[str, float | str]
     env: dict[str, str]
     secrets: dict[str, str]
     ports: list[str]
@@ -57,6 +61,8 @@ class WorkerOptions(TypedDict, total=False):
     files: dict[str, str]
     volumes: list[Volume]
     attributes: dict[str, str]
+    constraints: list[list[str]]
+    elastic: bool
     stop_signal: str
     kill_grace_seconds: float
 
@@ -112,7 +118,7 @@ class Pool:
         command: str | Sequence[str] | None = None,
         *,
         cpus: float,
-        mem: float,
+        mem: float | str,
         **options: Unpack[WorkerOptions],
     ) -> None:
         """Starts a worker with `mem` MiB. `command` is a shell line, a list of arguments, or None for an image's own.

@@ -20,13 +20,14 @@ async fn a_waiting_command_names_what_no_agent_has() -> anyhow::Result<()> {
     let (first, last) = cluster.ports(0);
     let mut holder = cluster.framework("holder").await?;
     holder.next_offer().await?;
-    let ports = format!("offers port 80; they offer {first}-{last}");
+    let ports = format!("does not offer port 80 (it offers {first}-{last})");
     for (flag, reason) in [
-        ("--attribute=rack=r9", "no agent has rack=r9"),
+        ("--attribute=rack=r9", "does not have rack=r9"),
+        ("--constraint=rack:LIKE:r[12]", "does not meet [rack, LIKE, r[12]]"),
         ("--publish=80:80", &ports),
-        ("--gpus=1", "no agent has 1 gpus (largest 0)"),
-        ("--resource=licenses=2", "no agent has 2 licenses"),
-        ("--cpus=2", "too small for it (free: cpus:1.8"),
+        ("--gpus=1", "less than 1 gpus free (largest 0); no agent is that large"),
+        ("--resource=licenses=2", "less than 2 licenses"),
+        ("--cpus=2", "less than 2 cpus free (largest 1.8)"),
     ] {
         Running::with(&master, &[flag, "--", "true"])?
             .error_with(reason)

@@ -78,6 +78,8 @@ final class ProfferSchedulerBackend extends CoarseGrainedSchedulerBackend {
         var options = new PoolOptions(scheduler.sc().appName())
                 .program(settings.program())
                 .revocable(conf().getBoolean(Settings.PREFIX + "revocable", false))
+                .elastic(conf().getBoolean(Settings.PREFIX + "elastic", true))
+                .spread(conf().getBoolean(Settings.PREFIX + "spread", false))
                 .connectTimeout(Duration.ofSeconds(conf().getTimeAsSeconds(Settings.PREFIX + "connectTimeout", "30s")));
         settings.masters().ifPresent(options::masters);
         settings.get("role").ifPresent(options::role);

@@ -16,7 +16,7 @@ record Settings(SparkConf conf) {
     static final String PREFIX = "spark.proffer.";
 
     private static final Set<String> NAMES = Set.of(
-            "role", "user", "revocable", "image", "home", "program", "connectTimeout",
+            "role", "user", "revocable", "elastic", "spread", "image", "home", "program", "connectTimeout",
             "executor.disk", "executor.limit.cores", "driver.program");
     private static final Set<String> MAPS = Set.of("attributes.", "executor.secrets.", "driver.secrets.", "driver.env.");
 

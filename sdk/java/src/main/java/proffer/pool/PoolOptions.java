@@ -13,6 +13,8 @@ public final class PoolOptions {
     private final Map<String, String> env = new HashMap<>();
     private String program;
     private boolean revocable;
+    private boolean elastic;
+    private boolean spread;
     private Duration connectTimeout = Duration.ofSeconds(30);
 
     /** Names the framework. */
@@ -52,6 +54,18 @@ public final class PoolOptions {
         return this;
     }
 
+    /** Lets the masters preempt workers while the role is above its fair share and another role waits. */
+    public PoolOptions elastic(boolean enabled) {
+        elastic = enabled;
+        return this;
+    }
+
+    /** Spreads workers across agents, instead of packing them. */
+    public PoolOptions spread(boolean enabled) {
+        spread = enabled;
+        return this;
+    }
+
     /** Keeps the workers for this time after the process is gone. The next pool of that name and role adopts them. */
     public PoolOptions recover(Duration timeout) {
         return flag("recover", timeout.toSeconds() + "s");
@@ -80,6 +94,12 @@ public final class PoolOptions {
         flags.forEach((name, value) -> command.add("--" + name + "=" + value));
         if (revocable) {
             command.add("--revocable");
+        }
+        if (elastic) {
+            command.add("--elastic");
+        }
+        if (spread) {
+            command.add("--spread");
         }
         var process = new ProcessBuilder(command);
         process.environment().putAll(env);

@@ -1,0 +1,75 @@
+//! The requirements of a `proffer run` task on its agent: its demand, its placement, and the reason why it waits.
+
+use std::time::Duration;
+
+use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_proto::v1::{Attribute, Offer};
+use proffer_sdk::offers::{Matcher, Placement, TaskShape};
+use proffer_sdk::unschedulable::Obstacle;
+use proffer_sdk::wait_reason::{ClusterSnapshot, WaitingTasks};
+use proffer_sdk::{Demand, RequestOptions};
+use proffer_task_spec::agent_metadata::AgentMetadata;
+use proffer_task_spec::constraints::{Constraint, first_violated};
+use proffer_task_spec::offer_constraints::role_constraints;
+
+use super::network::has_network;
+
+/// The id of the task's request.
+const REQUEST: &str = "command";
+
+#[derive(Debug, Clone)]
+pub(super) struct Requirements {
+    pub(super) role: String,
+    pub(super) shape: TaskShape,
+    pub(super) constraints: Vec<Constraint>,
+    /// The network that the agent must have.
+    pub(super) network: Option<String>,
+    pub(super) time_limit: Option<Duration>,
+}
+
+impl Requirements {
+    pub(super) fn demand(&self) -> Demand {
+        let mut demand = Demand::new();
+        demand.add_with(&self.role, &self.shape, 1, self.options());
+        demand
+    }
+
+    /// A task with a time limit may also use resources that are held for a later start.
+    fn options(&self) -> RequestOptions {
+        let mut options = RequestOptions::default();
+        options.id = self.time_limit.map(|_| REQUEST.to_owned());
+        options.time_limit = self.time_limit;
+        options.constraints = role_constraints(&self.constraints);
+        options
+    }
+
+    pub(super) fn place(&self, offers: &[Offer]) -> Option<Placement> {
+        let obstacle = self.obstacle();
+        let is_eligible = |offer: &&Offer| obstacle(&AgentMetadata::from_offer(offer), &offer.attributes).is_none();
+        let eligible = || offers.iter().filter(is_eligible);
+        // If possible, leave the CPUs and memory next to free GPUs to the tasks that need those.
+        let has_no_gpus = |offer: &&Offer| offer.resources.iter().all(|resource| resource.name != "gpus");
+        let preferred = Matcher::new(eligible().filter(has_no_gpus)).place_for(REQUEST, &self.shape);
+        preferred.or_else(|| Matcher::new(eligible()).place_for(REQUEST, &self.shape))
+    }
+
+    /// Returns a line that begins with "waiting for".
+    pub(super) fn explain(&self, cluster: &ClusterSnapshot) -> String {
+        let obstacle = self.obstacle();
+        let rule = |agent: &Agent| {
+            let info = &agent.agent_info;
+            obstacle(&AgentMetadata::from_agent_info(info), &info.attributes)
+        };
+        let task = WaitingTasks::new(&self.role, &self.shape).request(1, &self.options());
+        cluster.explain(&task.noun("command").rule(rule)).to_message()
+    }
+
+    fn obstacle(&self) -> impl Fn(&AgentMetadata, &[Attribute]) -> Option<Obstacle> {
+        let violated = first_violated(&self.constraints);
+        move |agent, attributes| {
+            let missing = self.network.as_ref().filter(|name| !has_network(attributes, name));
+            let missing = missing.cloned().map(Obstacle::MissingNetwork);
+            violated(agent).map(Obstacle::unmet).or(missing)
+        }
+    }
+}
