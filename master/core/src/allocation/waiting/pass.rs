@@ -24,6 +24,8 @@ use crate::state::step::Step;
 
 /// The maximum number of tasks of one request that a pass starts, or holds resources for.
 const TASKS_MAX: usize = 256;
+/// The work after which a pass serves no further requests, so that it cannot block the master for long.
+const WORK_MAX: usize = 1_000_000;
 /// The work of withholding and releasing resources, in visits of an agent.
 pub(super) const SITE_WORK: usize = 20;
 
@@ -94,7 +96,8 @@ impl<'a, 'b> Pass<'a, 'b> {
         self.agents = self.allocation.agents.keys();
         self.agents.sort_unstable();
         for waiter in queues.values_mut().flatten() {
-            waiter.is_possible = self.is_possible(waiter);
+            // Half of the work remains for the holds.
+            waiter.is_possible = self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
         }
         let has_requests = queues
             .values()
@@ -126,6 +129,11 @@ impl<'a, 'b> Pass<'a, 'b> {
         frameworks.any(|slot| slot != waiter.framework && !self.allocation.frameworks[slot].has(Capability::Backfill))
     }
 
+    /// Returns true if a request must wait for a later pass. The most senior role is always served.
+    fn is_exhausted(&self, waiter: &Waiter) -> bool {
+        self.timelines.work > WORK_MAX && waiter.request().is_some() && !self.holds.is_empty()
+    }
+
     fn serve_all(&mut self, queues: &mut Queues, shares: &BTreeMap<FrameworkRoleSlot, FairShare>) {
         for framework_role in self.allocation.waiting.seniority.order(shares) {
             if let (Some(queue), Some(share)) = (queues.get_mut(&framework_role), shares.get(&framework_role)) {
@@ -143,6 +151,7 @@ impl<'a, 'b> Pass<'a, 'b> {
         let mut is_first = true;
         while room > 0
             && let Some(mut waiter) = queue.pop_front()
+            && !self.is_exhausted(&waiter)
         {
             let unit = waiter.amounts(waiter.minimum.unwrap_or(1));
             let unit = self.allocation.allocator.dominant_share(&unit).max(1);
@@ -180,6 +189,9 @@ impl<'a, 'b> Pass<'a, 'b> {
     /// Serves the waiters of a role that exceed its fair share.
     fn serve_rest(&mut self, queue: VecDeque<Waiter>) {
         for waiter in queue {
+            if self.is_exhausted(&waiter) {
+                return;
+            }
             let wanted = waiter.minimum.map_or(waiter.count().min(TASKS_MAX), |_| waiter.count());
             let started = self.try_start(&waiter, wanted, &BTreeSet::new(), false);
             if started < waiter.minimum.unwrap_or(wanted) {

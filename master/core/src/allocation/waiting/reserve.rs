@@ -83,7 +83,7 @@ impl Pass<'_, '_> {
                     let count = self
                         .timelines
                         .get(self.allocation, waiter, *agent, now)
-                        .capacity()
+                        .capacity
                         .quotient(&class.amounts);
                     fitting = wanted.min(fitting + if waiter.is_one_per_host() { count.min(1) } else { count });
                 }

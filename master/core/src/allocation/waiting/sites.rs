@@ -152,6 +152,7 @@ impl Search<'_> {
             let mut taken = self.committed.get(&agent).cloned().unwrap_or_default();
             let earlier = choice.sites.get(&agent);
             taken.add(&earlier.map(|site| site.amounts(self.waiter)).unwrap_or_default());
+            timelines.work += self.allocation.agents[agent].tasks.len() / 2;
             let timeline = timelines.get(self.allocation, self.waiter, agent, self.now);
             let first = earlier.map_or(0, |site| site.members.len());
             slots.extend(self.slots_on(agent, timeline, class, taken, first).take(per_agent));

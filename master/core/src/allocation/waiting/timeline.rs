@@ -24,6 +24,8 @@ pub(super) struct Timeline {
     pub(super) unknown: ResourceVector,
     /// The launch time, the framework role and the amounts of each task without a time limit.
     unlimited: Vec<(Timestamp, FrameworkRoleSlot, ResourceVector)>,
+    /// The amounts that are not used by long-running tasks.
+    pub(super) capacity: ResourceVector,
     /// The elastic tasks with their notice periods, newest first.
     pub(super) elastic: Vec<(TaskSlot, Duration, ResourceVector)>,
 }
@@ -76,6 +78,9 @@ impl Timeline {
                 Lifetime::LongRunning => {}
             }
         }
+        let elastic = timeline.elastic.iter().map(|(.., amounts)| amounts);
+        let ends = timeline.ends.iter().map(|(_, amounts)| amounts);
+        timeline.capacity = elastic.chain(ends).chain([&timeline.now, &timeline.unknown]).sum();
         timeline.ends.sort_by_key(|(end, _)| *end);
         timeline
             .elastic
@@ -90,13 +95,6 @@ impl Timeline {
             .iter()
             .take_while(|(end, _)| time.is_none_or(|time| *end <= time));
         ends.map(|(_, amounts)| amounts).sum()
-    }
-
-    /// Returns the amounts that are not used by long-running tasks.
-    pub(super) fn capacity(&self) -> ResourceVector {
-        let elastic = self.elastic.iter().map(|(.., amounts)| amounts);
-        let ends = self.ends.iter().map(|(_, amounts)| amounts);
-        elastic.chain(ends).chain([&self.now, &self.unknown]).sum()
     }
 
     /// Returns the amounts of the tasks without a time limit that other framework roles launched after `since`.
