@@ -72,6 +72,11 @@ impl Cause {
         matches!(self, Self::Dropped | Self::Rejected)
     }
 
+    /// Returns true if the task might have succeeded on another agent.
+    pub(crate) fn may_be_agent_fault(self) -> bool {
+        self.has_output() || self == Self::LaunchFailed
+    }
+
     /// Returns true if the task's output can explain the failure.
     pub(crate) fn has_output(self) -> bool {
         use Cause::{ExitCode, Failed, OutOfDisk, OutOfMemory, Signal, TimeLimit};

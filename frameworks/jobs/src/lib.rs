@@ -9,10 +9,11 @@
 //! | `cron` | pure: the times of a schedule |
 //! | `indices`, [`cause`] | pure: sets of task indices, and the causes of failures |
 //! | `progress` | pure: the tasks of one step, and their retries |
+//! | `agent_failures` | pure: the failed attempts of a run, by agent |
 //! | `run`, `schedule` | pure: the state of one run, and of one schedule |
 //! | `queue` | pure: all runs and schedules, their limits and their stored form |
 //! | [`status`] | the responses of the API |
-//! | `store` | writes to the masters' replicated state |
+//! | `store` | commits to the masters' replicated state |
 //! | `uploads`, [`outputs`] | archives on the scheduler's disk, and results in sandboxes |
 //! | `scheduler` | the SDK event loop: offers, task updates and requests |
 //! | `request`, `http_api` | the HTTP API |
@@ -22,6 +23,7 @@
 //! An attempt is stored before it is launched, and its outcome is stored before the status update is acknowledged. So
 //! after a failover the new scheduler knows every task that may be running.
 
+mod agent_failures;
 pub mod cause;
 mod cron;
 mod http_api;

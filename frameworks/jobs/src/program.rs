@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use proffer_proto::v1::framework_info::capability;
-use proffer_sdk::program::{self, LeadershipTerm, Program};
+use proffer_sdk::fenced_store::FencedStore;
+use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::restore::WriteCache;
 use proffer_sdk::{Driver, Roles, Sender};
 use proffer_units::unix_time;
@@ -15,7 +15,7 @@ use crate::http_api;
 use crate::queue::Queue;
 use crate::request::Request;
 use crate::scheduler::Jobs;
-use crate::store::Store;
+use crate::store::LAYOUT;
 use crate::uploads::{Uploads, replication};
 
 /// Run the scheduler of batch jobs
@@ -78,12 +78,13 @@ impl Program for JobsProgram {
 
     async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Jobs>, Sender<Request>)> {
         self.is_standby.send_replace(false);
-        let opened = Store::open(term.state().clone(), term.fence().clone(), self.cache.clone()).await;
+        let (state, fence, cache) = (term.state(), term.fence(), &self.cache);
+        let open = || FencedStore::open(state.clone(), fence.clone(), cache.clone(), LAYOUT);
+        let opened = retry_while_unavailable(open).await;
         let (store, entries) = opened.context("failed to load the stored jobs")?;
         let entries = entries.iter().map(|entry| (entry.key.as_str(), &entry.value[..]));
         let queue = Queue::load(unix_time::milliseconds(unix_time::now()), entries)?;
-        // Without the capability, agents that have GPUs are not offered at all.
-        let framework = term.framework().capability(capability::Type::GpuResources).revocable();
+        let framework = term.framework().revocable();
         let roles = Roles::new(&self.default_role, framework, term.masters().clone());
         let driver = Jobs::driver(queue, store, self.uploads.clone(), roles, term.options());
         let sender = driver.sender();

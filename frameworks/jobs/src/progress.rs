@@ -168,6 +168,12 @@ impl Progress {
         (due + unstarted).min(slots.saturating_sub(self.active.len() as u64))
     }
 
+    /// The delay that the next launchable task has waited, if it is a retry.
+    pub(crate) fn next_retry_delay_ms(&self, spec: &StepSpec, now: Millis) -> Option<u64> {
+        let due = self.retrying.values().find(|retry| retry.due_ms <= now)?;
+        Some(spec.retry_delay_ms(due.used.retries))
+    }
+
     /// Starts the next launchable task, retries first. Returns its index.
     pub(crate) fn start(&mut self, now: Millis, suffix: String, agent_id: String) -> u32 {
         let due = self.retrying.iter().find(|(_, retry)| retry.due_ms <= now);
@@ -278,8 +284,7 @@ fn retry(spec: &StepSpec, now: Millis, used: AttemptCounts, causes: &[Cause]) ->
             .iter()
             .any(|code| *cause == Cause::ExitCode((*code).into())),
     };
-    let millis = |seconds: f64| (seconds * 1000.0) as u64;
     let retries = used.retries + 1;
-    let delay = delay_ms(retries, millis(spec.retry_delay), 2.0, millis(spec.retry_delay_max));
+    let delay = spec.retry_delay_ms(retries);
     (retries <= spec.retries && causes.iter().any(is_retried)).then(|| after(delay, retries, 0))
 }

@@ -20,11 +20,11 @@ pub(crate) use requests::Target;
 pub(crate) use stored::{Key, MUTABLE_PREFIXES, SPEC_PREFIX};
 
 use crate::Millis;
-use crate::cause::Outcome;
+use crate::cause::{Cause, Outcome};
 use crate::progress::chunk_of;
 use crate::run::{Run, RunRecord, SampleFailure};
 use crate::schedule::Schedule;
-use crate::spec::{JobSpec, Overlap, UploadId};
+use crate::spec::{JobSpec, Overlap, StepSpec, UploadId};
 use crate::status::StepState;
 use crate::task_id::AttemptId;
 
@@ -51,6 +51,23 @@ pub(crate) struct Launchable {
     pub(crate) step: usize,
     pub(crate) count: u64,
     pub(crate) spec: Arc<JobSpec>,
+    /// The delay that the next task has waited, if it is a retry.
+    pub(crate) retry_delay_ms: Option<u64>,
+}
+
+impl Launchable {
+    /// The id of the step among those of all runs.
+    pub(crate) fn id(&self) -> String {
+        step_id(self.key, self.step)
+    }
+
+    pub(crate) fn step_spec(&self) -> &StepSpec {
+        &self.spec.steps[self.step]
+    }
+}
+
+fn step_id(key: RunKey, step: usize) -> String {
+    format!("{key}.{step}")
 }
 
 impl Queue {
@@ -136,18 +153,32 @@ impl Queue {
             }
             for (step, state) in run.step_states().into_iter().enumerate() {
                 if matches!(state, StepState::Waiting | StepState::Running) {
-                    let count = run.steps[step].launchable(&run.spec.steps[step], now);
-                    all.extend((count > 0).then(|| Launchable {
-                        key,
-                        step,
-                        count,
-                        spec: run.spec.clone(),
-                    }));
+                    all.extend(self.launchable_step(now, key, step));
                 }
             }
         }
         all.sort_by_key(|launchable| Reverse(launchable.spec.priority));
         all
+    }
+
+    /// The launchable tasks of a step whose dependencies are met.
+    pub(crate) fn launchable_step(&self, now: Millis, key: RunKey, step: usize) -> Option<Launchable> {
+        let run = &self.runs[&key];
+        let (progress, spec) = (&run.steps[step], &run.spec.steps[step]);
+        let count = progress.launchable(spec, now);
+        (count > 0).then(|| Launchable {
+            key,
+            step,
+            count,
+            spec: run.spec.clone(),
+            retry_delay_ms: progress.next_retry_delay_ms(spec, now),
+        })
+    }
+
+    /// Returns true if a step id belongs to an unfinished run.
+    pub(crate) fn is_unfinished_step(&self, step_id: &str) -> bool {
+        let key = step_id.split_once('.').and_then(|(key, _)| key.parse().ok());
+        key.is_some_and(|key: RunKey| self.unfinished.contains(&key))
     }
 
     /// Records the launch of the next task of a launchable step. Returns its index.
@@ -168,6 +199,23 @@ impl Queue {
 
     pub(crate) fn is_active(&self, task_id: &str) -> bool {
         self.find_attempt(task_id).is_some()
+    }
+
+    /// The step id and the agent id of an active attempt, unless its run is cancelled or its gang has failed.
+    pub(crate) fn undisturbed_attempt(&self, task_id: &str) -> Option<(String, String)> {
+        let (key, step, index) = self.find_attempt(task_id)?;
+        let run = &self.runs[&key];
+        (!run.is_stopping(step)).then(|| (step_id(key, step), run.steps[step].active[&index].agent_id.clone()))
+    }
+
+    /// Counts the failure of an active attempt against its agent.
+    pub(crate) fn count_agent_failure(&mut self, task_id: &str, cause: Cause, hostname: Option<String>) {
+        if let Some((key, step, index)) = self.find_attempt(task_id) {
+            let run = self.run_mut(key);
+            let agent_id = &run.steps[step].active[&index].agent_id;
+            run.record.agent_failures.count(step, agent_id, hostname, cause);
+            self.dirty.insert(Key::Run(key));
+        }
     }
 
     /// The task ids and agent ids of all active attempts.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
+use crate::agent_failures::AgentFailures;
 use crate::cause::{Cause, Outcome};
 use crate::progress::Progress;
 use crate::spec::{Condition, JobSpec};
@@ -44,6 +45,8 @@ pub(crate) struct RunRecord {
     /// The final state and its time. A finished run launches nothing, whatever the state of its tasks.
     pub(crate) finished: Option<(RunState, Millis)>,
     pub(crate) examples: Vec<SampleFailure>,
+    #[serde(default, skip_serializing_if = "AgentFailures::is_empty")]
+    pub(crate) agent_failures: AgentFailures,
 }
 
 /// The first task of a step that failed with a given cause.
@@ -88,7 +91,7 @@ impl Run {
 
     /// The run's estimated stored size in bytes, which counts towards the limits of its team (its top-level role).
     pub(crate) fn size(&self) -> u64 {
-        self.base_size + self.record.examples.len() as u64 * EXAMPLE_BYTES
+        self.base_size + self.record.examples.len() as u64 * EXAMPLE_BYTES + self.record.agent_failures.size()
     }
 
     pub(crate) fn is_finished(&self) -> bool {

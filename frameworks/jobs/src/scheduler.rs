@@ -1,30 +1,35 @@
 //! The event handlers of the batch scheduler. Each handler changes the queue of runs, commits the change to the
 //! masters' replicated state, and then acts on it. Status updates and offers that arrive together share one commit.
 
+mod avoidance;
 mod cluster;
 mod demand;
 mod files;
 mod launching;
 mod requests;
 mod task;
+mod wait_reasons;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::v1::scheduler::{Call, call};
+use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{FrameworkId, TaskState, TaskStatus};
+use proffer_sdk::fenced_store::{FencedStore, StoreError};
+use proffer_sdk::program::retry_while_unavailable;
 use proffer_sdk::{Context, Driver, KnownTask, Offers, Options, Roles, Scheduler};
 use proffer_units::unix_time;
 
 use crate::Millis;
-use crate::cause::{self, Cause};
+use crate::cause::{self, Cause, Outcome};
 use crate::queue::Queue;
 use crate::request::Request;
-use crate::store::{CommitError, Store};
+use crate::store;
 use crate::uploads::Uploads;
 use crate::web_ui::WebUi;
+use avoidance::Avoidance;
 use cluster::ClusterView;
-use demand::Demand;
 use files::UploadTransfers;
 
 /// The resolution of retry delays and schedules.
@@ -33,10 +38,12 @@ const TICK: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Jobs {
     queue: Queue,
-    store: Store,
+    store: FencedStore,
     roles: Roles,
     cluster: ClusterView,
-    demand: Demand,
+    avoidance: Avoidance,
+    /// True if offers were declined that a step could have used.
+    needs_revive: bool,
     upload_transfers: UploadTransfers,
     web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
@@ -51,7 +58,7 @@ impl Jobs {
     /// Creates the driver of a scheduler with a loaded queue.
     pub(crate) fn driver(
         queue: Queue,
-        store: Store,
+        store: FencedStore,
         uploads: Arc<Uploads>,
         mut roles: Roles,
         mut options: Options,
@@ -69,7 +76,8 @@ impl Jobs {
             store,
             roles,
             cluster,
-            demand: Demand::default(),
+            avoidance: Avoidance::default(),
+            needs_revive: false,
             web_ui: WebUi::default(),
             upload_transfers: UploadTransfers::new(uploads),
             store_error: None,
@@ -78,42 +86,62 @@ impl Jobs {
     }
 
     /// Stores the changes of the queue. Steps down if another scheduler has taken over.
-    async fn commit(&mut self, context: &mut Context<Request>) -> Result<(), CommitError> {
+    async fn commit(&mut self, context: &mut Context<Request>) -> Result<(), StoreError> {
         self.web_ui.is_stale |= !self.queue.dirty.is_empty();
-        let result = self.store.commit(&mut self.queue).await;
+        let result = store::commit(&self.store, &mut self.queue).await;
         match &result {
-            Err(CommitError::Replaced) => context.step_down(),
+            Err(StoreError::Replaced) => context.step_down(),
             Err(error) if self.store_error.is_none() => {
+                let error = store::describe(error);
                 tracing::error!(%error, "failed to store the job queue; no task is launched until it is stored")
             }
             _ => {}
         }
-        self.store_error = result.as_ref().err().map(CommitError::to_string);
+        self.store_error = result.as_ref().err().map(store::describe);
         result
     }
 
-    /// Commits, then kills the tasks that the queue wants stopped, and requests offers for the waiting tasks.
+    /// Commits, then kills the tasks that the queue wants stopped, and declares the waiting tasks.
     async fn sync(&mut self, context: &mut Context<Request>) {
-        if let Err(CommitError::Replaced) = self.commit(context).await {
+        if let Err(StoreError::Replaced) = self.commit(context).await {
             return;
         }
         for task_id in self.queue.take_kills() {
             context.kill(&task_id.into());
         }
-        self.request_offers(context);
+        self.declare_demand(context);
     }
 
     /// Subscribes to the roles that jobs use, as far as the scheduler's credential permits.
     async fn update_roles(&mut self, context: &mut Context<Request>) {
-        let in_use = self.queue.roles().into_iter().map(str::to_owned).collect();
-        if let Some(framework) = self.roles.update(context, in_use).await {
-            context.update_framework(framework);
-            self.demand = Demand::default();
+        self.roles.sync(context, self.roles_in_use()).await;
+    }
+
+    fn roles_in_use(&self) -> BTreeSet<String> {
+        self.queue.roles().into_iter().map(str::to_owned).collect()
+    }
+
+    /// Records what an update of an active attempt shows about its agent.
+    async fn observe_agent(&mut self, status: &TaskStatus, outcome: Option<Outcome>) {
+        let task_id = &status.task_id.value;
+        // A task that is being stopped, or has lost its peers, fails through no fault of its agent.
+        let Some((step_id, agent_id)) = self.queue.undisturbed_attempt(task_id) else {
+            return;
+        };
+        let history = &mut self.avoidance.history;
+        match outcome {
+            None if status.state() == TaskState::TaskRunning => history.record_running(&step_id, &agent_id),
+            Some(Ok(())) => history.record_success(&step_id, &agent_id),
+            Some(Err(cause)) if cause.may_be_agent_fault() => {
+                history.record_failure(now().unsigned_abs(), &step_id, &agent_id);
+                let hostname = self.cluster.hostname(&agent_id).await;
+                self.queue.count_agent_failure(task_id, cause, hostname);
+            }
+            _ => {}
         }
     }
 
     async fn subscribed(&mut self, context: &mut Context<Request>) {
-        self.demand = Demand::default();
         self.update_roles(context).await;
         self.sync(context).await;
     }
@@ -127,17 +155,19 @@ impl Scheduler for Jobs {
     }
 
     async fn reregistered(&mut self, context: &mut Context<Request>) {
-        if let Err(error) = self.store.repair().await {
-            tracing::error!(
-                %error,
+        match retry_while_unavailable(|| self.store.repair()).await {
+            Ok(_) => {}
+            Err(StoreError::Replaced) => return context.step_down(),
+            Err(error) => tracing::error!(
+                error = &error as &dyn std::error::Error,
                 "failed to check for and repair state that the masters lost in a restore from backup"
-            );
+            ),
         }
         self.subscribed(context).await;
     }
 
     async fn disconnected(&mut self, context: &mut Context<Request>) {
-        context.update_framework(self.roles.reset(self.queue.roles()));
+        self.roles.disconnected(context, &self.roles_in_use());
     }
 
     async fn offers(&mut self, context: &mut Context<Request>, offers: Offers) {
@@ -161,7 +191,9 @@ impl Scheduler for Jobs {
             self.deliver_upload(context, &status).await;
         }
         let status = self.cluster.original_status(context.framework_id(), status).await;
-        let Some(outcome) = cause::outcome(&status) else { return };
+        let outcome = cause::outcome(&status);
+        self.observe_agent(&status, outcome).await;
+        let Some(outcome) = outcome else { return };
         if outcome == Err(Cause::Unknown) {
             let (state, reason) = (status.state().as_str_name(), status.reason().as_str_name());
             tracing::warn!(
@@ -192,6 +224,11 @@ impl Scheduler for Jobs {
         // A write while disconnected could reach masters that were restored from a backup, before the repair.
         if context.is_connected() {
             self.queue.tick(now());
+            self.avoidance.prune(now(), &self.queue);
+            if self.avoidance.history.next_expiry(now().unsigned_abs()).is_some() {
+                // An agent is avoided only as long as others can take its place.
+                self.cluster.refresh_agents().await;
+            }
             self.check_uploads(context);
             self.update_roles(context).await;
             self.sync(context).await;
@@ -200,8 +237,6 @@ impl Scheduler for Jobs {
     }
 
     async fn rejected(&mut self, _: &mut Context<Request>, call: &Call, _: &str) {
-        if call.r#type() == call::Type::UpdateFramework {
-            self.roles.update_refused();
-        }
+        self.roles.rejected(call);
     }
 }

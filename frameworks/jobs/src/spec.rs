@@ -23,7 +23,6 @@ use serde_json::Value;
 pub(crate) use dependencies::Condition;
 pub(crate) use schedule::{MissedRunPolicy, Overlap, ScheduleSpec};
 pub(crate) use step::{GANG_MAX, StepSpec};
-pub(crate) use task::TaskSpec;
 pub use upload::UploadId;
 
 /// The size limit of a specification as JSON. A stored value may have 1 MiB.

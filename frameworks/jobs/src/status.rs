@@ -94,6 +94,21 @@ pub struct StepStatus {
     pub reason: Option<String>,
     /// The largest group first.
     pub failures: Vec<FailureGroup>,
+    /// The agents with the most failed attempts first.
+    #[serde(default)]
+    pub failures_by_agent: Vec<AgentFailureGroup>,
+}
+
+/// The attempts of a step that failed on one agent, including those that were retried.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AgentFailureGroup {
+    pub agent_id: String,
+    /// `None` if the masters did not list the agent.
+    pub hostname: Option<String>,
+    pub attempts: u64,
+    /// The cause of the latest failure.
+    pub last_cause: Cause,
 }
 
 /// The tasks of a step that failed with one cause.

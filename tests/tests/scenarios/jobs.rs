@@ -3,6 +3,7 @@
 mod chaos;
 mod failover;
 mod files;
+mod placement;
 mod python;
 mod scale;
 

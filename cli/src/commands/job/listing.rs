@@ -9,6 +9,9 @@ use proffer_units::{format_duration, format_timestamp, unix_time};
 use crate::exit::Failure;
 use crate::output::{self, Format, columns, or_dash};
 
+/// The number of agents whose failures a step lists. The JSON has more.
+const AGENTS_MAX: usize = 5;
+
 columns!(job: JobStatus {
     "ID" => job.id,
     "ROLE" => job.role,
@@ -58,6 +61,7 @@ pub(super) fn show(format: Format, job: &JobStatus) -> Result<(), Failure> {
     for step in &job.steps {
         lines.extend(step_lines(step, job.state != RunState::Scheduled));
         lines.extend(step.failures.iter().flat_map(failure_lines));
+        lines.extend(agent_failure_lines(step));
     }
     Ok(output::lines(lines).map(drop)?)
 }
@@ -111,6 +115,17 @@ fn step_lines(step: &StepStatus, has_state: bool) -> Vec<String> {
     lines.push(field("resources", Vec::from_iter(resources).join(";")));
     lines.extend(step.reason.iter().map(|reason| field("waiting", reason)));
     lines
+}
+
+pub(super) fn agent_failure_lines(step: &StepStatus) -> Vec<String> {
+    let groups = &step.failures_by_agent;
+    let title = (!groups.is_empty()).then(|| "  failed attempts by agent:".to_owned());
+    let listed = groups.iter().take(AGENTS_MAX).map(|group| {
+        let agent = group.hostname.as_ref().unwrap_or(&group.agent_id);
+        format!("    {agent}: {} (last: {})", group.attempts, group.last_cause)
+    });
+    let others = (groups.len() > AGENTS_MAX).then(|| "    and others".to_owned());
+    title.into_iter().chain(listed).chain(others).collect()
 }
 
 pub(super) fn failure_lines(group: &FailureGroup) -> Vec<String> {

@@ -54,7 +54,7 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Show the steps of a run, and its failures by cause.
+    /// Show the steps of a run, and its failures by cause and by agent.
     Show {
         #[command(flatten)]
         target: Target,

@@ -27,6 +27,9 @@ pub(crate) struct SpecArgs {
     /// Run one task for each non-blank line of this file, or of standard input for `-`.
     #[arg(long, value_name = "FILE", conflicts_with = "array")]
     lines: Option<String>,
+    /// Run at most one member of the gang on each host.
+    #[arg(long)]
+    one_per_host: bool,
     #[command(flatten)]
     task: TaskFlags,
     /// Run at the times of a cron expression, such as '30 2 * * *'.
@@ -149,6 +152,11 @@ impl SpecArgs {
             "schedule": self.schedule.as_ref().map(|cron| json!({ "cron": cron, "time_zone": zone })),
         });
         self.task.apply(&mut job, [json!(self.fields), others]);
+        if self.one_per_host
+            && let Value::Array(constraints) = job.entry("constraints").or_insert(json!([]))
+        {
+            constraints.push(json!(["hostname", "UNIQUE"]));
+        }
         file::inline(&mut job, &mut |name| read_bounded(Path::new(name))).map_err(rejected)?;
         JobSpec::from_value(job.clone().into()).map_err(rejected)?;
         LocalJob::new(job, self.task.upload.as_deref().or(upload.as_deref()))

@@ -40,7 +40,8 @@ pub(super) async fn until_finished(scheduler: &JobScheduler, start: &JobStatus) 
     progress.clear();
     for step in status.steps.iter().filter(|step| !step.failures.is_empty()) {
         eprintln!("step {}:", step.name);
-        for line in step.failures.iter().flat_map(listing::failure_lines) {
+        let by_cause = step.failures.iter().flat_map(listing::failure_lines);
+        for line in by_cause.chain(listing::agent_failure_lines(step)) {
             eprintln!("{}", plain(&line));
         }
     }

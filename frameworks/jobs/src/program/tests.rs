@@ -1,20 +1,19 @@
 //! The scheduler against a scripted master.
 
-use proffer_proto::v1::TaskState;
+use proffer_proto::demand::RequestOptions;
 use proffer_proto::v1::scheduler::call;
+use proffer_proto::v1::{AgentId, Offer, TaskInfo, TaskState, TimeInfo, Unavailability};
 use proffer_sdk::Caller;
-use proffer_sdk::testing::{self, FakeMaster};
-use serde_json::json;
+use proffer_sdk::testing::{self, FakeMaster, dedicated};
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use super::*;
 use crate::request::Action;
 use crate::spec::JobSpec;
 
-/// The master counts each launch against the demand. If a task finishes in the batch in which another is launched, the
-/// scheduler's own count stays the same, and the master's falls to zero.
-#[tokio::test]
-async fn demand_is_declared_again_after_each_launch() {
+/// Starts a scheduler and submits jobs. It runs as long as the second result lives.
+async fn start(specs: &[Value]) -> (FakeMaster, impl Sized + use<>) {
     let mut master = FakeMaster::start().await;
     let directory = tempfile::tempdir().unwrap();
     let jobs = JobsProgram {
@@ -27,16 +26,109 @@ async fn demand_is_declared_again_after_each_launch() {
     let handle = program::listen(config, jobs).await.unwrap().lead().await.unwrap();
     master.subscribe().await;
     master.call(call::Type::Suppress).await;
-    // With an image, the scheduler does not ask the masters for its Unix user.
-    let spec = json!({ "name": "squares", "image": "busybox", "command": "true", "array": "1-20", "parallel": 2, "cpus": 1, "mem": 32 });
-    let (reply, response) = oneshot::channel();
-    let request = Request {
-        caller: Caller::unrestricted(),
-        action: Action::Submit(Box::new(JobSpec::from_value(spec).unwrap())),
-        reply,
+    for mut spec in specs.iter().cloned() {
+        // With an image, the scheduler does not ask the masters for its Unix user.
+        (spec["image"], spec["command"]) = ("busybox".into(), "true".into());
+        let (reply, response) = oneshot::channel();
+        let request = Request {
+            caller: Caller::unrestricted(),
+            action: Action::Submit(Box::new(JobSpec::from_value(spec).unwrap())),
+            reply,
+        };
+        handle.remote().send(request).unwrap();
+        response.await.unwrap().unwrap();
+    }
+    (master, (handle, directory))
+}
+
+fn offer(agent: &str, cpus: f64) -> Offer {
+    testing::offer(&uuid::Uuid::new_v4().to_string(), agent, cpus, 1024.0, 31000..=31009)
+}
+
+/// Waits for a REQUEST whose options meet a condition, and returns them.
+async fn requested(master: &mut FakeMaster, holds: impl Fn(&[RequestOptions]) -> bool) -> Vec<RequestOptions> {
+    loop {
+        let requests = master.call(call::Type::Request).await.request.unwrap().requests;
+        let options = requests.iter().map(|request| RequestOptions::read(request).unwrap());
+        let options: Vec<RequestOptions> = options.collect();
+        if holds(&options) {
+            return options;
+        }
+    }
+}
+
+/// Each member of the next gang as `AGENT INDEX LOCAL_RANK LOCAL_SIZE CPUS`.
+async fn gang_members(master: &mut FakeMaster) -> Vec<String> {
+    let describe = |task: &TaskInfo| {
+        let variables = &task.command.as_ref().unwrap().environment.as_ref().unwrap().variables;
+        let values = ["HOST", "JOB_INDEX", "JOB_LOCAL_RANK", "JOB_LOCAL_SIZE", "JOB_CPUS"];
+        let value = |name| variables.iter().find(|variable| variable.name == name).unwrap().value();
+        values.map(value).join(" ")
     };
-    handle.remote().send(request).unwrap();
-    response.await.unwrap().unwrap();
+    master
+        .accept()
+        .await
+        .gang
+        .unwrap()
+        .members
+        .iter()
+        .map(describe)
+        .collect()
+}
+
+#[tokio::test]
+async fn requests_follow_the_priorities_and_a_dedicated_offer_serves_only_its_step() {
+    let (mut master, _scheduler) = start(&[
+        json!({ "name": "old", "time_limit": 60 }),
+        json!({ "name": "ring", "gang": 3, "cpus": 0.5 }),
+        json!({ "name": "urgent", "priority": 1, "cpus": 0.5 }),
+    ])
+    .await;
+    let options = requested(&mut master, |options| options.len() == 3).await;
+    let limit = |options: &RequestOptions| options.time_limit.map(|limit| limit.as_secs());
+    let summary: Vec<_> = options.iter().map(|options| (options.gang, limit(options))).collect();
+    assert_eq!(summary, [(false, None), (false, Some(60)), (true, None)]);
+    let id = options[2].id.as_deref().unwrap();
+    master.offers(vec![dedicated(offer("b", 1.0), id), dedicated(offer("a", 0.5), id)]);
+    assert_eq!(
+        gang_members(&mut master).await,
+        ["a 0 0 1 0.5", "b 1 0 2 0.5", "b 2 1 2 0.5"]
+    );
+    requested(&mut master, |options| options.len() == 2).await;
+}
+
+#[tokio::test]
+async fn a_gang_on_ordinary_offers_skips_shared_hosts_and_maintenance() {
+    let job = json!({ "name": "ring", "gang": 2, "time_limit": "2h", "constraints": [["hostname", "UNIQUE"]] });
+    let (mut master, _scheduler) = start(&[job]).await;
+    let [mut same_host, mut due, mut later] = ["b", "c", "d"].map(|agent| offer(agent, 4.0));
+    same_host.hostname = "a".to_owned();
+    for (offer, hours) in [(&mut due, 1), (&mut later, 3)] {
+        let nanoseconds = (unix_time::milliseconds(unix_time::now()) + hours * 3_600_000) * 1_000_000;
+        offer.unavailability = Some(Unavailability {
+            start: TimeInfo { nanoseconds },
+            duration: None,
+        });
+    }
+    master.offers(vec![offer("a", 4.0), same_host, due, later]);
+    assert_eq!(gang_members(&mut master).await, ["a 0 0 1 1", "d 1 0 1 1"]);
+}
+
+#[tokio::test]
+async fn an_agent_that_violates_a_constraint_is_not_requested_again() {
+    let job = json!({ "name": "pinned", "constraints": [["@agent", "CLUSTER", "b"]] });
+    let (mut master, _scheduler) = start(&[job]).await;
+    let id = requested(&mut master, |_| true).await.remove(0).id.unwrap();
+    master.offers(vec![dedicated(offer("a", 1.0), &id)]);
+    master.decline().await;
+    requested(&mut master, |options| options[0].avoid == [AgentId::from("a")]).await;
+}
+
+/// The master counts each launch against the demand. If a task finishes in the batch in which another is launched, the
+/// scheduler's own count stays the same, and the master's falls to zero.
+#[tokio::test]
+async fn demand_is_declared_again_after_each_launch() {
+    let (mut master, _scheduler) = start(&[json!({ "name": "squares", "array": "1-20", "parallel": 2 })]).await;
     let mut running = None;
     for round in 0..10 {
         if let Some(task_id) = running {

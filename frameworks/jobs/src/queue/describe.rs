@@ -202,6 +202,7 @@ fn describe_step(run: &Run, step: usize, state: StepState, can_read: bool) -> St
         tasks: counts(run, step, state),
         reason: None,
         failures,
+        failures_by_agent: run.record.agent_failures.of_step(step),
     }
 }
 

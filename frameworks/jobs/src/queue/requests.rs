@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Key, Queue, RunKey};
 use crate::Millis;
+use crate::agent_failures::AgentFailures;
 use crate::progress::chunks_of;
 use crate::request::RequestError;
 use crate::run::{RunRecord, size_of_spec};
@@ -161,6 +162,7 @@ impl Queue {
         }
         (run.record.finished, run.record.is_cancelled) = (None, false);
         run.remove_stale_examples();
+        run.record.agent_failures = AgentFailures::default();
         if run.result().is_some() {
             let text = format!(
                 "the failed tasks of `{}` have `at_most_once`; submit a new job to run them again",

@@ -8,8 +8,8 @@
 //! | `schedule/NAME` | a schedule with its specification |
 //!
 //! There are no transactions, so keys are written in the order of this table, and `run/` is deleted first. Loading
-//! repairs the effects of a crash between two writes. It deletes keys without a run, finishes runs whose tasks have
-//! finished, and advances each schedule past the runs that the schedule has already started.
+//! repairs the effects of a crash between two writes. It deletes the keys of runs that lack `run/` or `spec/`, finishes
+//! runs whose tasks have finished, and advances each schedule past the runs that it has already started.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -118,7 +118,14 @@ impl Queue {
         for (key, value) in &entries {
             if let Key::Spec(run) | Key::Tasks(run, ..) | Key::Run(run) = key {
                 queue.last_key = queue.last_key.max(*run);
-                if !entries.contains_key(&Key::Run(*run)) {
+                if !entries.contains_key(&Key::Run(*run)) || !entries.contains_key(&Key::Spec(*run)) {
+                    if matches!(key, Key::Run(_)) {
+                        tracing::warn!(
+                            %key,
+                            "deleting a run without a specification: a takeover interrupted its submission, or a \
+                             restore from a backup lost it"
+                        );
+                    }
                     queue.dirty.insert(key.clone());
                     continue;
                 }

@@ -304,6 +304,24 @@ fn a_crash_after_any_write_starts_a_scheduled_run_once() {
 }
 
 #[test]
+fn any_subset_of_the_keys_of_a_run_can_be_loaded() {
+    for subset in 0..8 {
+        let mut world = World::with("name: a, command: x");
+        world.launch();
+        for (bit, key) in ["spec/1", "run/1", "tasks/1/0/0"].into_iter().enumerate() {
+            if subset & (1 << bit) == 0 {
+                world.stored.remove(key).unwrap();
+            }
+        }
+        world.fail_over_after(0);
+        world.commit(usize::MAX);
+        let is_whole = subset & 3 == 3;
+        assert_eq!(world.queue.find("a").is_some(), is_whole, "{subset}");
+        assert_eq!(world.stored.is_empty(), !is_whole, "{subset}");
+    }
+}
+
+#[test]
 fn history_and_unfinished_runs_are_bounded() {
     let mut world = World::default();
     for _ in 0..30 {
@@ -398,6 +416,22 @@ fn the_first_stored_format_is_read() {
     assert_eq!(world.round(|_| Ok(())), "main.259");
     assert_eq!(world.summary("hourly.4"), "succeeded: 1 succeeded, 1 skipped");
     assert_eq!(world.status("hourly").schedule.unwrap().next_ms[0], 60 * MINUTE);
+}
+
+#[test]
+fn failures_by_agent_are_stored_until_the_run_is_retried() {
+    let mut world = World::with("name: a, command: x");
+    let fixture = include_bytes!("../../fixtures/run-with-agent-failures.json");
+    world.stored.insert("run/1".to_owned(), fixture.to_vec());
+    let id = world.launch().remove(0);
+    world.queue.count_agent_failure(&id, Cause::TimeLimit, None);
+    world.finish(&id, Err(Cause::TimeLimit));
+    world.fail_over_after(usize::MAX);
+    let groups = world.status("a").steps.remove(0).failures_by_agent.into_iter();
+    let groups: Vec<_> = groups.map(|group| (group.agent_id, group.attempts)).collect();
+    assert_eq!(groups, [("agent-1".to_owned(), 4), ("a1".to_owned(), 1)]);
+    world.queue.retry(&world.target("a")).unwrap();
+    assert!(world.status("a").steps[0].failures_by_agent.is_empty());
 }
 
 /// The finding that the scheduler publishes for its only job.

@@ -4,22 +4,21 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::task_status::Reason;
-use proffer_proto::v1::{FrameworkId, Resource, TaskState, TaskStatus};
+use proffer_proto::v1::{FrameworkId, TaskState, TaskStatus};
 use proffer_sdk::Masters;
 use proffer_sdk::operator::{AgentClient, AgentTokens, OperatorClient, agent_address};
-use proffer_sdk::unschedulable::{Obstacle, Summary};
-use proffer_task_spec::agent_metadata::AgentMetadata;
+use proffer_sdk::wait_reason::ClusterSnapshot;
 use tokio::time::{Instant, timeout};
-
-use crate::spec::TaskSpec;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The TTL of the cached list of agents.
-const AGENTS_TTL: Duration = Duration::from_secs(1);
+const AGENTS_TTL: Duration = Duration::from_secs(5);
+
+/// The TTL of the snapshot that explains waits.
+const SNAPSHOT_TTL: Duration = Duration::from_secs(1);
 
 const OUTPUT_BYTES_MAX: u64 = 1024;
 const OUTPUT_LINES_MAX: usize = 10;
@@ -28,7 +27,10 @@ const OUTPUT_LINES_MAX: usize = 10;
 pub(super) struct ClusterView {
     masters: Masters,
     operator: OperatorClient,
-    agents: Option<(Instant, Option<Vec<Agent>>)>,
+    /// The last list that the masters returned.
+    agents: Vec<Agent>,
+    agents_requested_at: Option<Instant>,
+    snapshot: Option<(Instant, Option<ClusterSnapshot>)>,
     /// The last statuses of failed and killed tasks, from the latest list of tasks.
     statuses: HashMap<String, TaskStatus>,
 }
@@ -38,17 +40,47 @@ impl ClusterView {
         Self {
             operator: OperatorClient::new(masters.clone()).timeout(TIMEOUT),
             masters,
-            agents: None,
+            agents: Vec::new(),
+            agents_requested_at: None,
+            snapshot: None,
             statuses: HashMap::new(),
         }
     }
 
-    async fn agents(&mut self) -> Option<&[Agent]> {
-        if self.agents.as_ref().is_none_or(|(at, _)| at.elapsed() >= AGENTS_TTL) {
-            let agents = self.operator.get_agents().await.ok().map(|response| response.agents);
-            self.agents = Some((Instant::now(), agents));
+    /// Lists the agents again if the cached list has expired.
+    pub(super) async fn refresh_agents(&mut self) {
+        if self.agents_requested_at.is_none_or(|at| at.elapsed() >= AGENTS_TTL) {
+            if let Ok(response) = self.operator.get_agents().await {
+                self.agents = response.agents;
+            }
+            self.agents_requested_at = Some(Instant::now());
         }
-        self.agents.as_ref()?.1.as_deref()
+    }
+
+    pub(super) fn cached_agents(&self) -> &[Agent] {
+        &self.agents
+    }
+
+    pub(super) async fn snapshot(&mut self, framework_id: Option<&FrameworkId>) -> Option<&ClusterSnapshot> {
+        if self
+            .snapshot
+            .as_ref()
+            .is_none_or(|(at, _)| at.elapsed() >= SNAPSHOT_TTL)
+        {
+            let snapshot = timeout(TIMEOUT, ClusterSnapshot::fetch(&mut self.operator, framework_id)).await;
+            self.snapshot = Some((Instant::now(), snapshot.ok().and_then(Result::ok)));
+        }
+        self.snapshot.as_ref()?.1.as_ref()
+    }
+
+    fn cached_agent(&self, agent_id: &str) -> Option<&Agent> {
+        let is_wanted = |agent: &&Agent| agent.agent_info.id.as_ref().is_some_and(|id| id.value == agent_id);
+        self.agents.iter().find(is_wanted)
+    }
+
+    pub(super) async fn hostname(&mut self, agent_id: &str) -> Option<String> {
+        self.refresh_agents().await;
+        Some(self.cached_agent(agent_id)?.agent_info.hostname.clone())
     }
 
     pub(super) fn masters(&self) -> &Masters {
@@ -57,16 +89,12 @@ impl ClusterView {
 
     /// The `host:port` of a registered agent.
     pub(super) async fn address(&mut self, agent_id: &str) -> Option<String> {
-        let find = |agents: &[Agent]| {
-            let is_wanted = |agent: &&Agent| agent.agent_info.id.as_ref().is_some_and(|id| id.value == agent_id);
-            agents.iter().find(is_wanted).map(agent_address)
-        };
-        if let Some(address) = find(self.agents().await?) {
-            return Some(address);
-        }
         // It may have registered since the list was cached.
-        self.agents = None;
-        find(self.agents().await?)
+        if self.cached_agent(agent_id).is_none() {
+            self.agents_requested_at = None;
+        }
+        self.refresh_agents().await;
+        self.cached_agent(agent_id).map(agent_address)
     }
 
     /// Replaces a failure that reconciliation reported with the agent's original status update. Only the original has
@@ -120,39 +148,6 @@ impl ClusterView {
             Some(String::new())
         };
         timeout(TIMEOUT, read).await.ok()?
-    }
-
-    /// Explains why fewer than `count` tasks fit on the agents' free resources. Returns `None` if they fit.
-    pub(super) async fn shortage(&mut self, task: &TaskSpec, count: u32) -> Option<String> {
-        let agents = self.agents().await?;
-        let (scalars, violated) = (task.scalars(), task.violated_constraint());
-        let (mut summary, mut room) = (Summary::default(), 0.0);
-        for agent in agents {
-            let parse = |resources: &[Resource]| Resources::from_wire(resources).unwrap_or_default();
-            let (total, allocated) = (parse(&agent.total_resources), parse(&agent.allocated_resources));
-            let free = |name: &str| (total.scalar(name).as_f64() - allocated.scalar(name).as_f64()).max(0.0);
-            let fitting = |name: &str, amount: f64| (free(name) / amount + 1e-9).floor();
-            if !agent.active || agent.deactivated() {
-                summary.add(Obstacle::Unavailable("not active"));
-            } else if let Some(constraint) = violated(&AgentMetadata::from_agent_info(&agent.agent_info)) {
-                let (singular, plural) = (
-                    format!("does not meet {constraint}"),
-                    format!("do not meet {constraint}"),
-                );
-                summary.add(Obstacle::Rule { singular, plural });
-            } else if let Some((name, amount)) = scalars.iter().find(|(name, amount)| fitting(name, **amount) < 1.0) {
-                summary.add_shortage(name, *amount, free(name));
-            } else {
-                room += scalars
-                    .iter()
-                    .map(|(name, amount)| fitting(name, *amount))
-                    .fold(f64::MAX, f64::min);
-            }
-        }
-        match room {
-            0.0 => Some(summary.to_string()),
-            _ => (room < count.into()).then(|| format!("the agents have room for {room} of the {count} members")),
-        }
     }
 }
 

@@ -1,114 +1,138 @@
-//! Requests for offers: declaring demand, and reviving or suppressing offers. The *demand* is a list of *shapes*, each
-//! the resources of one task with the number of such tasks.
+//! The scheduler's demand: one request for each launchable step, in the order of the queue. The master holds resources
+//! for the first request of a role, lends them to later ones by their time limits, and chooses the agents of gangs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use proffer_proto::limits::SHAPES_MAX;
-use proffer_proto::v1::Request as Shape;
-use proffer_sdk::{Context, offer_constraints};
+use proffer_proto::demand::REQUESTS_MAX;
+use proffer_sdk::offers::TaskShape;
+use proffer_sdk::{Context, Demand, RequestOptions};
+use proffer_task_spec::offer_constraints::role_constraints;
 
 use super::{Jobs, now};
-use crate::Millis;
-use crate::queue::{Launchable, RunKey};
+use crate::queue::Launchable;
 use crate::request::Request;
-
-/// A gang or a revocable task needs several offers at the same time, so the offer filters are cleared this often while
-/// such a step waits.
-const REVIVE_INTERVAL_MS: Millis = 1000;
-
-/// The demand that was last sent to the master.
-#[derive(Debug, Default)]
-pub(super) struct Demand {
-    /// The number of launchable tasks of each step; `None` if nothing was sent in this subscription.
-    counts: Option<BTreeMap<(RunKey, usize), u64>>,
-    /// True if tasks were launched since then. The master has lowered its counts, even if ours are the same again.
-    pub(super) is_stale: bool,
-    revived_ms: Millis,
-    /// True if offers were declined that the scheduler could have used.
-    pub(super) needs_revive: bool,
-}
+use crate::spec::StepSpec;
 
 impl Jobs {
-    pub(super) fn request_offers(&mut self, context: &mut Context<Request>) {
-        if !context.is_connected() {
-            return;
+    pub(super) fn declare_demand(&mut self, context: &mut Context<Request>) {
+        let (now, mut demand) = (now(), Demand::new());
+        let mut queues: BTreeMap<&str, Vec<&Launchable>> = BTreeMap::new();
+        let steps = self.queue.launchable(now);
+        for step in steps.iter().filter(|_| self.store_error.is_none()) {
+            queues.entry(step.spec.role()).or_default().push(step);
         }
-        let (now, subscribed) = (now(), self.roles.subscribed());
-        let mut steps = self.queue.launchable(now);
-        steps.retain(|step| self.store_error.is_none() && subscribed.contains(step.spec.role()));
-        let counts: BTreeMap<_, _> = steps.iter().map(|step| ((step.key, step.step), step.count)).collect();
-        let previous = self.demand.counts.as_ref();
-        let has_new_step = counts
-            .keys()
-            .any(|step| previous.is_none_or(|previous| !previous.contains_key(step)));
-        let mut specs = steps.iter().map(|step| &step.spec.steps[step.step]);
-        let combines_offers = specs.any(|spec| spec.gang.is_some() || spec.revocable);
-        let needs_revive = std::mem::take(&mut self.demand.needs_revive)
-            || has_new_step
-            || combines_offers && now.abs_diff(self.demand.revived_ms) >= REVIVE_INTERVAL_MS as u64;
-        let is_stale = std::mem::take(&mut self.demand.is_stale);
-        if previous == Some(&counts) && !is_stale && !needs_revive {
-            return;
-        }
-        let active: BTreeSet<String> = steps.iter().map(|step| step.spec.role().to_owned()).collect();
-        if !active.is_empty() {
-            context.request(shapes(&steps));
-            if needs_revive {
-                context.revive_roles(active.iter().cloned().collect());
-                self.demand.revived_ms = now;
+        let length_max = queue_length_max(queues.values().map(Vec::len).collect());
+        if std::mem::take(&mut self.needs_revive) {
+            let subscribed = self.roles.subscribed();
+            let roles = queues.keys().filter(|role| subscribed.contains(**role));
+            let roles: Vec<String> = roles.map(|role| (*role).to_owned()).collect();
+            // An empty list means all roles.
+            if !roles.is_empty() {
+                context.revive_roles(roles);
             }
         }
-        let idle: Vec<String> = subscribed.difference(&active).cloned().collect();
-        if !idle.is_empty() && previous.is_none_or(|previous| !previous.keys().eq(counts.keys())) {
-            context.suppress_roles(idle);
+        for (role, mut queue) in queues {
+            if queue.len() > length_max {
+                shorten(&mut queue, length_max);
+                // The other steps can still use resources that no request wants.
+                demand.any_offers(role);
+            }
+            for step in queue {
+                let mut options = options(step.step_spec());
+                options.id = Some(step.id());
+                options.avoid = self
+                    .avoidance
+                    .request_exclusions(now, step, self.cluster.cached_agents());
+                let count = u32::try_from(step.count).unwrap_or(u32::MAX);
+                demand.add_with(role, &shape(step.step_spec()), count, options);
+            }
         }
-        self.demand.counts = Some(counts);
+        context.set_demand(demand);
     }
 }
 
-type Scalars = BTreeMap<String, f64>;
-
-/// Returns the shapes, largest first, because the master counts a launch against the first shape that the task's
-/// resources cover. With too many shapes it returns none: no demand is declared, and all agents are offered.
-fn shapes(steps: &[Launchable]) -> Vec<Shape> {
-    let mut shapes: Vec<((Scalars, &str), u32)> = Vec::new();
-    for (step, scalars) in steps
-        .iter()
-        .flat_map(|step| shapes_of_step(step).into_iter().map(move |shape| (step, shape)))
-    {
-        let shape = (scalars, step.spec.role());
-        let count = u32::try_from(step.count).unwrap_or(u32::MAX);
-        match shapes.iter_mut().find(|(existing, _)| *existing == shape) {
-            Some((_, total)) => *total = total.saturating_add(count),
-            None => shapes.push((shape, count)),
-        }
-        if shapes.len() > SHAPES_MAX {
-            return Vec::new();
-        }
-    }
-    let size = |scalars: &BTreeMap<String, f64>| scalars.values().sum::<f64>();
-    shapes.sort_by(|((a, _), _), ((b, _), _)| size(b).total_cmp(&size(a)));
-    let requests = shapes.iter().map(|((scalars, role), count)| {
-        let amounts: Vec<String> = scalars
-            .iter()
-            .map(|(name, amount)| format!("{name}:{amount}"))
-            .collect();
-        offer_constraints::demand(&amounts.join(";"), *count).map(|shape| offer_constraints::demand_for(role, shape))
-    });
-    requests.collect::<Result<_, _>>().unwrap_or_default()
+/// The resources of one task. Each member of a gang has a port.
+pub(super) fn shape(spec: &StepSpec) -> TaskShape {
+    let shape = TaskShape {
+        scalars: spec.task.scalars(),
+        revocable: spec.revocable,
+        ..TaskShape::default()
+    };
+    shape.any_ports(spec.gang.is_some().into())
 }
 
-/// The shapes of a step. A revocable step has one shape per resource, because revocable resources come in separate
-/// offers, and such an offer may contain only one resource, such as CPUs.
-fn shapes_of_step(step: &Launchable) -> Vec<BTreeMap<String, f64>> {
-    let spec = &step.spec.steps[step.step];
-    match spec.revocable {
-        true => spec
-            .task
-            .scalars()
-            .into_iter()
-            .map(|scalar| BTreeMap::from([scalar]))
-            .collect(),
-        false => vec![spec.task.scalars()],
+/// The options that follow from the specification alone.
+pub(super) fn options(spec: &StepSpec) -> RequestOptions {
+    let mut options = RequestOptions::default();
+    options.time_limit = spec.time_limit();
+    options.gang = spec.gang.is_some();
+    options.one_per_host = spec.task.is_one_per_host();
+    options.constraints = role_constraints(&spec.task.constraints);
+    options
+}
+
+/// The largest number of requests for each role with which all queues fit into one REQUEST. Each role may need one more
+/// request to ask for any offers.
+fn queue_length_max(mut lengths: Vec<usize>) -> usize {
+    lengths.sort_unstable();
+    let mut remaining = REQUESTS_MAX.saturating_sub(lengths.len());
+    for (position, length) in lengths.iter().enumerate() {
+        let share = remaining / (lengths.len() - position);
+        if *length > share {
+            return share.max(1);
+        }
+        remaining -= length;
+    }
+    usize::MAX
+}
+
+/// Keeps `length` steps in their order: half from the head of the queue, and half that are the likeliest to backfill,
+/// because they need the least CPU time.
+fn shorten(queue: &mut Vec<&Launchable>, length: usize) {
+    let head = length.div_ceil(2);
+    let cost = |step: &Launchable| {
+        let spec = step.step_spec();
+        let cpus = spec.task.resources.cpus * f64::from(spec.gang.unwrap_or(1));
+        cpus * spec.time_limit().unwrap_or(Duration::MAX).as_secs_f64()
+    };
+    let mut tail: Vec<(usize, &Launchable)> = queue.drain(head..).enumerate().collect();
+    tail.sort_by(|(_, a), (_, b)| cost(a).total_cmp(&cost(b)));
+    tail.truncate(length - head);
+    tail.sort_by_key(|(position, _)| *position);
+    queue.extend(tail.into_iter().map(|(_, step)| step));
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::queue::Queue;
+    use crate::spec::JobSpec;
+
+    #[test]
+    fn short_queues_leave_their_share_of_the_requests_to_long_ones() {
+        assert_eq!(queue_length_max(vec![500, 10]), usize::MAX);
+        assert_eq!(queue_length_max(vec![1000, 9, 1000]), 250);
+        assert_eq!(queue_length_max(vec![2; 1000]), 1);
+    }
+
+    #[test]
+    fn a_long_queue_keeps_its_head_and_the_steps_that_can_backfill() {
+        let mut queue = Queue::default();
+        let limits = [None, Some(9000), Some(9000), None, Some(60), Some(9000), Some(5)];
+        for (number, limit) in limits.into_iter().enumerate() {
+            let mut job = json!({ "name": format!("j{number}"), "command": "x" });
+            if let Some(limit) = limit {
+                job["time_limit"] = limit.into();
+            }
+            queue.submit(0, JobSpec::from_value(job).unwrap(), None).unwrap();
+        }
+        let steps = queue.launchable(0);
+        let mut kept: Vec<&Launchable> = steps.iter().collect();
+        shorten(&mut kept, 4);
+        let names: Vec<&str> = kept.iter().map(|step| step.spec.name.as_str()).collect();
+        assert_eq!(names, ["j0", "j1", "j4", "j6"]);
     }
 }

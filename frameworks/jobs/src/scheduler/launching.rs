@@ -1,61 +1,89 @@
-//! Placement of launchable tasks on offers.
+//! Placement of launchable tasks on offers. A step uses the *dedicated* offers that the master has made for its request.
+//! The steps share the ordinary offers in the order of the queue.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use proffer_proto::v1::{Offer, OfferId, Resource, TaskInfo};
-use proffer_sdk::offers::{Matcher, Placement, TaskShape};
+use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_proto::v1::{Offer, OfferId, TaskInfo, Unavailability};
+use proffer_sdk::agent_avoidance::{Suitability, is_maintenance_due};
+use proffer_sdk::offers::{Matcher, Placement, offered_request};
 use proffer_sdk::prost::Message as _;
-use proffer_sdk::{Context, Gang, operations};
+use proffer_sdk::{Context, Gang};
 use proffer_task_spec::agent_metadata::AgentMetadata;
+use proffer_task_spec::constraints::first_violated;
 
-use super::{Jobs, now, task};
-use crate::Millis;
+use super::avoidance::Avoidance;
+use super::demand::shape;
+use super::task::{self, Membership};
+use super::{Jobs, now};
 use crate::cause::Cause;
 use crate::queue::{Launchable, Queue};
 use crate::request::Request;
+use crate::{Millis, store};
 
-/// The limits of one round of launches, which keep each ACCEPT within the master's limits.
-const TASKS_MAX: usize = 256;
-const BYTES_MAX: usize = 4 << 20;
+/// The limits of the launches on one agent's offers, which keep each ACCEPT within the master's limits.
+const ACCEPT_MAX: Load = Load {
+    tasks: 256,
+    bytes: 4 << 20,
+};
 
-/// The offers of one agent for one role.
+/// The limits of one round of launches, which bound the scheduler's memory and the size of a commit.
+const ROUND_MAX: Load = Load {
+    tasks: 4096,
+    bytes: 32 << 20,
+};
+
+#[derive(Clone, Copy, Default)]
+struct Load {
+    tasks: usize,
+    bytes: usize,
+}
+
+/// One dedicated offer, or the ordinary offers of one agent for one role.
 struct OfferedAgent<'a> {
     metadata: AgentMetadata,
-    role: &'a str,
+    maintenance: Option<&'a Unavailability>,
     matcher: Matcher,
-    is_used: bool,
+    load: Load,
+    /// An offer can be in only one ACCEPT, so a gang shares no offer with other launches.
+    has_gang: bool,
 }
 
 /// The launches for one batch of offers.
 struct Round<'a> {
     now: Millis,
     queue: &'a mut Queue,
+    avoidance: &'a mut Avoidance,
+    registered: &'a [Agent],
     agents: Vec<OfferedAgent<'a>>,
+    /// The indices in `agents`, by role and by the id of the request, if the offers are dedicated.
+    pools: HashMap<(&'a str, Option<&'a str>), Vec<usize>>,
     tasks: Vec<(Placement, TaskInfo)>,
     gangs: Vec<(Vec<OfferId>, Gang)>,
     task_ids: Vec<String>,
-    bytes: usize,
+    load: Load,
+    /// True if offers may be declined that a step could have used.
+    needs_revive: bool,
 }
 
 impl Jobs {
     pub(super) async fn launch(&mut self, context: &mut Context<Request>, offers: &[Offer]) {
-        let mut round = Round::new(&mut self.queue, offers);
+        let registered = self.cluster.cached_agents();
+        let mut round = Round::new(&mut self.queue, &mut self.avoidance, registered, offers);
         for step in round.queue.launchable(round.now) {
-            match step.spec.steps[step.step].gang {
-                _ if round.is_full() => break,
-                Some(_) => round.place_gang(&step),
-                None => round.place_tasks(&step),
+            if round.load.reaches(ROUND_MAX) {
+                break;
             }
+            round.place(&step);
         }
-        self.demand.is_stale |= !round.task_ids.is_empty();
-        self.demand.needs_revive |= round.is_full() || !round.gangs.is_empty();
+        self.needs_revive |= round.needs_revive;
         let Round {
             tasks, gangs, task_ids, ..
         } = round;
         if let Err(error) = self.commit(context).await {
+            let message = store::describe(&error);
             for task_id in task_ids {
-                self.queue
-                    .finish(now(), &task_id, Err(Cause::Dropped), &error.to_string());
+                self.queue.finish(now(), &task_id, Err(Cause::Dropped), &message);
             }
             return;
         }
@@ -68,103 +96,172 @@ impl Jobs {
     }
 }
 
+impl Load {
+    fn reaches(self, max: Self) -> bool {
+        self.tasks >= max.tasks || self.bytes >= max.bytes
+    }
+
+    fn add(&mut self, bytes: usize) {
+        self.tasks += 1;
+        self.bytes += bytes;
+    }
+}
+
 impl<'a> Round<'a> {
-    fn new(queue: &'a mut Queue, offers: &'a [Offer]) -> Self {
-        let mut grouped: BTreeMap<(&str, &str), Vec<&Offer>> = BTreeMap::new();
+    fn new(queue: &'a mut Queue, avoidance: &'a mut Avoidance, registered: &'a [Agent], offers: &'a [Offer]) -> Self {
+        let mut grouped: BTreeMap<_, Vec<&Offer>> = BTreeMap::new();
         for offer in offers {
             let role = offer.allocation_info.as_ref().map_or("*", |info| info.role());
-            grouped.entry((&offer.agent_id.value, role)).or_default().push(offer);
+            let pool = (role, offered_request(offer));
+            grouped.entry((&offer.agent_id.value, pool)).or_default().push(offer);
         }
-        let agents = grouped.into_iter().map(|((_, role), offers)| OfferedAgent {
-            metadata: AgentMetadata::from_offer(offers[0]),
-            role,
-            matcher: Matcher::new(offers),
-            is_used: false,
-        });
+        let (mut agents, mut pools) = (Vec::new(), HashMap::<_, Vec<usize>>::new());
+        for ((_, pool), offers) in grouped {
+            pools.entry(pool).or_default().push(agents.len());
+            agents.push(OfferedAgent {
+                metadata: AgentMetadata::from_offer(offers[0]),
+                maintenance: offers.iter().find_map(|&offer| offer.unavailability.as_ref()),
+                matcher: Matcher::new(offers),
+                load: Load::default(),
+                has_gang: false,
+            });
+        }
         Self {
             now: now(),
             queue,
-            agents: agents.collect(),
+            avoidance,
+            registered,
+            agents,
+            pools,
             tasks: Vec::new(),
             gangs: Vec::new(),
             task_ids: Vec::new(),
-            bytes: 0,
+            load: Load::default(),
+            needs_revive: false,
         }
     }
 
-    fn is_full(&self) -> bool {
-        self.task_ids.len() >= TASKS_MAX || self.bytes >= BYTES_MAX
+    fn place(&mut self, step: &Launchable) {
+        let (id, spec) = (step.id(), step.step_spec());
+        let dedicated = self.eligible(step, Some(&id));
+        let ordinary = self.eligible(step, None);
+        if spec.gang.is_some() {
+            if !self.place_gang(step, &dedicated) && self.place_gang(step, &ordinary) {
+                // The gang has blocked the rest of its offers.
+                self.needs_revive = true;
+            }
+        } else if spec.revocable {
+            // Only ordinary offers have revocable resources.
+            self.place_tasks(step, &[ordinary, dedicated].concat());
+        } else {
+            self.place_tasks(step, &[dedicated, ordinary].concat());
+        }
     }
 
-    /// The indices in `agents` of the agents that offer resources to the step's role and meet the step's constraints.
-    fn eligible(&self, step: &Launchable) -> Vec<usize> {
-        let violated = step.spec.steps[step.step].task.violated_constraint();
-        let is_eligible =
-            |agent: &OfferedAgent<'_>| agent.role == step.spec.role() && violated(&agent.metadata).is_none();
-        (0..self.agents.len())
-            .filter(|agent| is_eligible(&self.agents[*agent]))
-            .collect()
+    /// The indices of the agents that a step may use, among the offers for a request or the ordinary ones. Agents with
+    /// earlier failures or with planned maintenance are last.
+    fn eligible(&mut self, step: &Launchable, request: Option<&str>) -> Vec<usize> {
+        let Some(mut eligible) = self.pools.get(&(step.spec.role(), request)).cloned() else {
+            return Vec::new();
+        };
+        let (id, spec, now) = (step.id(), step.step_spec(), self.now.unsigned_abs());
+        let violated = first_violated(&spec.task.constraints);
+        for index in eligible.extract_if(.., |index| violated(&self.agents[*index].metadata).is_some()) {
+            if request.is_some() {
+                let agent_id = &self.agents[index].metadata.agent_id;
+                self.avoidance.record_mismatch(self.now, step, agent_id);
+            }
+        }
+        let failed = self.avoidance.failed_agents(self.now, step, self.registered);
+        let is_due = |window| is_maintenance_due(window, now, spec.time_limit().unwrap_or_default());
+        eligible.retain(|index| {
+            let agent = &self.agents[*index];
+            let has_failed = failed.contains(&agent.metadata.agent_id.as_str());
+            !agent.has_gang && !has_failed && !agent.maintenance.is_some_and(is_due)
+        });
+        eligible.sort_by_cached_key(|index| {
+            let agent = &self.agents[*index];
+            let suitability = self.avoidance.history.suitability(now, &id, &agent.metadata.agent_id);
+            let may_be_interrupted = spec.time_limit.is_none() && agent.maintenance.is_some();
+            suitability != Suitability::Preferred || may_be_interrupted
+        });
+        eligible
     }
 
     /// Records the launch of the step's next task, and builds it.
-    fn start(&mut self, step: &Launchable, placement: &Placement, peers: Option<&str>) -> TaskInfo {
+    fn start(&mut self, step: &Launchable, placement: &Placement, gang: Option<&Membership<'_>>) -> TaskInfo {
         let suffix = uuid::Uuid::new_v4().simple().to_string()[..12].to_owned();
         let index = self
             .queue
             .start(self.now, step, suffix, placement.agent_id.value.clone());
-        let info = task::build(self.queue.run(step.key), step.step, index, peers).at(placement);
+        let task = task::build(self.queue.run(step.key), step.step, index, gang);
+        let info = task.for_request(step.id()).at(placement);
         self.task_ids.push(info.task_id.value.clone());
-        self.bytes += info.encoded_len();
+        self.load.add(info.encoded_len());
+        self.needs_revive |= self.load.reaches(ROUND_MAX);
         info
     }
 
-    fn place_tasks(&mut self, step: &Launchable) {
-        let (shape, mut remaining) = (shape(step), step.count);
-        for agent in self.eligible(step) {
+    fn place_tasks(&mut self, step: &Launchable, agents: &[usize]) {
+        let (id, shape, mut remaining) = (step.id(), shape(step.step_spec()), step.count);
+        for &agent in agents {
             while remaining > 0
-                && !self.is_full()
-                && let Some(placement) = self.agents[agent].matcher.place(&shape)
+                && !self.load.reaches(ROUND_MAX)
+                && !self.agents[agent].load.reaches(ACCEPT_MAX)
+                && let Some(placement) = self.agents[agent].matcher.place_for(&id, &shape)
             {
                 let info = self.start(step, &placement, None);
+                self.agents[agent].load.add(info.encoded_len());
+                self.needs_revive |= self.agents[agent].load.reaches(ACCEPT_MAX);
                 self.tasks.push((placement, info));
-                self.agents[agent].is_used = true;
                 remaining -= 1;
             }
         }
     }
 
-    /// Places all members or none. The scheduler chooses their agents and ports, because each needs all addresses.
-    fn place_gang(&mut self, step: &Launchable) {
-        let (shape, size) = (shape(step).any_ports(1), step.count as usize);
+    /// Places all members and returns true, or places none. The members are pinned to agents and ports, because each
+    /// needs all addresses.
+    fn place_gang(&mut self, step: &Launchable, agents: &[usize]) -> bool {
+        let (id, shape, size) = (step.id(), shape(step.step_spec()), step.count as usize);
+        let is_one_per_host = step.step_spec().task.is_one_per_host();
         let mut placements: Vec<Placement> = Vec::new();
-        let mut chosen = BTreeSet::new();
-        // An offer can be in only one ACCEPT, so a gang shares no agent with the other launches of this round.
-        for agent in self
-            .eligible(step)
-            .into_iter()
-            .filter(|agent| !self.agents[*agent].is_used)
-        {
-            let mut matcher = self.agents[agent].matcher.clone();
+        let (mut chosen, mut hosts) = (Vec::new(), BTreeSet::new());
+        for &index in agents.iter().filter(|index| self.agents[**index].load.tasks == 0) {
+            let agent = &self.agents[index];
+            let mut matcher = agent.matcher.clone();
             while placements.len() < size
-                && let Some(placement) = matcher.place(&shape)
+                && !(is_one_per_host && hosts.contains(&agent.metadata.hostname))
+                && let Some(placement) = matcher.place_for(&id, &shape)
             {
+                hosts.insert(placement.hostname.clone());
                 placements.push(placement);
-                chosen.insert(agent);
+                chosen.push(index);
             }
         }
         if placements.len() < size {
-            return;
+            return false;
         }
-        for agent in chosen.into_iter().rev() {
-            self.agents.remove(agent);
+        for index in chosen {
+            self.agents[index].has_gang = true;
         }
+        self.start_gang(step, placements);
+        true
+    }
+
+    /// Records the launch of a gang. The members on one host get consecutive ranks.
+    fn start_gang(&mut self, step: &Launchable, mut placements: Vec<Placement>) {
+        placements.sort_by(|a, b| a.hostname.cmp(&b.hostname));
         let peers = placements.iter().map(address).collect::<Vec<_>>().join(",");
         let mut gang = Gang::new(uuid::Uuid::new_v4().to_string()).role(step.spec.role());
-        for placement in &placements {
-            gang = gang.info(TaskInfo {
-                resources: member_resources(&shape, placement),
-                ..self.start(step, placement, Some(&peers))
-            });
+        for local in placements.chunk_by(|a, b| a.hostname == b.hostname) {
+            for (local_rank, placement) in local.iter().enumerate() {
+                let membership = Membership {
+                    peers: &peers,
+                    local_rank,
+                    local_size: local.len(),
+                };
+                gang = gang.info(self.start(step, placement, Some(&membership)));
+            }
         }
         let mut offer_ids: Vec<OfferId> = placements
             .into_iter()
@@ -176,35 +273,10 @@ impl<'a> Round<'a> {
     }
 }
 
-fn shape(step: &Launchable) -> TaskShape {
-    let spec = &step.spec.steps[step.step];
-    TaskShape {
-        scalars: spec.task.scalars(),
-        revocable: spec.revocable,
-        ..TaskShape::default()
-    }
-}
-
 /// `HOST:PORT` of a gang member.
 fn address(placement: &Placement) -> String {
     match (&placement.hostname, placement.ports[0]) {
         (host, port) if host.contains(':') => format!("[{host}]:{port}"),
         (host, port) => format!("{host}:{port}"),
     }
-}
-
-/// The amounts and the port of a gang member. The master chooses among reserved and unreserved resources.
-fn member_resources(shape: &TaskShape, placement: &Placement) -> Vec<Resource> {
-    let ports = placement.resources.iter().filter(|resource| resource.ranges.is_some());
-    let ports = ports.map(|port| Resource {
-        name: port.name.clone(),
-        r#type: port.r#type,
-        ranges: port.ranges.clone(),
-        ..Resource::default()
-    });
-    let scalars = shape
-        .scalars
-        .iter()
-        .map(|(name, amount)| operations::scalar(name, *amount));
-    scalars.chain(ports).collect()
 }

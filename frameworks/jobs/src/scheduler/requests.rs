@@ -6,15 +6,14 @@
 use std::sync::Arc;
 
 use proffer_proto::access::Right;
-use proffer_sdk::{Caller, Context};
+use proffer_sdk::{Caller, Context, Roles};
 use serde_json::{Value, json};
 
 use super::{Jobs, now};
-use crate::metrics;
 use crate::queue::Target;
 use crate::request::{Action, Request, RequestError};
 use crate::spec::JobSpec;
-use crate::status::{JobStatus, StepState};
+use crate::{metrics, store};
 
 impl Jobs {
     pub(super) async fn handle(
@@ -36,7 +35,7 @@ impl Jobs {
                 let target = self.find(caller, &id)?;
                 let mut status = self.queue.describe(now(), &target, caller.reads_in(target.spec.role()));
                 if context.is_connected() && target.run.is_some() {
-                    self.explain(&target.spec, &mut status, |state| state == StepState::Waiting)
+                    self.explain(context, caller, (&target.spec, target.run), &mut status)
                         .await;
                 }
                 Ok(json!(status))
@@ -51,7 +50,7 @@ impl Jobs {
                 self.queue.check(&spec)?;
                 let spec = Arc::from(spec);
                 let mut status = self.queue.preview(now(), &spec, caller.name());
-                self.explain(&spec, &mut status, |_| true).await;
+                self.explain(context, caller, (&spec, None), &mut status).await;
                 Ok(json!(status))
             }
             Action::Submit(mut spec) => {
@@ -105,7 +104,7 @@ impl Jobs {
     async fn commit_request(&mut self, context: &mut Context<Request>) -> Result<(), RequestError> {
         self.commit(context)
             .await
-            .map_err(|error| RequestError::Unavailable(error.to_string()))?;
+            .map_err(|error| RequestError::Unavailable(store::describe(&error)))?;
         self.update_roles(context).await;
         self.sync(context).await;
         Ok(())
@@ -163,35 +162,10 @@ impl Jobs {
             .map(|step| step.task.user.as_deref().filter(|_| step.task.image.is_none()));
         for user in users.collect::<std::collections::BTreeSet<_>>() {
             let authorized = self.roles.authorize(spec.role(), user).await;
-            authorized.map_err(|forbidden| RequestError::Forbidden(permission_message(forbidden)))?;
+            authorized.map_err(|forbidden| RequestError::Forbidden(Roles::describe(&forbidden)))?;
         }
         Ok(())
     }
-
-    /// Adds the reasons why the selected steps cannot launch a task.
-    async fn explain(
-        &mut self,
-        spec: &JobSpec,
-        status: &mut JobStatus,
-        is_selected: impl Fn(StepState) -> bool + Send,
-    ) {
-        let obstacle = self
-            .store_error
-            .clone()
-            .or(self.roles.check(spec.role()).err().map(permission_message));
-        for (step, spec) in status.steps.iter_mut().zip(&spec.steps) {
-            if is_selected(step.state) && step.reason.is_none() {
-                step.reason = match &obstacle {
-                    Some(obstacle) => Some(obstacle.clone()),
-                    None => self.cluster.shortage(&spec.task, spec.gang.unwrap_or(1)).await,
-                };
-            }
-        }
-    }
-}
-
-fn permission_message(forbidden: proffer_sdk::Forbidden) -> String {
-    format!("the scheduler's credential lacks a permission: {forbidden}")
 }
 
 fn no_master() -> RequestError {

@@ -1,7 +1,5 @@
 //! Construction of the `TaskInfo` for an attempt, which is one launch of a job's task.
 
-use std::time::Duration;
-
 use proffer_proto::secrets;
 use proffer_proto::v1::{CommandInfo, Environment, Labels, TaskInfo};
 use proffer_sdk::{Task, upload};
@@ -13,9 +11,17 @@ use proffer_units::format_timestamp;
 
 use crate::run::Run;
 
-/// Builds the active attempt of a task. If the step is a gang (its tasks start together), `peers` has the addresses of
-/// all its tasks.
-pub(super) fn build(run: &Run, step: usize, index: u32, peers: Option<&str>) -> Task {
+/// A task's place in its gang, whose tasks start together.
+pub(super) struct Membership<'a> {
+    /// The addresses of all members, by rank.
+    pub(super) peers: &'a str,
+    /// The position among the members on the same host.
+    pub(super) local_rank: usize,
+    pub(super) local_size: usize,
+}
+
+/// Builds the active attempt of a task.
+pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership<'_>>) -> Task {
     let (spec, task) = (&run.spec.steps[step], &run.spec.steps[step].task);
     let literal = |text: &str| text.to_owned();
     let labels: Vec<_> = file_mode_labels(&task.files).collect();
@@ -25,7 +31,7 @@ pub(super) fn build(run: &Run, step: usize, index: u32, peers: Option<&str>) -> 
         name: run.spec.name.clone(),
         task_id: run.task_id(step, index).into(),
         command: Some(CommandInfo {
-            environment: Some(environment(run, step, index, peers)),
+            environment: Some(environment(run, step, index, gang)),
             uris: upload.chain(uris(&task.artifacts)).collect(),
             user: task.user.clone(),
             ..command(&task.run, literal)
@@ -33,20 +39,17 @@ pub(super) fn build(run: &Run, step: usize, index: u32, peers: Option<&str>) -> 
         container: container_with(task.image.as_deref(), mounts(&task.volumes, &task.files, literal)).map(Box::new),
         kill_policy: Some(kill_policy(task.kill_grace_seconds)),
         labels: Some(Labels { labels }),
+        limits: task.resources.task_limits(),
         ..TaskInfo::default()
     };
     let built = Task::from(info).label("job", run.id()).label("step", &spec.name);
-    let built = task
-        .limits
-        .iter()
-        .fold(built, |built, (name, limit)| built.limit(name, limit));
-    match spec.time_limit {
-        Some(seconds) => built.max_completion_time(Duration::from_secs_f64(seconds)),
+    match spec.time_limit() {
+        Some(limit) => built.max_completion_time(limit),
         None => built,
     }
 }
 
-fn environment(run: &Run, step: usize, index: u32, peers: Option<&str>) -> Environment {
+fn environment(run: &Run, step: usize, index: u32, gang: Option<&Membership<'_>>) -> Environment {
     let spec = &run.spec.steps[step];
     let specified = spec.task.env.iter().map(|(name, value)| match secret_of(value) {
         Some(secret) => secret_variable(name, secrets::reference(secret)),
@@ -73,10 +76,14 @@ fn environment(run: &Run, step: usize, index: u32, peers: Option<&str>) -> Envir
             run.record.scheduled_ms.map(|time| format_timestamp(time / 1000)),
         ),
         ("JOB_SIZE", spec.gang.map(|size| size.to_string())),
-        ("JOB_PEERS", peers.map(str::to_owned)),
+        ("JOB_PEERS", gang.map(|gang| gang.peers.to_owned())),
+        ("JOB_LOCAL_RANK", gang.map(|gang| gang.local_rank.to_string())),
+        ("JOB_LOCAL_SIZE", gang.map(|gang| gang.local_size.to_string())),
+        ("JOB_CPUS", Some(spec.task.resources.cpus.to_string())),
     ];
     let standard = standard
         .into_iter()
+        .filter(|(name, _)| !spec.task.env.contains_key(*name))
         .filter_map(|(name, value)| Some(plain_variable(name, value?)));
     Environment {
         variables: specified.chain(standard).collect(),

@@ -1,6 +1,9 @@
 //! One step of a job: its tasks, their number, and the rules for retries.
 
+use std::time::Duration;
+
 use proffer_proto::Rejection;
+use proffer_sdk::restart_backoff::delay_ms;
 use proffer_task_spec::fields::{FieldReader, describe_value};
 use proffer_task_spec::problems::Problems;
 use proffer_task_spec::values::{check_count, check_label, check_range, check_sandbox_path};
@@ -93,7 +96,7 @@ impl StepSpec {
 
     pub(super) fn validate(&self) -> Problems {
         let mut problems = Problems::from(check_label("name", &self.name));
-        problems.push(self.task.validate());
+        problems.push(self.task.validate(self.gang.is_some()));
         for (field, value, min, max) in [
             ("parallel", self.parallel.map(f64::from), 1.0, 1_000_000.0),
             ("gang", self.gang.map(f64::from), 1.0, GANG_MAX.into()),
@@ -137,6 +140,16 @@ impl StepSpec {
             }
         }
         problems
+    }
+
+    pub(crate) fn time_limit(&self) -> Option<Duration> {
+        self.time_limit.map(Duration::from_secs_f64)
+    }
+
+    /// The delay before the retry with this number, in milliseconds.
+    pub(crate) fn retry_delay_ms(&self, retry: u32) -> u64 {
+        let millis = |seconds: f64| (seconds * 1000.0) as u64;
+        delay_ms(retry, millis(self.retry_delay), 2.0, millis(self.retry_delay_max))
     }
 
     /// The indices of all tasks.

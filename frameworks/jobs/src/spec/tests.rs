@@ -42,6 +42,7 @@ fn a_bad_specification_is_rejected_with_its_field() {
         ("outputs: [a], array: 0-10000", "outputs"),
         ("env: {JOB_INDEX: x}", "env.JOB_INDEX"),
         ("constraints: [[hostname, UNIQUE]]", "constraints[0][1]"),
+        ("gang: 2, constraints: [[rack, UNIQUE]]", "constraints[0][1]"),
         ("volumes: [{persistent: {size: 8}, path: d}]", "volumes[0].persistent"),
         ("files: [{path: a, source: absent}]", "files[0].source"),
         ("after: [a]", "after"),
