@@ -9,6 +9,7 @@ use crate::report::{Exit, Status, WorkerError, WorkerProblem, worker_error_key};
 use crate::scheduler::failures::{Failure, Failures};
 use crate::scheduler::job::{Effect, Job, NextAttempt, PlacementNeed, ProbeResult, TaskEvent};
 use crate::scheduler::record::{Attempt, Millis, Record};
+#[allow(deprecated)]
 use crate::scheduler::silence::SilentAgents;
 use crate::scheduler::{JobSpec, WorkerClient};
 
@@ -180,6 +181,7 @@ impl Failures {
     }
 }
 
+#[allow(deprecated)]
 impl SilentAgents {
     #[deprecated(note = "renamed to `exclude`")]
     pub fn notice(&mut self, now: Millis, agent_id: &str) {

@@ -197,16 +197,16 @@ impl StreamingArgs {
 pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
     match command {
         StreamCommand::Run { target, spec, detach } => {
-            let spec = spec.read()?;
+            let job = spec.read()?;
             let client = target.find().await?;
-            let path = format!("{}?new=true", job_path(&spec.name));
-            let accepted = client.request("PUT", &path, Some(json!(spec))).await?;
+            let path = format!("{}?new=true", job_path(&job.spec.name));
+            let accepted = client.request("PUT", &path, Some(json!(job))).await?;
             match detach {
-                true => follow::print_version(&spec.name, &accepted),
-                false => follow::wait_for_end(&client, &spec.name).await,
+                true => follow::print_version(&job.spec.name, &accepted),
+                false => follow::wait_for_end(&client, &job.spec.name).await,
             }
         }
-        StreamCommand::Plan(spec) => local::plan(&spec.read_unchecked()?),
+        StreamCommand::Plan(spec) => local::plan(&spec.read_unchecked()?.spec),
         StreamCommand::Peek { input, options } => local::peek(&input, &options),
         StreamCommand::Try(args) => local::run(&args).await,
         StreamCommand::Ls { target, output } => {
@@ -250,11 +250,11 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             change(&target, &name, "restart", body, &wait).await
         }
         StreamCommand::Update { target, spec, wait } => {
-            let spec = spec.read()?;
+            let job = spec.read()?;
             let client = target.find().await?;
-            let path = job_path(&spec.name);
-            let accepted = client.request("PUT", &path, Some(json!(spec))).await?;
-            follow::wait_for_change(&client, &spec.name, &accepted, wait.wait).await
+            let path = job_path(&job.spec.name);
+            let accepted = client.request("PUT", &path, Some(json!(job))).await?;
+            follow::wait_for_change(&client, &job.spec.name, &accepted, wait.wait).await
         }
         StreamCommand::Drain(StopArgs { target, name, wait }) => change(&target, &name, "drain", None, &wait).await,
         StreamCommand::Stop(StopArgs { target, name, wait }) => change(&target, &name, "stop", None, &wait).await,

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use proffer_stream_engine::sql::{self, SqlError};
-use proffer_streaming::scheduler::JobSpec;
+use proffer_streaming::scheduler::{JobDefinition, JobSpec};
+use proffer_task_spec::resources::parse_size;
 
 use crate::commands::{name_and_value, read_file_or_stdin};
 use crate::exit::Failure;
@@ -28,8 +29,8 @@ pub(crate) struct SpecArgs {
     /// CPUs for each worker.
     #[arg(long)]
     cpus: Option<f64>,
-    /// Memory for each worker, in MiB.
-    #[arg(long)]
+    /// Memory for each worker, such as 512MiB or 2GiB; a plain number is in MiB.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     mem: Option<f64>,
     /// Role of the job; by default your only role, else the scheduler's. An update keeps the role.
     #[arg(long)]
@@ -73,10 +74,10 @@ impl ParameterArgs {
 
 impl SpecArgs {
     /// Reads the specification and validates it for a cluster.
-    pub(super) fn read(&self) -> Result<JobSpec, Failure> {
-        let spec = self.read_unchecked()?;
-        spec.validate().map_err(|rejection| self.rejected(&rejection))?;
-        Ok(spec)
+    pub(super) fn read(&self) -> Result<JobDefinition, Failure> {
+        let job = self.read_unchecked()?;
+        job.validate().map_err(|rejection| self.rejected(&rejection))?;
+        Ok(job)
     }
 
     fn rejected(&self, reason: &dyn std::fmt::Display) -> Failure {
@@ -85,13 +86,17 @@ impl SpecArgs {
 
     /// Reads the file and applies the flags, without validating the result. `proffer stream plan` uses this, because
     /// the planner accepts longer scripts than a cluster does.
-    pub(super) fn read_unchecked(&self) -> Result<JobSpec, Failure> {
+    pub(super) fn read_unchecked(&self) -> Result<JobDefinition, Failure> {
         let text = text(&self.file)?;
         let rejected = |reason: &dyn std::fmt::Display| self.rejected(reason);
-        let mut spec = match is_script(&self.file) {
-            true => JobSpec::sql(name_of(&self.file), text),
-            false => JobSpec::from_yaml(&text).map_err(|rejection| rejected(&rejection))?,
+        let mut job = match is_script(&self.file) {
+            true => JobSpec::sql(name_of(&self.file), text).into(),
+            false => JobDefinition::from_yaml(&text).map_err(|rejection| rejected(&rejection))?,
         };
+        if !self.volumes.is_empty() {
+            job.set_volumes(self.volumes.clone());
+        }
+        let spec = &mut job.spec;
         match &spec.sql {
             Some(script) => spec.sql = Some(self.parameters.fill(script).map_err(|error| rejected(&error))?),
             None if self.parameters.set.is_empty() => {}
@@ -104,17 +109,14 @@ impl SpecArgs {
         set(&mut spec.cpus, &self.cpus);
         set(&mut spec.mem, &self.mem);
         set(&mut spec.epoch_ms, &self.epoch_ms);
-        spec.role = self.role.clone().or(spec.role);
-        spec.user = self.user.clone().or(spec.user);
-        spec.image = self.image.clone().or(spec.image);
-        if !self.volumes.is_empty() {
-            spec.volumes.clone_from(&self.volumes);
-        }
+        spec.role = self.role.clone().or(spec.role.take());
+        spec.user = self.user.clone().or(spec.user.take());
+        spec.image = self.image.clone().or(spec.image.take());
         for (name, secret) in &self.secrets {
             spec.env.insert(name.clone(), format!("{{{{secret.{secret}}}}}"));
         }
-        spec.store = self.store.clone().or(spec.store);
-        Ok(spec)
+        spec.store = self.store.clone().or(spec.store.take());
+        Ok(job)
     }
 }
 

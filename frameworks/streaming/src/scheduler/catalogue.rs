@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_task_spec::task_resources::TaskResources;
 use serde::{Deserialize, Serialize};
 
 use super::job::{Job, JobPhase, PlacementNeed};
 use super::record::{Attempt, DesiredState, Millis, Outcome, Versions};
-use super::shortfall::Shortfall;
 use crate::assignment::Savepoint;
 use crate::report::Status;
 
@@ -64,33 +64,25 @@ pub struct JobStatus {
 }
 
 impl JobStatus {
-    pub(super) fn of(job: &Job, now: Millis, shortfall: Option<&Shortfall>) -> Self {
+    pub(super) fn of(job: &Job, now: Millis, shortfall: Option<&str>) -> Self {
         let record = job.record();
         let attempt = record.attempt.clone().map(|attempt| Attempt {
             token: String::new(),
             ..attempt
         });
-        let spec = record.spec();
+        let resources = job.options().resources(record.spec());
         let waits_for = match job.placement_need(now) {
             PlacementNeed::Nothing if job.phase() == JobPhase::Waiting => Some("its restart backoff".to_owned()),
             PlacementNeed::Nothing | PlacementNeed::These(_) => None,
-            PlacementNeed::Places { least: minimum, .. } => {
-                Some(describe_capacity(minimum, "workers", spec.cpus, spec.mem))
-            }
-            PlacementNeed::More { missing, .. } => {
-                Some(describe_capacity(missing, "more workers", spec.cpus, spec.mem))
-            }
+            PlacementNeed::Places { least: minimum, .. } => Some(describe_capacity(minimum, "workers", &resources)),
+            PlacementNeed::More { missing, .. } => Some(describe_capacity(missing, "more workers", &resources)),
         };
         Self {
             versions: record.versions.clone(),
             phase: job.phase(),
             workers_wanted: record.workers,
             ends: record.wish != DesiredState::Run,
-            shortfall: waits_for
-                .as_ref()
-                .and(shortfall)
-                .and_then(Shortfall::text)
-                .map(str::to_owned),
+            shortfall: waits_for.as_ref().and(shortfall).map(str::to_owned),
             trouble: job.problem().map(str::to_owned),
             waits_for,
             attempt,
@@ -118,6 +110,12 @@ impl JobStatus {
     }
 }
 
-fn describe_capacity(count: usize, noun: &str, cpus: f64, mem: f64) -> String {
-    format!("capacity for {count} {noun} with {cpus} cpus and {mem} MiB each")
+fn describe_capacity(count: usize, noun: &str, resources: &TaskResources) -> String {
+    let others = resources.scalars().filter(|(name, _)| !matches!(*name, "cpus" | "mem"));
+    let others = others.map(|(name, amount)| match name {
+        "disk" => format!(", {amount} MiB of disk"),
+        _ => format!(", {amount} {name}"),
+    });
+    let (cpus, others, mem) = (resources.cpus, others.collect::<String>(), resources.mem);
+    format!("capacity for {count} {noun} with {cpus} cpus{others} and {mem} MiB each")
 }

@@ -5,11 +5,14 @@
 
 use proffer_sdk::Context;
 use proffer_sdk::proto::Rejection;
+use proffer_task_spec::values::check_range;
 use serde::{Deserialize, Serialize};
 
 use super::event_loop::{Message, Streaming};
+use super::job::Job;
 use super::record::{DesiredState, Outcome, Record};
 use super::spec::{JobSpec, WORKERS_MAX};
+use super::worker_options::WorkerOptions;
 use super::{StoreError, script};
 
 /// A change of a job.
@@ -58,12 +61,13 @@ pub enum ChangeError {
 }
 
 impl Streaming {
-    /// Applies an authorized and validated change.
+    /// Applies an authorized and validated change. `options` belong to its specification, if it has one.
     pub(super) async fn change(
         &mut self,
         context: &mut Context<Message>,
         name: &str,
         change: Change,
+        options: WorkerOptions,
     ) -> Result<Accepted, ChangeError> {
         let now = self.now();
         let existing = self.jobs.get(name).map(|job| job.record().clone());
@@ -75,9 +79,10 @@ impl Streaming {
                     let planner_version = script::check_for(&spec, None)?;
                     let mut record = Record::new(*spec, version, now);
                     record.begin_without_state(planner_version);
-                    self.store.create(&record).await?;
+                    self.store.create(&record, &options).await?;
                     tracing::info!(job = name, version, "job created");
-                    self.jobs.insert(name.to_owned(), super::job::Job::new(record, now));
+                    self.jobs
+                        .insert(name.to_owned(), Job::new(record, now).with_options(options));
                     self.step(context, name, |_, _, _| {}).await;
                     Ok(accepted)
                 }
@@ -85,6 +90,11 @@ impl Streaming {
             };
         };
         let has_ended = record.outcome.is_some();
+        let former_options = self.jobs[name].options().clone();
+        let options = match change {
+            Change::Run(_) | Change::Update(_) => options,
+            _ => former_options.clone(),
+        };
         match change {
             Change::Cancel | Change::Forget => {
                 self.step(context, name, |job, now, effects| job.cancel(now, effects))
@@ -122,13 +132,13 @@ impl Streaming {
                     record.workers = spec.workers;
                 }
                 record.versions.changed(*spec, version, now);
+                if options != former_options {
+                    record.versions.program_version = version;
+                }
                 self.resume(name, &mut record)?;
             }
             Change::Rescale(workers) => {
-                if !(1..=WORKERS_MAX).contains(&workers) {
-                    let accepted = format!("1 to {WORKERS_MAX}");
-                    return Err(Rejection::new("workers", format!("is {workers}"), accepted).into());
-                }
+                check_range("workers", workers, 1, WORKERS_MAX)?;
                 let mut spec = record.spec().clone();
                 spec.workers = workers;
                 spec.workers_min = spec.workers_min.map(|least| least.min(workers));
@@ -151,13 +161,16 @@ impl Streaming {
             Change::Drain => record.wish = DesiredState::Drain,
             Change::Stop => record.wish = DesiredState::Stop,
         }
-        self.store.save(&record).await?;
+        self.store.save(&record, &options).await?;
         tracing::info!(job = name, version = record.versions.version, wish = ?record.wish, "job changed");
         let accepted = Accepted {
             version: record.versions.version,
         };
-        self.step(context, name, |job, now, effects| job.changed(now, record, effects))
-            .await;
+        self.step(context, name, |job, now, effects| {
+            job.set_options(options);
+            job.changed(now, record, effects);
+        })
+        .await;
         Ok(accepted)
     }
 

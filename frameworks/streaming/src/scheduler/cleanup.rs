@@ -11,28 +11,30 @@
 //! Pending cleanups are not persisted. A new scheduler repeats the cleanups for jobs that ended within
 //! [`CLEANUP_TIMEOUT`].
 
-use std::collections::BTreeSet;
-
-use proffer_sdk::offers::Matcher;
 use proffer_sdk::proto::v1::{TaskId, TaskStatus};
 use proffer_sdk::{Context, Gang};
 
 use super::event_loop::{Message, Streaming};
 use super::failures::Fault;
 use super::job::TaskEvent;
+use super::placement::WorkerRequest;
 use super::record::{Millis, Outcome, Record};
 use super::spec::JobSpec;
+use super::worker_options::WorkerOptions;
 use super::{task_updates, worker};
 use crate::assignment::{Assignment, CLEANUP_TIMEOUT, CommitEntry};
 
 const TIMEOUT_MS: Millis = CLEANUP_TIMEOUT.as_millis() as Millis;
 /// How long a cleanup waits for the job's workers to terminate, because running workers may open new transactions.
 const WORKERS_TIMEOUT_MS: Millis = 5_000;
+/// The time after which a cleanup accepts an agent that is unresponsive or due for maintenance.
+const LAST_RESORT_MS: Millis = 10_000;
 const RETRY_MS: Millis = 1_000;
 
 #[derive(Debug)]
 pub(super) struct Cleanup {
     pub(super) spec: JobSpec,
+    options: WorkerOptions,
     assignment: Assignment,
     /// The tasks of the job's last attempt.
     workers: Vec<TaskId>,
@@ -54,7 +56,11 @@ impl Streaming {
     /// Schedules the cleanup of a job, if it has ended and needs one.
     pub(super) async fn schedule_cleanup(&mut self, context: &mut Context<Message>, name: &str) {
         let now = self.now();
-        let Some(record) = self.jobs.get(name).map(|job| job.record().clone()) else {
+        let Some((record, options)) = self
+            .jobs
+            .get(name)
+            .map(|job| (job.record().clone(), job.options().clone()))
+        else {
             return;
         };
         if !is_needed(&record, now) {
@@ -89,16 +95,16 @@ impl Streaming {
             assignment: self.assignment(&record, None, commit_entry, version),
             workers: workers.map(|worker| worker.task_id.as_str().into()).collect(),
             spec: record.versions.spec,
+            options,
             since: now,
             not_before: now,
             task: None,
         });
     }
 
-    /// Launches the cleanups that fit on the offers that the scheduler holds, and adds the roles of the remaining
-    /// cleanups to `waiting`. Returns true if offers were used.
-    pub(super) fn place_cleanups(&mut self, context: &mut Context<Message>, waiting: &mut BTreeSet<String>) -> bool {
-        let (now, mut used) = (self.now(), false);
+    /// Launches the cleanups that fit on the offers that the scheduler holds. Returns the requests of the others.
+    pub(super) fn place_cleanups(&mut self, context: &mut Context<Message>) -> Vec<WorkerRequest> {
+        let (now, mut unplaced) = (self.now(), Vec::new());
         for mut cleanup in std::mem::take(&mut self.cleanups) {
             if now.saturating_sub(cleanup.since) >= TIMEOUT_MS {
                 if let Some(task) = &cleanup.task {
@@ -107,35 +113,49 @@ impl Streaming {
                 report_failure(context, &cleanup, "timed out");
                 continue;
             }
-            let role = cleanup.spec.role_or(&self.config.role).to_owned();
             let workers_are_running = cleanup.workers.iter().any(|task| context.tasks().get(task).is_some());
             let is_due =
                 now >= cleanup.not_before && (!workers_are_running || now >= cleanup.since + WORKERS_TIMEOUT_MS);
-            if cleanup.task.is_none() && is_due && self.roles.subscribed().contains(&role) {
-                cleanup.task = self.launch_cleanup(context, &cleanup, &role);
-                used |= cleanup.task.is_some();
-                waiting.extend(cleanup.task.is_none().then_some(role));
+            if cleanup.task.is_none() && is_due {
+                let request = self.cleanup_request(&cleanup, now);
+                cleanup.task = self.launch_cleanup(context, &cleanup, &request);
+                unplaced.extend(cleanup.task.is_none().then_some(request));
             }
             self.cleanups.push(cleanup);
         }
-        used
+        unplaced
     }
 
-    fn launch_cleanup(&mut self, context: &mut Context<Message>, cleanup: &Cleanup, role: &str) -> Option<TaskId> {
+    fn cleanup_request(&self, cleanup: &Cleanup, now: Millis) -> WorkerRequest {
+        let Cleanup { spec, options, .. } = cleanup;
+        WorkerRequest {
+            id: format!("{}.cleanup.{}-{}", spec.name, cleanup.assignment.attempt, cleanup.since),
+            role: spec.role_or(&self.config.role).to_owned(),
+            shape: worker::shape(spec, options, &self.config.role),
+            constraints: options.constraints.clone(),
+            least: 1,
+            most: 1,
+            kept: None,
+            avoided: Vec::new(),
+            accepts_last_resort: now >= cleanup.since + LAST_RESORT_MS,
+        }
+    }
+
+    fn launch_cleanup(
+        &mut self,
+        context: &mut Context<Message>,
+        cleanup: &Cleanup,
+        request: &WorkerRequest,
+    ) -> Option<TaskId> {
         let Cleanup { spec, assignment, .. } = cleanup;
-        let now = self.now();
-        let offers = self
-            .held_offers
-            .iter()
-            .filter(|offer| !self.silent_agents.is_excluded(now, &offer.agent_id.value));
-        let placement = Matcher::new(offers).place(&worker::shape(spec, role))?;
+        let (placements, offers) = self.try_place(request)?;
         let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
         let id = format!("{}.cleanup.{}-{unique}", spec.name, assignment.attempt);
-        let mut task = worker::task(spec, &self.config, assignment, &id, &placement);
+        let task = worker::task(spec, &cleanup.options, &self.config, assignment, &id);
+        let mut task = task.for_request(&*request.id).at(&placements[0]);
         task.name = format!("{}.cleanup", spec.name);
         tracing::info!(job = spec.name, task_id = id, "launching cleanup task");
-        let offers = self.take_offers(&[placement]);
-        context.launch_gang(offers, Gang::new(&*id).role(role).info(task));
+        context.launch_gang(offers, Gang::new(&*id).role(&*request.role).info(task));
         Some(id.as_str().into())
     }
 

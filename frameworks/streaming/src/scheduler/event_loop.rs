@@ -3,31 +3,34 @@
 //! An *attempt* is one execution of a job, and worker 0 is its coordinator. A job's *commit entry* is the key in the
 //! masters' state that names its latest attempt and its latest committed snapshot.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use proffer_sdk::agent_avoidance::AgentAvoidance;
 use proffer_sdk::clock::Clock;
 use proffer_sdk::proto::v1::scheduler::Call;
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
-use proffer_sdk::{Caller, Context, Framework, KnownTask, Offers, Roles, Scheduler};
+use proffer_sdk::wait_reason::ClusterSnapshot;
+use proffer_sdk::{CallError, Caller, Context, Framework, KnownTask, Offers, Roles, Scheduler};
 use proffer_stream_engine::job_id;
 use tokio::sync::{oneshot, watch};
 
 use super::catalogue::{Catalogue, JobStatus};
 use super::change::{Accepted, Change};
 use super::cleanup::Cleanup;
+use super::failures::{Failure, Fault};
 use super::job::{Effect, Job, ProbeResult, TaskEvent};
+use super::launching::request_id;
 use super::monitors::{self, Monitor};
 use super::permissions::RequestError;
+use super::placement::Search;
 use super::record::Millis;
-use super::roles::RoleRotation;
-use super::shortfall::Shortfall;
-use super::silence::SilentAgents;
 use super::store::{Recovered, Store, StoreError};
 use super::supervision::AttemptMonitors;
 use super::worker::{WorkerClient, kill_now};
+use super::worker_options::{OptionsByJob, WorkerOptions};
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
 use crate::report::{Status, WorkerError};
@@ -44,6 +47,7 @@ pub enum Message {
     Change {
         name: String,
         change: Change,
+        options: Box<WorkerOptions>,
         caller: Caller,
         reply: oneshot::Sender<Result<Accepted, RequestError>>,
     },
@@ -77,6 +81,8 @@ pub enum Message {
         attempt: u64,
         place: String,
     },
+    /// The state of the cluster, which is polled while jobs wait.
+    Cluster(Box<Result<ClusterSnapshot, CallError>>),
     /// Tries to place the jobs that are waiting for resources.
     Place,
 }
@@ -94,6 +100,7 @@ pub struct Streaming {
     pub(super) commit_entries: HashMap<String, (CommitEntry, u64)>,
     pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) worker_summaries: monitors::WorkerSummaries,
+    pub(super) worker_options: OptionsByJob,
     pub(super) cleanups: Vec<Cleanup>,
     /// The Tokio tasks that watch the keys that workers write in the masters' state.
     watches: Monitor,
@@ -104,16 +111,16 @@ pub struct Streaming {
     /// By job name, the offers that are set aside for the job's next attempt while the current attempt stops for a
     /// rescale or a move to other agents.
     pub(super) reserved_offers: HashMap<String, Vec<OfferId>>,
-    /// The role that currently gets offers. All other roles are suppressed.
-    pub(super) offered_role: Option<String>,
-    pub(super) rotation: RoleRotation,
+    /// The state of each declared request, by its id.
+    pub(super) searches: HashMap<String, Search>,
     pub(super) is_placing: bool,
-    /// Unresponsive agents that are temporarily excluded from placement.
-    pub(super) silent_agents: SilentAgents,
+    /// It records no successes, so it pauses no job on an agent: one worker's crash says little about its peers' agents.
+    pub(super) avoidance: AgentAvoidance,
     /// The reason why each waiting job cannot be placed.
-    pub(super) shortfalls: HashMap<String, Shortfall>,
+    pub(super) shortfalls: HashMap<String, String>,
+    pub(super) cluster_poll: Option<Monitor>,
     /// Draining agents, with their unanswered inverse offers.
-    draining: BTreeMap<String, Vec<OfferId>>,
+    pub(super) draining: BTreeMap<String, Vec<OfferId>>,
     pub(super) roles: Roles,
 }
 
@@ -129,7 +136,7 @@ impl Streaming {
         let clock = Clock::start();
         let mut known_tasks = Vec::new();
         let mut jobs = BTreeMap::new();
-        for mut record in recovered.jobs {
+        for (mut record, options) in recovered.jobs {
             let mut placements = Vec::new();
             if recovered.framework_id.is_none() {
                 // The framework was removed, and all its tasks with it.
@@ -138,11 +145,14 @@ impl Streaming {
                 for recorded in record.attempt.iter().flat_map(|attempt| &attempt.workers) {
                     let agent = Some(recorded.agent_id.as_str().into());
                     known_tasks.push(KnownTask::new(recorded.task_id.as_str().into(), agent));
-                    placements.push(worker::place(record.spec(), &config.role, recorded));
+                    placements.push(worker::place(record.spec(), &options, &config.role, recorded));
                 }
             }
             let name = record.name().to_owned();
-            jobs.insert(name, Job::recovered(record, placements, clock.now()));
+            jobs.insert(
+                name,
+                Job::recovered(record, placements, clock.now()).with_options(options),
+            );
         }
         let streaming = Self {
             roles: Roles::new(&config.role, framework, config.masters.clone()),
@@ -154,16 +164,17 @@ impl Streaming {
             commit_entries: HashMap::new(),
             monitors: HashMap::new(),
             worker_summaries: Arc::default(),
+            worker_options: Arc::default(),
             cleanups: Vec::new(),
             watches: Monitor::new(),
             catalogue,
             held_offers: Vec::new(),
             offers_held_since: Instant::now(),
             reserved_offers: HashMap::new(),
-            offered_role: None,
-            rotation: RoleRotation::default(),
+            searches: HashMap::new(),
             is_placing: false,
-            silent_agents: SilentAgents::default(),
+            avoidance: AgentAvoidance::default(),
+            cluster_poll: None,
             shortfalls: HashMap::new(),
             draining: BTreeMap::new(),
         };
@@ -174,6 +185,14 @@ impl Streaming {
 
     pub(super) fn now(&self) -> Millis {
         self.clock.now()
+    }
+
+    /// The roles of the jobs that have not ended, and of the tasks that clean up after ended jobs.
+    pub(super) fn roles_in_use(&self) -> BTreeSet<String> {
+        let running = self.jobs.values().filter(|job| !job.has_ended());
+        let cleanups = self.cleanups.iter().map(|cleanup| &cleanup.spec);
+        let specs = running.map(|job| job.record().spec()).chain(cleanups);
+        specs.map(|spec| spec.role_or(&self.config.role).to_owned()).collect()
     }
 
     /// Applies an event to a job, and carries out the effects.
@@ -226,7 +245,7 @@ impl Streaming {
                             agent_id,
                             "agent is unresponsive; temporarily placing jobs on other agents"
                         );
-                        self.silent_agents.exclude(now, &agent_id);
+                        self.avoidance.record_unresponsive(now, &agent_id);
                     }
                 }
                 Effect::Stop(mode) => {
@@ -248,7 +267,7 @@ impl Streaming {
         }
         if needs_save && let Some(job) = self.jobs.get(name) {
             // A lost write is harmless, because the state is rediscovered.
-            let result = self.store.save(job.record()).await;
+            let result = self.store.save(job.record(), job.options()).await;
             self.check_write(context, result, "failed to store the state of a job");
         }
     }
@@ -277,9 +296,13 @@ impl Streaming {
     }
 
     pub(super) fn publish(&self, name: &str) {
-        let shortfall = self.shortfalls.get(name);
-        let status = self.jobs.get(name);
-        let status = status.map(|job| JobStatus::of(job, self.now(), shortfall));
+        let shortfall = self.shortfalls.get(name).map(String::as_str);
+        let job = self.jobs.get(name);
+        match job.map(Job::options).filter(|options| !options.is_empty()) {
+            Some(options) => self.worker_options.lock().insert(name.to_owned(), options.clone()),
+            None => self.worker_options.lock().remove(name),
+        };
+        let status = job.map(|job| JobStatus::of(job, self.now(), shortfall));
         self.catalogue.send_if_modified(|catalogue| {
             if catalogue.jobs.get(name).map(|published| &**published) == status.as_ref() {
                 return false;
@@ -318,6 +341,18 @@ impl Streaming {
     fn name_of(&self, id: &str) -> Option<String> {
         let name = job_id::name(id);
         (self.jobs.contains_key(name) && self.store.id(name) == id).then(|| name.to_owned())
+    }
+
+    /// Makes a job avoid the agent on which a worker has failed. A permanent or external failure is not the agent's.
+    fn record_failure(&mut self, name: &str, agent_id: &str, failure: &Failure) {
+        let Some(job) = self.jobs.get(name).filter(|_| failure.fault == Fault::Own) else {
+            return;
+        };
+        let live = self.jobs.values().filter(|job| !job.has_ended());
+        let live: BTreeSet<String> = live.map(|job| request_id(job.record())).collect();
+        self.avoidance.retain_workloads(|workload| live.contains(workload));
+        self.avoidance
+            .record_failure(self.clock.now(), &request_id(job.record()), agent_id);
     }
 
     /// Removes the oldest ended job of a role that has too many.
@@ -386,7 +421,6 @@ impl Scheduler for Streaming {
         }
         self.set_connected(true);
         self.watches = monitors::watch_worker_entries(self.store.state(), &context.sender());
-        self.update_roles(context).await;
         let names: Vec<String> = self.jobs.keys().cloned().collect();
         for name in names {
             let Some(job) = self.jobs.get(&name) else { continue };
@@ -418,7 +452,9 @@ impl Scheduler for Streaming {
 
     async fn disconnected(&mut self, context: &mut Context<Message>) {
         self.set_connected(false);
-        self.reset_roles(context);
+        let in_use = self.roles_in_use();
+        self.roles.disconnected(context, &in_use);
+        self.cluster_poll = None;
         self.held_offers.clear();
         self.reserved_offers.clear();
     }
@@ -468,12 +504,17 @@ impl Scheduler for Streaming {
             "worker"
         );
         if let Some(agent_id) = status.agent_id.as_ref().filter(|_| is_from_agent(&status)) {
-            self.silent_agents.clear(&agent_id.value);
+            self.avoidance.record_responsive(&agent_id.value);
         }
         if self.update_cleanup(context, &status) {
             return;
         }
         let name = task_id.split('.').next().unwrap_or_default().to_owned();
+        let event = task_updates::to_event(&status);
+        // The attempt may have ended already, if a peer reported the loss of this worker first.
+        if let (Some(TaskEvent::Lost(failure)), Some(agent_id)) = (&event, &status.agent_id) {
+            self.record_failure(&name, &agent_id.value, failure);
+        }
         let is_current_task = self.jobs.get(&name).is_some_and(|job| job.has_task(task_id));
         if !is_current_task {
             if !proffer_sdk::is_terminal(state) && context.tasks().get(&status.task_id).is_some() {
@@ -488,7 +529,7 @@ impl Scheduler for Streaming {
             self.draining.entry(agent_id.value.clone()).or_default();
             self.set_draining(context, &agent_id.value, true).await;
         }
-        if let Some(event) = task_updates::to_event(&status) {
+        if let Some(event) = event {
             if event == TaskEvent::NoRoom {
                 self.exclude_stuck_agents(context, &name);
             }
@@ -504,11 +545,15 @@ impl Scheduler for Streaming {
             Message::Change {
                 name,
                 mut change,
+                options,
                 caller,
                 reply,
             } => {
                 let changed = match self.authorize(context, &caller, &name, &mut change).await {
-                    Ok(()) => self.change(context, &name, change).await.map_err(RequestError::from),
+                    Ok(()) => self
+                        .change(context, &name, change, *options)
+                        .await
+                        .map_err(RequestError::from),
                     Err(refusal) => Err(refusal),
                 };
                 let _ = reply.send(changed);
@@ -534,6 +579,12 @@ impl Scheduler for Streaming {
             }
             Message::WorkerError { id, error } => {
                 let Some(name) = self.name_of(&id) else { return };
+                let attempt = self.jobs[&name]
+                    .attempt()
+                    .filter(|attempt| attempt.number == error.attempt);
+                if let Some(worker) = attempt.and_then(|attempt| attempt.workers.get(error.worker)) {
+                    self.record_failure(&name, &worker.agent_id.clone(), &Failure::from_worker_error(&error));
+                }
                 self.step(context, &name, |job, now, effects| {
                     job.on_worker_error(now, &error, effects)
                 })
@@ -558,6 +609,7 @@ impl Scheduler for Streaming {
                 self.step(context, &name, |job, _, _| job.on_snapshot_not_visible(attempt, &place))
                     .await;
             }
+            Message::Cluster(cluster) => self.explain_waiting(&cluster),
             Message::Place => {
                 self.is_placing = false;
                 self.place(context).await;
@@ -588,9 +640,7 @@ impl Scheduler for Streaming {
     }
 
     async fn rejected(&mut self, context: &mut Context<Message>, call: &Call, reason: &str) {
-        if call.update_framework.is_some() {
-            self.roles.update_refused();
-        }
+        self.roles.rejected(call);
         let gang = call.accept.as_ref().and_then(|accept| accept.gang.as_ref());
         let Some((name, _)) = gang.and_then(|gang| gang.id.split_once('.')) else {
             return;

@@ -42,7 +42,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::scheduler::{Change, ChangeError, JobSpec, JobStatus, Remote, RequestError};
+use crate::scheduler::worker_options::WorkerOptions;
+use crate::scheduler::{Change, ChangeError, JobDefinition, JobStatus, Remote, RequestError};
 use crate::scheduler::{metrics, redact};
 
 /// The size limit of a specification.
@@ -95,20 +96,34 @@ impl Jobs {
 
     /// Returns a job as JSON, redacted unless the caller has the `read` permission.
     fn to_json(&self, job: &JobStatus) -> serde_json::Value {
-        match self.caller.reads_in(self.role(job)) {
+        let mut value = match self.caller.reads_in(self.role(job)) {
             true => json!(job),
             false => json!(redact::job(job)),
+        };
+        // Older clients reject unknown fields inside `spec`.
+        if let Some(options) = self.api.remote.worker_options.lock().get(job.name()) {
+            value["worker_options"] = json!(options);
         }
+        value
     }
 
     async fn change(&self, name: &str, change: Change) -> Response {
+        self.change_with(name, change, WorkerOptions::default()).await
+    }
+
+    async fn change_with(&self, name: &str, change: Change, options: WorkerOptions) -> Response {
         if self.caller.name().is_some() {
             // Wait until the scheduler has subscribed. Authorizing the job's Unix user requires the framework's user
             // from the masters, and a scheduler that has just started has not registered its framework yet.
             let subscribed = self.api.remote.wait_for(|catalogue| catalogue.connected);
             let _ = tokio::time::timeout(SUBSCRIPTION_TIMEOUT, subscribed).await;
         }
-        let changed = match self.api.remote.change_as(self.caller.clone(), name, change).await {
+        let changed = match self
+            .api
+            .remote
+            .change_as(self.caller.clone(), name, change, options)
+            .await
+        {
             Ok(changed) => changed,
             Err(stopped) => return unavailable(&stopped),
         };
@@ -180,15 +195,15 @@ struct PutParams {
 }
 
 async fn put(jobs: Jobs, Path(name): Path<String>, Query(params): Query<PutParams>, body: Bytes) -> Response {
-    let spec = match parse_spec(&name, &body) {
-        Ok(spec) => Box::new(spec),
+    let (spec, options) = match parse_definition(&name, &body) {
+        Ok(JobDefinition { spec, options }) => (Box::new(spec), options),
         Err(rejection) => return rejected(&rejection),
     };
     let change = match params.new {
         true => Change::Run(spec),
         false => Change::Update(spec),
     };
-    jobs.change(&name, change).await
+    jobs.change_with(&name, change, options).await
 }
 
 #[derive(Deserialize)]
@@ -253,14 +268,18 @@ async fn health(State(api): State<Api>) -> Response {
     health_response(api.remote.catalogue().connected)
 }
 
-fn parse_spec(name: &str, body: &[u8]) -> Result<JobSpec, Rejection> {
+fn parse_definition(name: &str, body: &[u8]) -> Result<JobDefinition, Rejection> {
     let text = std::str::from_utf8(body).map_err(|_| Rejection::new("", "is not UTF-8", "one job in YAML or JSON"))?;
-    let spec = JobSpec::from_yaml(text)?;
-    match spec.name == name {
-        true => Ok(spec),
+    let definition = JobDefinition::from_yaml(text)?;
+    match definition.spec.name == name {
+        true => Ok(definition),
         false => {
             let accepted = format!("the name in the path, {name:?}");
-            Err(Rejection::new("name", format!("is {:?}", spec.name), accepted))
+            Err(Rejection::new(
+                "name",
+                format!("is {:?}", definition.spec.name),
+                accepted,
+            ))
         }
     }
 }

@@ -29,6 +29,7 @@ use proffer_sdk::offers::Placement;
 use super::failures::{Failure, Failures, Fault};
 use super::record::{Attempt, DesiredState, Millis, Outcome, Record};
 use super::scaling::Scaler;
+use super::worker_options::WorkerOptions;
 use crate::assignment::CommitEntry;
 #[allow(deprecated)]
 pub use crate::deprecated::{Knock, Need, News, Outlook};
@@ -107,6 +108,7 @@ pub enum ProbeResult {
 #[derive(Debug)]
 pub struct Job {
     record: Record,
+    options: WorkerOptions,
     stage: Stage,
     failures: Failures,
     /// The start of the job's current downtime.
@@ -151,6 +153,8 @@ struct Active {
     launched_at: Millis,
     /// True if the current specification needs different resources.
     shape_changed: bool,
+    /// True if the attempt was launched on a draining agent, because no other had capacity.
+    is_last_resort: bool,
     /// When all tasks were running.
     tasks_running_at: Option<Millis>,
     /// True once the workers have connected to each other.
@@ -201,6 +205,7 @@ impl Job {
         };
         Self {
             record,
+            options: WorkerOptions::default(),
             stage,
             failures: Failures::default(),
             interrupted_at: None,
@@ -219,9 +224,20 @@ impl Job {
         let mut job = Self::new(record, now);
         let is_over = job.record.attempt.as_ref().is_none_or(|attempt| attempt.over);
         if !is_over && !job.has_ended() {
-            job.stage = Stage::Active(Box::new(Active::new(placements, now)));
+            let mut active = Active::new(placements, now);
+            // The record does not tell whether an unfinished update has changed the shape.
+            active.shape_changed = !job.runs_current_program();
+            job.stage = Stage::Active(Box::new(active));
         }
         job
+    }
+
+    pub(super) fn with_options(self, options: WorkerOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    pub(super) fn options(&self) -> &WorkerOptions {
+        &self.options
     }
 
     /// Its persistent record.
@@ -372,6 +388,9 @@ impl Job {
         self.failures.record(number, &failure, ran_ms);
         if !self.give_up(now, &failure, effects) {
             let wait = self.failures.wait_ms(&self.record.spec().restart);
+            // An agent may be at fault if the job cannot start on it, or fails there repeatedly.
+            let failures_in_place = u32::from(ran_ms.is_some());
+            let reused = reused.filter(|_| self.failures.own() <= failures_in_place);
             self.enter_waiting(now, now + wait, reused);
         }
     }

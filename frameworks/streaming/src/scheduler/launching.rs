@@ -5,89 +5,58 @@
 //! 1. The attempt number is written to the job's [`CommitEntry`], which the masters store. This fences older attempts:
 //!    only the attempt in that entry may commit snapshots.
 //! 2. The attempt is added to the job's record, so that the scheduler knows every task after a failover.
-//!
-//! A *shortfall* is the reason why a job cannot be placed.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use proffer_sdk::offers::{Matcher, Placement, filters, ports};
+use proffer_sdk::offers::Placement;
 use proffer_sdk::operator::AccessClient;
-use proffer_sdk::proto::v1::{FrameworkId, Offer, OfferId};
+use proffer_sdk::proto::v1::{FrameworkId, OfferId};
 use proffer_sdk::{Context, Gang, Masters};
 use proffer_stream_engine::job_id;
 
+use super::demand::decline;
 use super::event_loop::{Message, Streaming};
-use super::job::{NextAttempt, PlacementNeed};
+use super::job::{Job, JobPhase, NextAttempt, PlacementNeed};
+use super::placement::WorkerRequest;
 use super::record::{Attempt, Millis, Record, Worker};
-use super::shortfall::{Search, Shortfall};
 use super::{StoreError, script, worker};
 use crate::assignment::{Assignment, CommitEntry, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::worker_error_key;
 
-/// How long offers are held while a job waits for more. It is below one second, because the masters penalize a
-/// framework that holds an offer that long while another framework wants it.
-const OFFER_HOLD: Duration = Duration::from_millis(600);
-/// The duration of the offer filter when offers are declined after [`OFFER_HOLD`]. It is shorter than the hold, so that
-/// declined resources are offered again while later offers are still held. Otherwise the offers of two agents could
-/// alternate forever, and a job that needs both agents would never start.
-const OFFER_FILTER: Duration = Duration::from_millis(400);
 /// The time that an attempt waits for its predecessor's tasks to free their resources.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before a launch that could not be stored is retried.
 const STORE_RETRY_MS: Millis = 1_000;
 
 impl Streaming {
-    /// Runs a placement pass: launches the jobs that fit, and records why the others do not.
+    /// Runs a placement pass: launches the jobs that fit, and declares the others as demand.
     pub(super) async fn place(&mut self, context: &mut Context<Message>) {
         if !context.is_connected() {
             return;
         }
-        self.update_roles(context).await;
+        let in_use = self.roles_in_use();
+        self.roles.sync(context, in_use).await;
         let now = self.now();
-        let needs = self
-            .jobs
-            .iter()
-            .map(|(name, job)| (name.clone(), job.placement_need(now)));
-        let needs: Vec<(String, PlacementNeed)> = needs.filter(|(_, need)| *need != PlacementNeed::Nothing).collect();
-        self.clear_shortfalls(&needs);
-        let mut waiting_roles = BTreeSet::new();
-        let mut has_used_offers = self.place_cleanups(context, &mut waiting_roles);
-        for (name, need) in needs {
-            let role = self.jobs[&name].record().spec().role_or(&self.config.role).to_owned();
-            match need {
-                PlacementNeed::Nothing => {}
-                PlacementNeed::These(placements) => {
-                    let offers = self.reserved_offers.remove(&name).unwrap_or_default();
-                    self.launch(context, &name, placements, offers, HANDOVER_TIMEOUT).await;
-                }
-                _ if !self.roles.subscribed().contains(&role) => {
-                    if let Some(reason) = self.missing_grant_reason(&role) {
-                        self.shortfalls
-                            .insert(name.clone(), Shortfall::with_reason(now, reason));
-                        self.publish(&name);
-                    }
-                }
-                PlacementNeed::Places { least, most } => {
-                    let placements = self.find_placements(&name, (least, most), &[]);
-                    if placements.len() < least {
-                        waiting_roles.insert(role);
-                        self.record_shortfall(&name, least, &placements);
-                        continue;
-                    }
-                    let offers = self.take_offers(&placements);
-                    has_used_offers = true;
-                    self.launch(context, &name, placements, offers, Duration::ZERO).await;
-                }
-                PlacementNeed::More { kept, missing } => {
-                    let placements = self.find_placements(&name, (missing, missing), &kept);
-                    if placements.len() < missing {
-                        waiting_roles.insert(role);
-                        self.record_shortfall(&name, missing, &placements);
-                        continue;
-                    }
-                    let offers = self.take_offers(&placements);
-                    has_used_offers = true;
+        let mut unplaced = self.place_cleanups(context);
+        let mut waiting = Vec::new();
+        for name in self.jobs_by_urgency() {
+            let job = &self.jobs[&name];
+            if let PlacementNeed::These(placements) = job.placement_need(now) {
+                let offers = self.reserved_offers.remove(&name).unwrap_or_default();
+                self.launch(context, &name, placements, offers, HANDOVER_TIMEOUT).await;
+                continue;
+            }
+            let Some(request) = self.worker_request(job, now) else {
+                continue;
+            };
+            let Some((placements, offers)) = self.try_place(&request) else {
+                waiting.push(name);
+                unplaced.push(request);
+                continue;
+            };
+            match request.kept {
+                None => self.launch(context, &name, placements, offers, Duration::ZERO).await,
+                Some(kept) => {
                     self.reserved_offers.insert(name.clone(), offers);
                     let all = kept.into_iter().chain(placements).collect();
                     self.step(context, &name, |job, now, effects| job.move_to(now, all, effects))
@@ -95,126 +64,51 @@ impl Streaming {
                 }
             }
         }
-        self.request_offers(context, &waiting_roles, has_used_offers);
+        let is_stopping = |name: &String| self.jobs.get(name).is_some_and(|job| job.phase() == JobPhase::Stopping);
+        for (_, offers) in self.reserved_offers.extract_if(|name, _| !is_stopping(name)) {
+            decline(context, offers, Duration::ZERO);
+        }
+        unplaced.retain(|request| self.roles.subscribed().contains(&request.role));
+        self.declare_demand(context, unplaced);
+        self.track_waiting(context, &waiting);
     }
 
-    /// Revives one of the waiting roles, and suppresses the others.
-    fn request_offers(
-        &mut self,
-        context: &mut Context<Message>,
-        waiting_roles: &BTreeSet<String>,
-        has_used_offers: bool,
-    ) {
-        let now = self.now();
-        let role = self.rotation.role(now, waiting_roles);
-        let before = std::mem::replace(&mut self.offered_role, role.clone());
-        if before.is_some() && before != role {
-            self.decline_held_offers(context, Duration::ZERO);
-            context.suppress();
-        }
-        let Some(role) = role else {
-            return self.decline_held_offers(context, Duration::ZERO);
-        };
-        if before != self.offered_role || has_used_offers {
-            context.revive_roles(vec![role]);
-        } else if !self.held_offers.is_empty() && self.offers_held_since.elapsed() >= OFFER_HOLD {
-            tracing::debug!(
-                offers = self.held_offers.len(),
-                "held offers are insufficient; declining them"
-            );
-            self.decline_held_offers(context, OFFER_FILTER);
-        }
+    /// The jobs that may need placements. Those without workers come first, and then those that have waited longest.
+    fn jobs_by_urgency(&self) -> Vec<String> {
+        let rank = |(name, job): (&String, &Job)| Some((job.attempt().is_some(), job.waiting_since()?, name.clone()));
+        let mut ranked: Vec<_> = self.jobs.iter().filter_map(rank).collect();
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(_, _, name)| name).collect()
     }
 
-    fn decline_held_offers(&mut self, context: &mut Context<Message>, refuse: Duration) {
-        let ids = self.held_offers.drain(..).map(|offer| offer.id).collect();
-        decline(context, ids, refuse);
-        self.offers_held_since = Instant::now();
-    }
-
-    /// Finds placements for up to `most` workers. Prefers agents without scheduled maintenance, and uses recently
-    /// unresponsive agents last. `kept` has the placements that the job already has. An offer that contains the port of
-    /// one of them is skipped: that worker has terminated, although its status update has not arrived yet.
-    fn find_placements(&self, name: &str, (least, most): (usize, usize), kept: &[Placement]) -> Vec<Placement> {
-        let Some(job) = self.jobs.get(name) else {
-            return Vec::new();
+    /// The workers for which a job needs offers now.
+    pub(super) fn worker_request(&self, job: &Job, now: Millis) -> Option<WorkerRequest> {
+        let (least, most, kept) = match job.placement_need(now) {
+            PlacementNeed::Nothing | PlacementNeed::These(_) => return None,
+            PlacementNeed::Places { least, most } => (least, most, None),
+            PlacementNeed::More { kept, missing } => (missing, missing, Some(kept)),
         };
-        let now = self.now();
-        let shape = worker::shape(job.record().spec(), &self.config.role);
-        let shape = shape.strategy(name, proffer_sdk::offers::Strategy::Spread);
-        let held = || {
-            self.held_offers
-                .iter()
-                .filter(|offer| !kept.iter().any(|placement| contains_port(offer, placement)))
-        };
-        let responsive = || held().filter(move |offer| !self.silent_agents.is_excluded(now, &offer.agent_id.value));
-        let preferred = responsive().filter(|offer| offer.unavailability.is_none());
-        let place_with = |mut matcher: Matcher| -> Vec<Placement> {
-            let placements = (0..most).map_while(|_| matcher.place(&shape));
-            placements.collect()
-        };
-        let mut placements = place_with(Matcher::new(preferred));
-        if placements.len() < most {
-            placements = place_with(Matcher::new(responsive()));
-        }
-        if placements.len() < least && job.accepts_excluded_agents(now) {
-            placements = place_with(Matcher::new(held()));
-        }
-        placements
-    }
-
-    /// Records why a job cannot be placed.
-    fn record_shortfall(&mut self, name: &str, wanted: usize, found: &[Placement]) {
-        let now = self.now();
-        let Some(job) = self.jobs.get(name) else { return };
         let spec = job.record().spec();
-        let search = Search {
-            spec,
-            role: spec.role_or(&self.config.role),
-            wanted,
-            found,
-        };
-        if self.offered_role.as_deref() != Some(search.role) && self.shortfalls.contains_key(name) {
-            // Another role is getting the offers, so their absence means nothing.
-            return;
+        let (id, accepts_last_resort) = (request_id(job.record()), job.accepts_excluded_agents(now));
+        let mut avoided = Vec::new();
+        if !accepts_last_resort {
+            avoided.extend(self.avoidance.recently_failed_agents(now, &id));
         }
-        let previous = self.shortfalls.remove(name);
-        let is_silent = |agent_id: &str| self.silent_agents.is_excluded(now, agent_id);
-        let shortfall = Shortfall::now(now, previous, &search, self.held_offers.iter(), is_silent);
-        self.shortfalls.insert(name.to_owned(), shortfall);
-        self.publish(name);
-    }
-
-    /// Clears the placement reasons of jobs that are no longer waiting.
-    fn clear_shortfalls(&mut self, needs: &[(String, PlacementNeed)]) {
-        let is_waiting = |name: &String| {
-            let mut waiting = needs
-                .iter()
-                .filter(|(_, need)| !matches!(need, PlacementNeed::These(_)));
-            waiting.any(|(waiting, _)| waiting == name)
-        };
-        let over: Vec<String> = self
-            .shortfalls
-            .keys()
-            .filter(|name| !is_waiting(name))
-            .cloned()
-            .collect();
-        for name in over {
-            self.shortfalls.remove(&name);
-            self.publish(&name);
+        if !accepts_last_resort || kept.is_some() {
+            avoided.extend(self.avoidance.unresponsive_agents(now));
+            avoided.extend(self.draining.keys().map(String::as_str));
         }
-    }
-
-    /// Removes the offers of these placements from the held ones, and returns their ids.
-    pub(super) fn take_offers(&mut self, placements: &[Placement]) -> Vec<OfferId> {
-        let mut ids: Vec<OfferId> = placements
-            .iter()
-            .flat_map(|placement| placement.offer_ids.clone())
-            .collect();
-        ids.sort_by(|left, right| left.value.cmp(&right.value));
-        ids.dedup();
-        self.held_offers.retain(|offer| !ids.contains(&offer.id));
-        ids
+        Some(WorkerRequest {
+            avoided: avoided.into_iter().map(str::to_owned).collect(),
+            id,
+            role: spec.role_or(&self.config.role).to_owned(),
+            shape: worker::shape(spec, job.options(), &self.config.role),
+            constraints: job.options().constraints.clone(),
+            least,
+            most,
+            kept,
+            accepts_last_resort,
+        })
     }
 
     /// Stores a new attempt and launches it.
@@ -270,7 +164,7 @@ impl Streaming {
         if job.record().begin.is_some() && job.record().attempt.is_some() {
             record.reset_version = version;
         }
-        if let Err(error) = self.store.save(&record).await {
+        if let Err(error) = self.store.save(&record, job.options()).await {
             return self.postpone(context, name, offers, Err(error));
         }
         let spec = record.spec();
@@ -283,7 +177,8 @@ impl Streaming {
         let secret = uuid::Uuid::new_v4().simple().to_string();
         for (index, (worker, placement)) in attempt.workers.iter().zip(&placements).enumerate() {
             assignment.index = index;
-            let task = worker::task(spec, &self.config, &assignment, &worker.task_id, placement);
+            let task = worker::task(spec, job.options(), &self.config, &assignment, &worker.task_id);
+            let task = task.long_running().for_request(request_id(&record)).at(placement);
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             gang = gang.info(worker::with_credential(task, spec, credential.as_deref()));
@@ -345,16 +240,9 @@ impl Streaming {
     }
 }
 
-fn decline(context: &mut Context<Message>, offers: Vec<OfferId>, filter: Duration) {
-    if !offers.is_empty() {
-        context.decline(offers, Some(filters(filter)));
-    }
-}
-
-/// Returns true if the offer contains the placement's port.
-fn contains_port(offer: &Offer, placement: &Placement) -> bool {
-    let is_offered = |port: u16| ports(&offer.resources).contains_value(port.into());
-    offer.agent_id == placement.agent_id && placement.ports.first().copied().is_some_and(is_offered)
+/// The id of a job's gang request. It changes with the program, so offers and failures of an earlier one do not count.
+pub(super) fn request_id(record: &Record) -> String {
+    format!("{}.{}", record.name(), record.versions.program_version)
 }
 
 fn new_attempt(name: &str, number: u64, program_version: u64, now: Millis, placements: &[Placement]) -> Attempt {

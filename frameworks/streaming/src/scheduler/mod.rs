@@ -3,23 +3,27 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`spec`], [`script`] | pure: the job specification and its validation |
+//! | [`spec`], `definition`, `worker_options`, [`script`] | pure: the job specification and its validation |
 //! | [`record`] | pure: the persistent record of a job |
 //! | [`job`], [`failures`], [`scaling`] | pure: the job state machine, restarts and autoscaling |
-//! | [`silence`], [`shortfall`] | pure: unresponsive agents; reasons why a job cannot be placed |
+//! | `placement` | pure: the choice of offers, and the agents to avoid |
 //! | `task_updates`, `worker` | status updates; worker tasks and the client of worker 0 |
 //! | `event_loop`, `launching`, `supervision`, `monitors`, `change` | the SDK event loop and its Tokio tasks |
+//! | `demand`, `wait_reasons` | gang requests and held offers; the reasons why jobs wait |
 //! | `cleanup` | tasks that end the transactions of cancelled and failed jobs |
-//! | `permissions`, `roles`, `redact` | authorization, framework roles and redaction |
+//! | `permissions`, `redact` | authorization and redaction |
 //! | `store` | persistent state |
 //! | [`catalogue`], `http_api`, `metrics` | the status of all jobs, and the HTTP API |
 //! | `web_ui`, `audit_events` | the data that the masters' web UI and `proffer events` show |
 //! | `startup`, `program` | activation and standby; command-line arguments |
+//! | [`silence`], [`shortfall`] | deprecated |
 
 mod audit_events;
 pub mod catalogue;
 mod change;
 mod cleanup;
+mod definition;
+mod demand;
 mod event_loop;
 pub mod failures;
 mod http_api;
@@ -28,10 +32,10 @@ mod launching;
 mod metrics;
 mod monitors;
 mod permissions;
+mod placement;
 mod program;
 pub mod record;
 mod redact;
-mod roles;
 pub mod scaling;
 pub mod script;
 pub mod shortfall;
@@ -41,8 +45,10 @@ mod startup;
 mod store;
 mod supervision;
 mod task_updates;
+mod wait_reasons;
 mod web_ui;
 mod worker;
+mod worker_options;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -53,6 +59,7 @@ use proffer_sdk::{Masters, RunError, program as shell};
 
 pub use self::catalogue::{Catalogue, JobStatus};
 pub use self::change::{Accepted, Change, ChangeError};
+pub use self::definition::JobDefinition;
 pub use self::job::JobPhase;
 pub(crate) use self::permissions::RequestError;
 pub use self::program::{Args, main_with};

@@ -1,4 +1,6 @@
-//! Explanations of why a job's workers cannot be placed on the current offers.
+//! The former explanation of a job's wait, from offers. The scheduler uses [`proffer_sdk::wait_reason`].
+
+#![allow(deprecated)]
 
 use std::collections::BTreeMap;
 
@@ -16,6 +18,7 @@ const NO_OFFERS_AFTER_MS: Millis = 2_000;
 
 /// A failed search for placements.
 #[derive(Debug)]
+#[deprecated(note = "use `proffer_sdk::wait_reason`")]
 pub struct Search<'a> {
     /// The job.
     pub spec: &'a JobSpec,
@@ -29,6 +32,7 @@ pub struct Search<'a> {
 
 /// The latest reason why a job cannot be placed.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[deprecated(note = "use `proffer_sdk::wait_reason`")]
 pub struct Shortfall {
     text: Option<String>,
     at: Millis,
@@ -73,12 +77,6 @@ impl Shortfall {
             Some(no_offers())
         };
         Self { text, at }
-    }
-
-    /// A reason that does not depend on offers.
-    pub(super) fn with_reason(now: Millis, text: String) -> Self {
-        let text = Some(text);
-        Self { text, at: now }
     }
 
     /// The reason, once there is one.

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::ops::RangeInclusive;
 
 use proffer_sdk::proto::{Rejection, secrets};
 use proffer_sdk::yaml::{self, YamlError};
 use proffer_stream_engine::state::location::StoreLocation;
+use proffer_task_spec::artifacts;
 use proffer_task_spec::env::secret_of;
-use serde::{Deserialize, Serialize};
+use proffer_task_spec::resources::read_size;
+use proffer_task_spec::values::{check_count, check_range};
+use serde::de::{self, DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// The maximum number of workers of one job.
 pub const WORKERS_MAX: usize = 256;
@@ -16,13 +19,10 @@ pub const WORKERS_MAX: usize = 256;
 /// The size limit of a script, which is passed in each worker's environment.
 pub const SQL_BYTES_MAX: usize = 64 * 1024;
 
-/// The maximum number of artifacts of one job.
-const ARTIFACTS_MAX: usize = 64;
-
 /// The maximum number of volumes of one job. A task needs one more mount for the snapshot store.
-const VOLUMES_MAX: usize = 31;
+pub(super) const VOLUMES_MAX: usize = 31;
 
-/// The specification of a streaming job.
+/// The specification of a streaming job. [`JobDefinition`](super::JobDefinition) adds GPUs, limits and other task fields.
 ///
 /// ```
 /// use proffer_streaming::scheduler::JobSpec;
@@ -68,8 +68,8 @@ pub struct JobSpec {
     /// CPUs for each worker.
     #[serde(default = "defaults::cpus")]
     pub cpus: f64,
-    /// Memory for each worker, in MiB.
-    #[serde(default = "defaults::mem")]
+    /// Memory for each worker, in MiB. A file may also give it with a unit, such as `2GiB`.
+    #[serde(default = "defaults::mem", deserialize_with = "size")]
     pub mem: f64,
     /// The job's role. It defaults to the caller's role if the caller has only one, and otherwise to the scheduler's
     /// role. An update that omits this field keeps the role.
@@ -163,10 +163,7 @@ impl JobSpec {
     /// # Errors
     /// The rejection names the invalid field and the accepted values.
     pub fn from_yaml(text: &str) -> Result<Self, Rejection> {
-        let spec: Self = yaml::from_str(text).map_err(|error| match error {
-            YamlError::Limit(rejection) => rejection,
-            error => Rejection::new("", format!("is not valid ({error})"), "one job in YAML or JSON"),
-        })?;
+        let spec: Self = parse_yaml(text)?;
         spec.validate()?;
         Ok(spec)
     }
@@ -216,15 +213,20 @@ impl JobSpec {
             "1 to 64 characters of a-z A-Z 0-9 _ -",
         )?;
         self.validate_program()?;
-        let accepted = format!("1 to {WORKERS_MAX}");
-        check_range("workers", self.workers, 1..=WORKERS_MAX, &accepted)?;
+        check_range("workers", self.workers, 1, WORKERS_MAX)?;
+        let (min, max) = (self.min_workers(), self.max_workers());
         let accepted = format!("1 to {}, the value of `workers`", self.workers);
-        check_range("workers_min", self.min_workers(), 1..=self.workers, &accepted)?;
+        check((1..=self.workers).contains(&min), "workers_min", min, &accepted)?;
         let accepted = format!("{}, the value of `workers`, to {WORKERS_MAX}", self.workers);
-        check_range("workers_max", self.max_workers(), self.workers..=WORKERS_MAX, &accepted)?;
-        check_range("cpus", self.cpus, 0.01..=1e6, "0.01 to 1000000")?;
-        check_range("mem", self.mem, 32.0..=1e9, "at least 32 MiB")?;
-        check_range("epoch_ms", self.epoch_ms, 50..=3_600_000, "50 to 3600000 milliseconds")?;
+        check(
+            (self.workers..=WORKERS_MAX).contains(&max),
+            "workers_max",
+            max,
+            &accepted,
+        )?;
+        check_range("cpus", self.cpus, 0.01, 1e6)?;
+        check_range("mem", self.mem, 32.0, 1e9)?;
+        check_range("epoch_ms", self.epoch_ms, 50, 3_600_000)?;
         let is_not_empty = |text: &Option<String>| text.as_ref().is_none_or(|text| !text.is_empty());
         check(is_not_empty(&self.role), "role", "empty", "the name of a role, or *")?;
         check(is_not_empty(&self.user), "user", "empty", "the name of a user")?;
@@ -232,18 +234,12 @@ impl JobSpec {
         if let Some(store) = &self.store {
             validate_store(store)?;
         }
-        let accepted = "1000 to 3600000 milliseconds";
-        check_range("silence_ms", self.silence_ms, 1_000..=3_600_000, accepted)?;
+        check_range("silence_ms", self.silence_ms, 1_000, 3_600_000)?;
         let restart = &self.restart;
-        let backoffs = 1..=restart.backoff_max_ms.min(3_600_000);
+        let is_valid = (1..=restart.backoff_max_ms.min(3_600_000)).contains(&restart.backoff_ms);
         let accepted = "1 to 3600000 milliseconds, and no more than `restart.backoff_max_ms`";
-        check_range("restart.backoff_ms", restart.backoff_ms, backoffs, accepted)?;
-        check_range(
-            "restart.failures_max",
-            restart.failures_max,
-            1..=1_000_000,
-            "1 to 1000000",
-        )?;
+        check(is_valid, "restart.backoff_ms", restart.backoff_ms, accepted)?;
+        check_range("restart.failures_max", restart.failures_max, 1, 1_000_000)?;
         self.validate_volumes()?;
         self.validate_artifacts()
     }
@@ -276,11 +272,11 @@ impl JobSpec {
     }
 
     fn validate_artifacts(&self) -> Result<(), Rejection> {
-        check_count("artifacts", self.artifacts.len(), ARTIFACTS_MAX)?;
-        for (index, artifact) in self.artifacts.iter().enumerate() {
-            let validated = artifact.validate();
-            validated.map_err(|rejection| rejection.at(index).within("artifacts"))?;
-        }
+        let shared = self.artifacts.iter().map(|artifact| artifacts::Artifact {
+            checksum: artifact.checksum.clone(),
+            ..artifacts::Artifact::new(&artifact.uri)
+        });
+        artifacts::validate(&shared.collect::<Vec<_>>()).into_result()?;
         for (name, value) in &self.env {
             let is_valid = !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0');
             let accepted = "non-empty names without `=`, and no NUL bytes";
@@ -293,43 +289,22 @@ impl JobSpec {
     }
 }
 
-impl Artifact {
-    fn validate(&self) -> Result<(), Rejection> {
-        let schemes = ["http://", "https://", "file:///", "/"];
-        check(
-            schemes.iter().any(|scheme| self.uri.starts_with(scheme)),
-            "uri",
-            format_args!("{:?}", self.uri),
-            "http://, https://, file:/// or an absolute path",
-        )?;
-        let Some(checksum) = &self.checksum else { return Ok(()) };
-        let digits = checksum.strip_prefix("sha256:").unwrap_or_default();
-        check(
-            digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
-            "checksum",
-            format_args!("{checksum:?}"),
-            "`sha256:` and 64 hexadecimal digits",
-        )
-    }
+pub(super) fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Rejection> {
+    yaml::from_str(text).map_err(|error| match error {
+        YamlError::Limit(rejection) => rejection,
+        error => Rejection::new("", format!("is not valid ({error})"), "one job in YAML or JSON"),
+    })
+}
+
+fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    let size = read_size(Deserialize::deserialize(deserializer)?);
+    size.map_err(|rejection| de::Error::custom(rejection.within("mem")))
 }
 
 /// Validates the location of a snapshot store.
 pub(super) fn validate_store(store: &str) -> Result<(), Rejection> {
     let is_valid = store.parse::<StoreLocation>().is_ok();
     check(is_valid, "store", format_args!("{store:?}"), StoreLocation::ACCEPTED)
-}
-
-fn check_range<T: PartialOrd + Display>(
-    field: &str,
-    value: T,
-    range: RangeInclusive<T>,
-    accepted: &str,
-) -> Result<(), Rejection> {
-    check(range.contains(&value), field, value, accepted)
-}
-
-fn check_count(field: &str, len: usize, max: usize) -> Result<(), Rejection> {
-    check(len <= max, field, format!("a list of {len}"), &format!("up to {max}"))
 }
 
 fn check(is_valid: bool, field: &str, found: impl Display, accepted: &str) -> Result<(), Rejection> {
@@ -356,10 +331,7 @@ mod tests {
             "`workers_min` is 3; accepted: 1 to 2, the value of `workers`"
         );
         assert_eq!(with("cpus: .nan"), "`cpus` is NaN; accepted: 0.01 to 1000000");
-        assert_eq!(
-            with("epoch_ms: 1"),
-            "`epoch_ms` is 1; accepted: 50 to 3600000 milliseconds"
-        );
+        assert_eq!(with("epoch_ms: 1"), "`epoch_ms` is 1; accepted: 50 to 3600000");
         assert!(with("store: here").starts_with("`store` is \"here\"; accepted: an absolute path"));
         assert!(with("volumes: [/a, b]").starts_with("`volumes[1]` is \"b\"; accepted: unique absolute paths"));
         assert!(with("artifacts: [{uri: ftp://x}]").starts_with("`artifacts[0].uri` is"));

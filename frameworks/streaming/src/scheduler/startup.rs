@@ -15,6 +15,7 @@ use super::http_api;
 use super::permissions::RequestError;
 use super::store::Store;
 use super::worker::WorkerClient;
+use super::worker_options::{OptionsByJob, WorkerOptions};
 use super::{Config, Error, web_ui};
 
 /// A standby scheduler that can become active. Its control port redirects to the active one.
@@ -69,7 +70,9 @@ impl Program for StreamingProgram {
         let (catalogue_tx, catalogue) = watch::channel(Arc::default());
         let (mut streaming, known_tasks) =
             Streaming::new(self.config.clone(), framework, store, recovered, catalogue_tx);
-        let mut options = Options::new(term.masters().clone(), streaming.framework_for_subscribe())
+        let in_use = streaming.roles_in_use();
+        let framework = streaming.roles.reset(in_use.iter().map(String::as_str));
+        let mut options = Options::new(term.masters().clone(), framework)
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
             // Every task is stored before its launch, so reconciliation need not wait for unknown tasks.
@@ -78,6 +81,7 @@ impl Program for StreamingProgram {
         // Start with all roles suppressed. A role is revived when one of its jobs needs resources.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let worker_summaries = streaming.worker_summaries.clone();
+        let worker_options = streaming.worker_options.clone();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();
         term.spawn(web_ui::follow(
@@ -86,7 +90,11 @@ impl Program for StreamingProgram {
             driver.publisher(),
             self.config.role.clone(),
         ));
-        let remote = Remote { sender, catalogue };
+        let remote = Remote {
+            sender,
+            catalogue,
+            worker_options,
+        };
         term.answer(http_api::router(remote.clone(), self.config.role.clone()));
         Ok((driver, remote))
     }
@@ -101,6 +109,7 @@ impl Program for StreamingProgram {
 pub struct Remote {
     sender: Sender<Message>,
     catalogue: watch::Receiver<Arc<Catalogue>>,
+    pub(super) worker_options: OptionsByJob,
 }
 
 /// The scheduler has stopped.
@@ -114,7 +123,8 @@ impl Remote {
     /// # Errors
     /// The outer error means that the scheduler has stopped, the inner one that the change failed.
     pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, SchedulerStopped> {
-        let changed = self.change_as(Caller::unrestricted(), name, change).await?;
+        let options = WorkerOptions::default();
+        let changed = self.change_as(Caller::unrestricted(), name, change, options).await?;
         Ok(changed.map_err(|error| match error {
             RequestError::Change(error) => error,
             error => ChangeError::Conflict(error.to_string()),
@@ -127,11 +137,13 @@ impl Remote {
         caller: Caller,
         name: &str,
         change: Change,
+        options: WorkerOptions,
     ) -> Result<Result<Accepted, RequestError>, SchedulerStopped> {
         let name = name.to_owned();
         self.call(|reply| Message::Change {
             name,
             change,
+            options: Box::new(options),
             caller,
             reply,
         })

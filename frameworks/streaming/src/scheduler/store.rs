@@ -3,7 +3,7 @@
 //! ```text
 //! leader                the active scheduler
 //! framework-id
-//! job/<name>            the job's specification, desired state and tasks (a `Record`), and its id
+//! job/<name>            the job's specification, desired state and tasks (a `Record`), its id and its worker options
 //! snapshot/<id>         the commit entry, which names the latest snapshot; workers and the scheduler both write it
 //! last-words/<id>       the last fatal error that a worker has reported
 //! snapshot/<name>       a marker that blocks older schedulers (see below), if the id differs from the name
@@ -17,12 +17,12 @@
 //! older scheduler cannot parse, so that it launches nothing. The guard also holds a copy of the id, because an older
 //! scheduler drops the id when it rewrites `job/<name>`.
 //!
-//! A scheduler that becomes active first *claims* the jobs: it rewrites their keys unchanged. The next compare-and-set
-//! of a slow predecessor then fails, and the predecessor stops.
+//! The [`FencedStore`] keeps a replaced scheduler from writing, and repairs the keys after a restore from a backup.
 
 use std::collections::HashMap;
 
 use proffer_sdk::CallError;
+use proffer_sdk::fenced_store::{self, FencedStore, Layout};
 use proffer_sdk::leadership::{self, Fence, LeadershipError};
 use proffer_sdk::restore::WriteCache;
 use proffer_sdk::state::{Entry, Outcome, State, StateError};
@@ -31,11 +31,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
+use super::worker_options::WorkerOptions;
 use crate::assignment::{CommitEntry, SNAPSHOT_PREFIX, snapshot_key};
 use crate::report::worker_error_key;
 
 const FRAMEWORK_ID: &str = "framework-id";
 const JOB: &str = "job/";
+const LAYOUT: Layout = Layout::claiming(&[FRAMEWORK_ID, JOB]).stale_if(is_stale);
 /// The text with which a guard (see the module documentation) begins. The job's id follows. The text is stored and
 /// parsed, so it must not change. An older scheduler logs it as the value that it cannot parse.
 const GUARD: &str = "this job needs a newer scheduler; its id is ";
@@ -87,11 +89,20 @@ impl From<LeadershipError> for StoreError {
     }
 }
 
+impl From<fenced_store::StoreError> for StoreError {
+    fn from(error: fenced_store::StoreError) -> Self {
+        match error {
+            fenced_store::StoreError::State { action, key, source } => Self::State { action, key, source },
+            _ => Self::Overtaken,
+        }
+    }
+}
+
 /// The state that a previous scheduler stored.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
     pub(super) framework_id: Option<String>,
-    pub(super) jobs: Vec<Record>,
+    pub(super) jobs: Vec<(Record, WorkerOptions)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -100,15 +111,13 @@ struct StoredJob<R> {
     record: R,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     id: Option<String>,
+    #[serde(default, skip_serializing_if = "WorkerOptions::is_empty")]
+    worker_options: WorkerOptions,
 }
 
 #[derive(Debug)]
 pub(super) struct Store {
-    state: State,
-    fence: Fence,
-    cache: WriteCache,
-    /// The version of each job key, which the next write must match.
-    written: HashMap<String, u64>,
+    keys: FencedStore,
     /// The ids of jobs, by name. A job without an entry has its name as its id.
     ids: HashMap<String, String>,
 }
@@ -116,60 +125,39 @@ pub(super) struct Store {
 impl Store {
     /// Opens and loads the store as the active scheduler.
     pub(super) async fn open(state: State, fence: Fence, cache: WriteCache) -> Result<(Self, Recovered), StoreError> {
-        repair(&state, &cache).await?;
-        let jobs = leadership::claim(&state, JOB)
-            .await
-            .map_err(state_error("claim", JOB))?;
-        let id = state
-            .get(FRAMEWORK_ID)
-            .await
-            .map_err(state_error("get", FRAMEWORK_ID))?;
-        let (mut records, mut ids) = (Vec::new(), HashMap::new());
-        for entry in &jobs {
-            let StoredJob::<Record> { record, mut id } = parse(entry)?;
+        let (keys, entries) = FencedStore::open(state, fence, cache, LAYOUT).await?;
+        let (mut recovered, mut ids) = (Recovered::default(), HashMap::new());
+        for entry in &entries {
+            if entry.key == FRAMEWORK_ID {
+                recovered.framework_id = Some(String::from_utf8_lossy(&entry.value).into_owned());
+                continue;
+            }
+            let StoredJob::<Record> {
+                record,
+                mut id,
+                worker_options,
+            } = parse(entry)?;
             if id.is_none() {
                 let key = snapshot_key(record.name());
-                let guard = state.get(&key).await.map_err(state_error("get", &key))?;
+                let guard = keys.state().get(&key).await.map_err(state_error("get", &key))?;
                 id = guard.as_ref().and_then(guarded_id);
             }
             ids.extend(id.map(|id| (record.name().to_owned(), id)));
-            records.push(record);
+            recovered.jobs.push((record, worker_options));
         }
-        let recovered = Recovered {
-            framework_id: id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()),
-            jobs: records,
-        };
-        for job in &jobs {
-            cache.record_write(&job.key, job.value.clone(), job.version);
-        }
-        let written = jobs.into_iter().map(|entry| (entry.key, entry.version)).collect();
-        let store = Self {
-            state,
-            fence,
-            cache,
-            written,
-            ids,
-        };
-        Ok((store, recovered))
+        Ok((Self { keys, ids }, recovered))
     }
 
     /// The namespace, for watches.
     pub(super) fn state(&self) -> &State {
-        &self.state
+        self.keys.state()
     }
 
     /// Stores the framework id. If the masters were restored from a backup, first rewrites the lost entries, and
     /// returns true.
-    pub(super) async fn save_framework_id(&mut self, id: &str) -> Result<bool, StoreError> {
-        self.fence.check().await?;
-        let restored = repair(&self.state, &self.cache).await?;
-        let put = self.state.put(FRAMEWORK_ID, id.to_owned()).await;
-        let version = put.map_err(state_error("put", FRAMEWORK_ID))?;
-        self.fence.check().await?;
-        self.cache.record_write(FRAMEWORK_ID, id.to_owned(), version);
-        if restored {
-            self.written = self.cache.versions(JOB);
-        }
+    pub(super) async fn save_framework_id(&self, id: &str) -> Result<bool, StoreError> {
+        let restored = self.keys.repair().await?;
+        self.keys.put(FRAMEWORK_ID, id.to_owned()).await?;
         Ok(restored)
     }
 
@@ -179,74 +167,51 @@ impl Store {
     }
 
     /// Stores a new job with a new id.
-    pub(super) async fn create(&mut self, record: &Record) -> Result<(), StoreError> {
+    pub(super) async fn create(&mut self, record: &Record, options: &WorkerOptions) -> Result<(), StoreError> {
         // Each half of a UUID has a few fixed bits.
         let halves = [(); 2].map(|()| uuid::Uuid::new_v4().as_u64_pair());
         let id = job_id::new(record.name(), halves.map(|(high, low)| high ^ low));
-        let (key, guard) = (snapshot_key(record.name()), encode(&format!("{GUARD}{id}")));
-        self.fence.check().await?;
-        let version = self
-            .state
-            .put(&key, guard.clone())
-            .await
-            .map_err(state_error("put", &key))?;
-        self.cache.record_write(&key, guard, version);
+        let guard = encode(&format!("{GUARD}{id}"));
+        self.keys.put(snapshot_key(record.name()), guard).await?;
         self.ids.insert(record.name().to_owned(), id);
-        self.save(record).await
+        self.save(record, options).await
     }
 
     /// Caches a commit entry that a worker wrote.
     pub(super) fn cache_commit_entry(&self, name: &str, current: &CommitEntry, version: u64) {
-        self.cache
+        self.keys
+            .cache()
             .record_write(&snapshot_key(self.id(name)), encode(current), version);
     }
 
     /// Stores a job durably.
-    pub(super) async fn save(&mut self, record: &Record) -> Result<(), StoreError> {
-        let id = self.ids.get(record.name()).cloned();
-        let (key, value) = (format!("{JOB}{}", record.name()), encode(&StoredJob { record, id }));
-        let expected = self.written.get(&key).copied().unwrap_or_default();
-        let outcome = self.state.compare_and_set(&key, expected, value.clone()).await;
-        let Outcome::Done { version } = outcome.map_err(state_error("set", &key))?.settle(&value) else {
-            return Err(StoreError::Overtaken);
+    pub(super) async fn save(&self, record: &Record, options: &WorkerOptions) -> Result<(), StoreError> {
+        let stored = StoredJob {
+            record,
+            id: self.ids.get(record.name()).cloned(),
+            worker_options: options.clone(),
         };
-        self.cache.record_write(&key, value, version);
-        // A new active scheduler claims only existing keys, so it may have missed this new one.
-        if expected == 0
-            && let Err(error) = self.fence.check().await
-        {
-            let _ = self.state.compare_and_delete(&key, version).await;
-            return Err(error.into());
-        }
-        self.written.insert(key, version);
-        Ok(())
+        Ok(self
+            .keys
+            .put(format!("{JOB}{}", record.name()), encode(&stored))
+            .await?)
     }
 
     /// Deletes an ended job and its workers' keys.
     pub(super) async fn forget(&mut self, name: &str) -> Result<(), StoreError> {
-        let key = format!("{JOB}{name}");
-        let expected = self.written.get(&key).copied().unwrap_or_default();
-        match self.state.compare_and_delete(&key, expected).await {
-            Ok(Outcome::Conflict { present: Some(_) } | Outcome::Unknown { present: Some(_) }) => {
-                return Err(StoreError::Overtaken);
-            }
-            deleted => drop(deleted.map_err(state_error("delete", &key))?),
+        self.keys.delete(format!("{JOB}{name}")).await?;
+        let id = self.id(name);
+        for key in [snapshot_key(id), worker_error_key(id), snapshot_key(name)] {
+            self.keys.delete(key).await?;
         }
-        self.written.remove(&key);
-        self.cache.record_delete(&key, expected);
-        let id = self.ids.remove(name).unwrap_or_else(|| name.to_owned());
-        for key in [snapshot_key(&id), worker_error_key(&id), snapshot_key(name)] {
-            self.state.delete(&key).await.map_err(state_error("delete", &key))?;
-            self.cache.record_delete(&key, expected);
-        }
+        self.ids.remove(name);
         Ok(())
     }
 
     /// Deletes the id of a removed framework.
     pub(super) async fn forget_framework(&self) -> Result<(), StoreError> {
-        let deleted = self.state.delete(FRAMEWORK_ID).await;
-        deleted.map_err(state_error("delete", FRAMEWORK_ID))?;
-        self.cache.forget(FRAMEWORK_ID);
+        self.keys.delete(FRAMEWORK_ID).await?;
+        self.keys.cache().forget(FRAMEWORK_ID);
         Ok(())
     }
 
@@ -266,13 +231,12 @@ impl Store {
             let Some(updated) = next(&current) else {
                 return Ok(Err(current));
             };
-            let value = encode(&updated);
-            let outcome = self.state.compare_and_set(&key, version, value.clone()).await;
-            match outcome.map_err(state_error("set", &key))?.settle(&value) {
-                Outcome::Done { version } => {
-                    self.cache.record_write(&key, value, version);
-                    return Ok(Ok((updated, version)));
-                }
+            match self
+                .keys
+                .compare_and_set_shared(&key, version, encode(&updated))
+                .await?
+            {
+                Outcome::Done { version } => return Ok(Ok((updated, version))),
                 Outcome::Conflict { present } | Outcome::Unknown { present } => {
                     (current, version) = match present {
                         // The masters were restored from a backup, so this scheduler's entry is the newer one.
@@ -286,19 +250,17 @@ impl Store {
     }
 }
 
-/// Rewrites the entries that the masters lost by being restored from a backup. Returns true if they were restored.
-async fn repair(state: &State, cache: &WriteCache) -> Result<bool, StoreError> {
+/// Returns true if a value that the masters have restored from a backup must be overwritten.
+fn is_stale(key: &str, stored: &[u8], cached: &[u8]) -> bool {
     let progress = |value: &[u8]| {
         let current: Option<CommitEntry> = serde_json::from_slice(value).ok();
         current.map(|current| (current.attempt, current.epoch, current.ended.is_some()))
     };
-    let is_stale = |key: &str, stored: &[u8], cached: &[u8]| match key.starts_with(SNAPSHOT_PREFIX) {
+    match key.starts_with(SNAPSHOT_PREFIX) {
         // Workers may have committed newer snapshots since the restore.
         true => progress(stored) < progress(cached),
         false => stored != cached,
-    };
-    let repaired = cache.repair(state, &[FRAMEWORK_ID, JOB], is_stale).await;
-    Ok(repaired.map_err(state_error("restore", JOB))?.is_some())
+    }
 }
 
 /// The id in an entry, if the entry is a guard.
@@ -338,7 +300,7 @@ mod tests {
         let state = State::of(master.masters(), "streaming/x");
         let opened = Store::open(state, lease.fence(), cache.clone());
         let (store, recovered) = opened.await.unwrap();
-        let names = recovered.jobs.iter().map(|record| record.name().to_owned());
+        let names = recovered.jobs.iter().map(|(record, _)| record.name().to_owned());
         (store, names.collect())
     }
 
@@ -350,20 +312,70 @@ mod tests {
     async fn an_id_is_never_reused_and_survives_an_older_scheduler() {
         let master = FakeMaster::start().await;
         let (mut store, _) = open(&master, &WriteCache::default()).await;
-        store.create(&record("clicks")).await.unwrap();
+        store
+            .create(&record("clicks"), &WorkerOptions::default())
+            .await
+            .unwrap();
         let removed = store.id("clicks").to_owned();
         store.forget("clicks").await.unwrap();
-        store.create(&record("clicks")).await.unwrap();
+        store
+            .create(&record("clicks"), &WorkerOptions::default())
+            .await
+            .unwrap();
         let id = store.id("clicks").to_owned();
         assert!(id != removed && id != "clicks" && job_id::name(&id) == "clicks", "{id}");
         assert_eq!(open(&master, &WriteCache::default()).await.0.id("clicks"), id);
 
         // An older scheduler reads the record, finds no snapshot entry that it can use, and writes the record without the id.
-        let entry = async |key| store.state.get(key).await.unwrap().unwrap();
+        let entry = async |key| store.state().get(key).await.unwrap().unwrap();
         let record: Record = parse(&entry("job/clicks").await).unwrap();
         assert!(parse::<CommitEntry>(&entry("snapshot/clicks").await).is_err());
-        store.state.put("job/clicks", encode(&record)).await.unwrap();
+        store.state().put("job/clicks", encode(&record)).await.unwrap();
         assert_eq!(open(&master, &WriteCache::default()).await.0.id("clicks"), id);
+    }
+
+    #[tokio::test]
+    async fn a_replaced_scheduler_never_writes() {
+        let (master, options) = (FakeMaster::start().await, WorkerOptions::default());
+        let mut changed = record("clicks");
+        changed.restarts = 1;
+        for write in 0..5 {
+            let (mut old, _) = open(&master, &WriteCache::default()).await;
+            old.create(&record("clicks"), &options).await.unwrap();
+            let (new, _) = open(&master, &WriteCache::default()).await;
+            let contents = async || {
+                let entries = new.state().list("").await.unwrap().into_iter();
+                let entries = entries.filter(|entry| entry.key != leadership::LEADER);
+                entries.map(|entry| (entry.key, entry.version)).collect::<Vec<_>>()
+            };
+            let before = contents().await;
+            let result = match write {
+                // The retry of a write whose response was lost. It finds its own value, under the successor's claim.
+                0 => old.save(&record("clicks"), &options).await,
+                1 => old.create(&record("other"), &options).await,
+                2 => old.forget("clicks").await,
+                3 => old.save_framework_id("old").await.map(drop),
+                _ => {
+                    let fenced = old.fence_older_attempts("clicks", None, |entry| Some(entry.clone()));
+                    fenced.await.map(drop)
+                }
+            };
+            assert!(matches!(result, Err(StoreError::Overtaken)), "{write}: {result:?}");
+            assert!(old.save(&changed, &options).await.is_err());
+            assert_eq!(contents().await, before);
+            new.save(&changed, &options).await.unwrap();
+        }
+    }
+
+    #[test]
+    fn stored_worker_options_open_whole_and_older_schedulers_ignore_them() {
+        let text = include_str!("../../tests/fixtures/job-with-worker-options.json");
+        let stored: StoredJob<Record> = serde_json::from_str(text).unwrap();
+        let resources = stored.worker_options.resources(stored.record.spec());
+        assert_eq!(resources.to_text(0), "cpus:0.5;mem:2048;disk:1024;gpus:1;licenses:2");
+        let value: serde_json::Value = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::json!(stored), value);
+        assert_eq!(serde_json::from_str::<Record>(text).unwrap(), stored.record);
     }
 
     #[tokio::test]
@@ -371,11 +383,11 @@ mod tests {
         let cache = WriteCache::default();
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         // The backup has one job, which was removed since.
-        let (mut store, _) = open(&backup, &WriteCache::default()).await;
-        store.save(&record("old")).await.unwrap();
+        let (store, _) = open(&backup, &WriteCache::default()).await;
+        store.save(&record("old"), &WorkerOptions::default()).await.unwrap();
         let (mut store, _) = open(&master, &cache).await;
         for name in ["old", "new", "newer"] {
-            store.save(&record(name)).await.unwrap();
+            store.save(&record(name), &WorkerOptions::default()).await.unwrap();
         }
         let next = |epoch| CommitEntry {
             attempt: 3,
@@ -390,13 +402,13 @@ mod tests {
         store.cache_commit_entry("new", &next(70), 1_000);
         store.forget("old").await.unwrap();
 
-        let (mut store, jobs) = open(&backup, &cache).await;
+        let (store, jobs) = open(&backup, &cache).await;
         assert_eq!(jobs, ["new", "newer"]);
         let begun = store
             .fence_older_attempts("new", None, |current| Some(current.clone()))
             .await;
         assert_eq!(begun.unwrap().unwrap().0, next(70));
-        store.save(&record("new")).await.unwrap();
+        store.save(&record("new"), &WorkerOptions::default()).await.unwrap();
 
         // Another scheduler was active meanwhile and removed a job, which must stay removed.
         let (mut other, _) = open(&backup, &WriteCache::default()).await;

@@ -95,7 +95,7 @@ impl Streaming {
                 agent_id,
                 "agent has not carried out a kill request; temporarily placing jobs on other agents"
             );
-            self.silent_agents.exclude(now, agent_id);
+            self.avoidance.record_unresponsive(now, agent_id);
         }
     }
 }

@@ -84,6 +84,7 @@ fn sample(at_s: u64, job: &JobStatus) -> Sample {
     Sample {
         at_s,
         restarts: job.restarts,
+        is_down: matches!(job.phase, JobPhase::Waiting | JobPhase::Starting),
         lag_ms: lag_ms(report),
         read: report.map(|report| WorkerSummary::of(&report.vertices, 0).rows_read_per_s),
         snapshot: report.and_then(|report| report.snapshot),
@@ -240,11 +241,14 @@ fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
             let waits_for = job.waits_for.as_deref().unwrap_or("its restart backoff");
             let reason = job.shortfall.as_ref().or(job.last_failure.as_ref());
             let text = format!("{name} is not running: it is waiting for {waits_for}.");
-            // The masters match on the text `waits` when they list problems, so it must not change.
-            with_finding(
-                summary(Condition::Troubled, "waits", text),
-                "job-behind",
-                reason.cloned(),
+            not_running(text, reason)
+        }
+        (None, JobPhase::Starting) if history.has_not_recovered() => {
+            let problem = job.report.as_ref().and_then(|report| report.troubles.first());
+            let reason = problem.map(|problem| &problem.text).or(job.last_failure.as_ref());
+            not_running(
+                format!("{name} is not running: it has not recovered from a failure."),
+                reason,
             )
         }
         (None, JobPhase::Starting) => match job.report.as_ref().and_then(|report| report.troubles.first()) {
@@ -267,6 +271,16 @@ fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
         ),
         (None, JobPhase::Running | JobPhase::Ended) => summarize_running(job, history),
     }
+}
+
+/// The masters report a job whose state has been `waits` for 10 s. So the text must not change, and a job that keeps
+/// failing must keep this state across its attempts.
+fn not_running(text: String, reason: Option<&String>) -> Subject {
+    with_finding(
+        summary(Condition::Troubled, "waits", text),
+        "job-behind",
+        reason.cloned(),
+    )
 }
 
 /// Summarizes a running job by its most serious problem.
@@ -335,4 +349,32 @@ fn bottleneck(report: &Status) -> Option<String> {
              add workers."
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scheduler::JobSpec;
+    use crate::scheduler::job::Job;
+    use crate::scheduler::record::Record;
+
+    #[test]
+    fn a_job_that_keeps_failing_to_start_keeps_one_state_until_it_runs() {
+        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0, None);
+        let mut history = JobHistory::new(Instant::now());
+        for (phase, restarts, state) in [
+            (JobPhase::Starting, 0, "starting"),
+            (JobPhase::Waiting, 1, "waits"),
+            (JobPhase::Starting, 1, "waits"),
+            (JobPhase::Starting, 2, "waits"),
+            (JobPhase::Running, 2, "running"),
+            (JobPhase::Starting, 2, "starting"),
+            (JobPhase::Starting, 3, "waits"),
+        ] {
+            (job.phase, job.restarts) = (phase, restarts);
+            history.record(Instant::now(), &sample(0, &job));
+            let summary = summarize(&job, &history);
+            assert_eq!((summary.state(), summary.finding.is_some()), (state, state == "waits"));
+        }
+    }
 }

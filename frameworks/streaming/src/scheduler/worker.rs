@@ -8,19 +8,20 @@ use proffer_http::client::{Answer, ClientError, Request};
 use proffer_sdk::offers::{Placement, TaskShape};
 use proffer_sdk::proto::secrets;
 use proffer_sdk::proto::v1::{
-    CommandInfo, Environment, Resource, TaskId, TaskInfo, Volume, command_info, container_info, environment, resource,
-    value, volume,
+    CommandInfo, Environment, Resource, TaskId, TaskInfo, Volume, command_info, environment, resource, value,
 };
 use proffer_sdk::task::kill_policy;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Context, Task};
 use proffer_stream_engine::state::location::StoreLocation;
 use proffer_task_spec::env::secret_of;
 use proffer_task_spec::task_info;
+use proffer_task_spec::volumes::VolumeSpec;
 use serde::de::DeserializeOwned;
 
 use super::Config;
 use super::record::Worker;
 use super::spec::JobSpec;
+use super::worker_options::{WorkerOptions, same_path};
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
 use crate::report::{Status, Stop, StopRequest};
 use crate::worker_summary::DetailedStatus;
@@ -43,23 +44,21 @@ pub(super) fn command(program: &Path) -> Vec<String> {
 }
 
 /// The resources of one worker.
-pub(super) fn shape(spec: &JobSpec, role: &str) -> TaskShape {
-    let role = spec.role_or(role);
-    TaskShape::default()
-        .cpus(spec.cpus)
-        .mem(spec.mem)
-        .any_ports(1)
-        .role(role)
+pub(super) fn shape(spec: &JobSpec, options: &WorkerOptions, role: &str) -> TaskShape {
+    let shape = TaskShape::default().any_ports(1).role(spec.role_or(role));
+    let resources = options.resources(spec);
+    let scalars = resources.scalars();
+    scalars.fold(shape, |shape, (name, amount)| shape.scalar(name, amount))
 }
 
 /// Builds the task of a worker.
 pub(super) fn task(
     spec: &JobSpec,
+    options: &WorkerOptions,
     config: &Config,
     assignment: &Assignment,
     task_id: &str,
-    place: &Placement,
-) -> TaskInfo {
+) -> Task {
     // If this is empty, the task runs the image's default command.
     let argv = match spec.sql.is_some() {
         true => &config.worker,
@@ -99,42 +98,31 @@ pub(super) fn task(
         task_id: task_id.into(),
         command: Some(command),
         kill_policy: Some(kill_policy(KILL_GRACE)),
+        container: task_info::container_with(None, volumes(spec, options, &assignment.store)).map(Box::new),
+        limits: options.resources(spec).task_limits(),
         ..TaskInfo::default()
     };
     let mut task = Task::from(info);
     if let Some(image) = &spec.image {
         task = task.image(image);
     }
-    let mut info = task
-        .port("data")
+    task.port("data")
         .label("streaming.job", &spec.name)
         .label("streaming.attempt", assignment.attempt.to_string())
-        .at(place);
-    let volumes = volumes(spec, &assignment.store);
-    if !volumes.is_empty() {
-        let container = info.container.get_or_insert_default();
-        container.r#type = container_info::Type::Mesos.into();
-        container.volumes = volumes;
-    }
-    info
 }
 
-/// The host directories to mount at the same paths.
-fn volumes(spec: &JobSpec, store: &str) -> Vec<Volume> {
-    let mut paths = spec.volumes.clone();
+/// The job's volumes, and the snapshot directory if an image would hide it.
+fn volumes(spec: &JobSpec, options: &WorkerOptions, store: &str) -> Vec<Volume> {
+    let mut volumes = options.all_volumes(spec);
     if spec.image.is_some()
         && let Ok(StoreLocation::Directory(store)) = store.parse()
-        && !paths.iter().any(|path| store.starts_with(path))
     {
-        paths.push(store.display().to_string());
+        let has_store = |volume: &VolumeSpec| store.starts_with(&volume.path) && *volume == same_path(&volume.path);
+        if !volumes.iter().any(has_store) {
+            volumes.push(same_path(&store.display().to_string()));
+        }
     }
-    let volume = |path: String| Volume {
-        container_path: path.clone(),
-        host_path: Some(path),
-        mode: volume::Mode::Rw.into(),
-        ..Volume::default()
-    };
-    paths.into_iter().map(volume).collect()
+    task_info::mounts(&volumes, &[], str::to_owned)
 }
 
 /// Adds the workers' credential, unless the job sets that variable itself.
@@ -166,7 +154,7 @@ pub(super) fn kill_now<M>(context: &mut Context<M>, task_id: &TaskId) {
 }
 
 /// Reconstructs the placement of a worker that a previous scheduler launched.
-pub(super) fn place(spec: &JobSpec, role: &str, worker: &Worker) -> Placement {
+pub(super) fn place(spec: &JobSpec, options: &WorkerOptions, role: &str, worker: &Worker) -> Placement {
     let role = spec.role_or(role).to_owned();
     let resource_of = |name: &str, kind: value::Type| Resource {
         name: name.to_owned(),
@@ -187,11 +175,13 @@ pub(super) fn place(spec: &JobSpec, role: &str, worker: &Worker) -> Placement {
         }),
         ..resource_of("ports", value::Type::Ranges)
     };
+    let resources = options.resources(spec);
+    let scalars = resources.scalars().map(|(name, amount)| scalar(name, amount));
     Placement {
         offer_ids: Vec::new(),
         agent_id: worker.agent_id.as_str().into(),
         hostname: worker.host.clone(),
-        resources: vec![scalar("cpus", spec.cpus), scalar("mem", spec.mem), ports],
+        resources: scalars.chain([ports]).collect(),
         ports: vec![worker.port],
     }
 }
@@ -294,6 +284,7 @@ fn rejection_error(response: &Answer) -> AskError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scheduler::JobDefinition;
 
     #[test]
     fn the_standalone_worker_needs_no_subcommand() {
@@ -305,8 +296,8 @@ mod tests {
     #[test]
     fn workers_in_an_image_can_access_the_snapshot_store() {
         let paths = |text: &str, store: &str| {
-            let spec = JobSpec::from_yaml(&format!("{{name: a, sql: x, {text}}}")).unwrap();
-            let volumes = volumes(&spec, store);
+            let job = JobDefinition::from_yaml(&format!("{{name: a, sql: x, {text}}}")).unwrap();
+            let volumes = volumes(&job.spec, &job.options, store);
             volumes
                 .into_iter()
                 .map(|volume| volume.container_path)
@@ -318,6 +309,8 @@ mod tests {
             ["/data", "/srv/store"]
         );
         assert_eq!(paths("image: a, volumes: [/srv]", "/srv/store"), ["/srv"]);
+        let read_only = "image: a, volumes: [{host: /srv, path: /srv}]";
+        assert_eq!(paths(read_only, "/srv/store"), ["/srv", "/srv/store"]);
         assert!(paths("image: a", "s3://bucket/x").is_empty());
     }
 }

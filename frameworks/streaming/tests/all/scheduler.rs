@@ -1,6 +1,8 @@
 //! The scheduler against a scripted master, without real workers. The test responds for worker 0 and writes its commit
 //! entries.
 
+mod demand;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -114,7 +116,17 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Cluster {
-        let mut master = FakeMaster::start().await;
+        Self::start_on(FakeMaster::start().await).await
+    }
+
+    /// Starts with a master that knows no gang requests.
+    async fn with_older_master() -> Cluster {
+        let master = FakeMaster::start().await;
+        master.set_version("0.1.2");
+        Self::start_on(master).await
+    }
+
+    async fn start_on(mut master: FakeMaster) -> Cluster {
         let worker = Worker::default();
         let port = worker.start().await;
         let handle = scheduler::run(Config::new(master.masters())).await.unwrap();
@@ -272,7 +284,7 @@ const CLICKS: &str = "{name: clicks, program: [./clicks, --fast], workers: 2}";
 
 #[tokio::test]
 async fn a_job_is_launched_whole_and_its_workers_know_each_other() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::with_older_master().await;
     cluster
         .change(Change::Run(Box::new(JobSpec::from_yaml(CLICKS).unwrap())))
         .await
@@ -387,16 +399,11 @@ async fn an_unconfirmed_launch_moves_to_another_agent() {
 }
 
 #[tokio::test]
-async fn a_pending_job_reports_its_obstacles() {
-    let mut cluster = Cluster::start().await;
-    let spec = "{name: clicks, program: [./clicks], workers: 3, cpus: 6}";
-    let spec = Box::new(JobSpec::from_yaml(spec).unwrap());
+async fn insufficient_offers_of_an_older_master_are_declined_with_a_short_filter() {
+    let mut cluster = Cluster::with_older_master().await;
+    let spec = Box::new(JobSpec::from_yaml(CLICKS).unwrap());
     cluster.change(Change::Run(spec)).await.unwrap();
-    cluster.offer(8).await;
-    let job = cluster.wait("a reason", |job| job.shortfall.is_some()).await;
-    let expected = "3 workers: 1 agent, 1 has less than 6 cpus free (largest 4)";
-    assert_eq!(job.shortfall.as_deref(), Some(expected));
-    // It declines the offer with a short filter.
+    cluster.offer(1).await;
     let filters = cluster.master.decline().await.filters.unwrap();
     assert_eq!(filters.refuse_seconds, Some(0.4));
 }
@@ -600,7 +607,16 @@ async fn a_job_that_keeps_failing_is_given_up() {
         assert_eq!(assignment(&tasks[0]).attempt, attempt);
         cluster.update(&tasks[0], TaskState::TaskFailed, "exited with code 71");
         if attempt < 3 {
-            tasks = cluster.launched().await;
+            // The only agent is the last resort.
+            cluster.master.call(call::Type::Revive).await;
+            let offer = testing::offer(
+                &format!("again-{attempt}"),
+                HOST,
+                0.5,
+                256.0,
+                cluster.port..=cluster.port,
+            );
+            tasks = cluster.launched_on(offer).await;
         }
     }
     let job = cluster.wait("the end", |job| job.outcome.is_some()).await;

@@ -7,10 +7,11 @@ use proffer_sdk::offers::Placement;
 use super::{Active, Effect, Failures, Job, PlacementNeed, Stage, Stopping};
 use crate::report::Stop;
 use crate::scheduler::record::{DesiredState, Millis, Outcome, Record};
+use crate::scheduler::worker_options::WorkerOptions;
 
 /// The timeout for placing all workers of a job. After it, the job may start with fewer workers.
 const FULL_PLACEMENT_TIMEOUT_MS: Millis = 300;
-/// The time that a job waits for other agents before it accepts a recently unresponsive one.
+/// The time that a job waits for other agents before it accepts one that it avoids.
 const SUSPECT_AGENT_DELAY_MS: Millis = 1_000;
 /// How long an update or rescale waits for new placements before the running attempt is stopped anyway.
 const CHANGE_TIMEOUT_MS: Millis = 3_000;
@@ -20,14 +21,11 @@ impl Job {
     pub fn changed(&mut self, now: Millis, record: Record, effects: &mut Vec<Effect>) {
         // `begin` is a user's request to start from a savepoint or without state.
         let has_new_start_point = record.begin.is_some() && record.begin != self.record.begin;
-        // A worker's shape is its CPUs, memory and role.
-        let shape_changed = !self.record.spec().same_shape(record.spec());
-        self.record = record;
-        match &mut self.stage {
-            Stage::Active(active) => active.shape_changed |= shape_changed,
-            Stage::Waiting(waiting) if shape_changed => waiting.placements = None,
-            Stage::Waiting(_) | Stage::Ended => {}
+        // A worker's shape is its resources, constraints and role.
+        if !self.record.spec().same_shape(record.spec()) {
+            self.discard_placements();
         }
+        self.record = record;
         match &mut self.stage {
             Stage::Ended if self.record.outcome.is_none() => {
                 self.failures = Failures::default();
@@ -52,6 +50,35 @@ impl Job {
             Stage::Active(_) | Stage::Ended => {}
         }
         self.reconcile(now, effects);
+    }
+
+    /// Applies the options of a changed record. [`Self::changed`] must follow.
+    pub(crate) fn set_options(&mut self, options: WorkerOptions) {
+        if !self.options.same_shape(&options) {
+            self.discard_placements();
+        }
+        self.options = options;
+    }
+
+    /// Makes the next attempt use new placements only.
+    fn discard_placements(&mut self) {
+        match &mut self.stage {
+            Stage::Active(active) => {
+                active.shape_changed = true;
+                active.stopping.iter_mut().for_each(|stopping| stopping.next = None);
+            }
+            Stage::Waiting(waiting) => waiting.placements = None,
+            Stage::Ended => {}
+        }
+    }
+
+    /// The time since which the job has needed placements.
+    pub(crate) fn waiting_since(&self) -> Option<Millis> {
+        match &self.stage {
+            Stage::Waiting(waiting) => Some(waiting.since.max(waiting.not_before)),
+            Stage::Active(active) => active.outdated_since,
+            Stage::Ended => None,
+        }
     }
 
     /// Cancels the job immediately.
@@ -98,12 +125,10 @@ impl Job {
         }
     }
 
-    /// Returns true if the job has waited long enough to accept recently unresponsive agents.
+    /// Returns true if the job has waited long enough to accept agents that it avoids.
     pub fn accepts_excluded_agents(&self, now: Millis) -> bool {
-        match &self.stage {
-            Stage::Waiting(waiting) => now.saturating_sub(waiting.since) >= SUSPECT_AGENT_DELAY_MS,
-            Stage::Active(_) | Stage::Ended => false,
-        }
+        let since = self.waiting_since();
+        since.is_some_and(|since| now.saturating_sub(since) >= SUSPECT_AGENT_DELAY_MS)
     }
 
     /// Stops a running job with a savepoint, to continue on `placements`.
@@ -125,13 +150,13 @@ impl Job {
         has_old_program || active.placements.len() != self.record.workers || self.is_on_draining_agent(active)
     }
 
-    fn runs_current_program(&self) -> bool {
+    pub(super) fn runs_current_program(&self) -> bool {
         let attempt = self.record.attempt.as_ref();
         attempt.is_some_and(|attempt| attempt.program_version == self.record.versions.program_version)
     }
 
     /// Returns true if a worker is on a draining agent.
-    fn is_on_draining_agent(&self, active: &Active) -> bool {
+    pub(super) fn is_on_draining_agent(&self, active: &Active) -> bool {
         let mut agents = active.placements.iter().map(|placement| &placement.agent_id.value);
         agents.any(|agent| self.draining.contains(agent))
     }
@@ -158,10 +183,12 @@ impl Job {
         let since = outdated.then(|| active.outdated_since.unwrap_or(now));
         let kept = self.reusable_placements(active);
         let needs_placements = kept.len() < self.record.workers;
-        // A scale-up can wait for resources indefinitely. A new program or a drain cannot.
+        // A scale-up can wait for resources indefinitely. A new program or a drain cannot, unless a restart would only
+        // return to the draining agent.
         let is_only_scale_up = active.placements.len() < self.record.workers && kept.len() == active.placements.len();
-        let is_only_scale_up = is_only_scale_up && self.runs_current_program();
-        let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !is_only_scale_up;
+        let has_no_alternative = active.is_last_resort && active.placements.len() <= self.record.workers;
+        let can_wait = (is_only_scale_up || has_no_alternative) && self.runs_current_program();
+        let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !can_wait;
         if let Stage::Active(active) = &mut self.stage {
             active.outdated_since = since;
         }

@@ -56,7 +56,9 @@ impl Job {
         self.commit_entry = commit_entry;
         self.temporary_savepoint = None;
         self.status = None;
-        self.stage = Stage::Active(Box::new(Active::new(placements, now)));
+        let mut active = Active::new(placements, now);
+        active.is_last_resort = self.is_on_draining_agent(&active);
+        self.stage = Stage::Active(Box::new(active));
     }
 
     /// Records that the master rejected the launch. Task updates then report the dropped tasks.

@@ -224,6 +224,39 @@ fn an_external_failure_restarts_at_once_on_the_same_agents() {
 }
 
 #[test]
+fn a_job_is_placed_again_if_it_cannot_start_or_fails_twice() {
+    check(
+        "workers: 1, restart: {backoff_ms: 1, backoff_max_ms: 1}",
+        "0 places 0          => launch(a0)
+         10 failed 0 71
+         20 places 1         => launch(a1)
+         30 runs
+         20000 failed 0 71   => launch(a1)
+         20010 runs
+         20020 failed 0 71
+         20030 tick
+         20040 places 2      => launch(a2)",
+    );
+}
+
+#[test]
+fn a_job_that_had_to_return_to_a_draining_agent_runs_until_it_can_move() {
+    check(
+        "workers: 1",
+        "0 places 0          => launch(a0)
+         10 runs
+         20 leaves a0
+         3050 runs           => stop(Savepoint)
+         3070 stopped        => kill(t0.1)
+         5000 places 0       => launch(a0)
+         5010 runs
+         60000 runs
+         60010 places 1      => stop(Savepoint)
+         60020 stopped       => kill(t0.2) launch(a1)",
+    );
+}
+
+#[test]
 fn new_workers_are_placed_before_the_job_stops() {
     check(
         "workers: 2",

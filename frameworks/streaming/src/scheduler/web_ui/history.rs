@@ -24,6 +24,8 @@ pub(super) struct Sample {
     /// Unix time.
     pub(super) at_s: u64,
     pub(super) restarts: u64,
+    /// True while the job is waiting or starting.
+    pub(super) is_down: bool,
     /// The watermark lag.
     pub(super) lag_ms: i64,
     /// Input rows per second; `None` while the job is not running.
@@ -48,6 +50,8 @@ pub(super) struct JobHistory {
     lag_is_growing: bool,
     /// The time and value of each change in the restart count.
     restarts: VecDeque<(Instant, u64)>,
+    /// The restart count before the current downtime.
+    restarts_before_downtime: u64,
     last_point_at: Option<Instant>,
     history: ChartPoints,
     snapshots: VecDeque<CommittedSnapshot>,
@@ -69,6 +73,7 @@ impl JobHistory {
             trend_start: (now, i64::MAX),
             lag_is_growing: false,
             restarts: VecDeque::new(),
+            restarts_before_downtime: u64::MAX,
             last_point_at: None,
             history: ChartPoints::default(),
             snapshots: VecDeque::new(),
@@ -88,6 +93,9 @@ impl JobHistory {
         }
         while self.restarts.len() > 1 && now - self.restarts[1].0 >= RESTART_WINDOW {
             self.restarts.pop_front();
+        }
+        if !job.is_down || job.restarts < self.restarts_before_downtime {
+            self.restarts_before_downtime = job.restarts;
         }
         if let Some(snapshot) = job.snapshot
             && self
@@ -112,6 +120,12 @@ impl JobHistory {
 
     pub(super) fn lag_is_growing(&self) -> bool {
         self.lag_is_growing
+    }
+
+    /// Returns true if an attempt has failed, and the job has not run since.
+    pub(super) fn has_not_recovered(&self) -> bool {
+        let latest = self.restarts.back();
+        latest.is_some_and(|(_, restarts)| *restarts > self.restarts_before_downtime)
     }
 
     /// The number of recent restarts.

@@ -1,0 +1,215 @@
+//! The demand that jobs declare, and the task fields of their workers.
+
+use proffer_sdk::RequestOptions;
+use proffer_sdk::proto::demand::is_long_running;
+use proffer_sdk::proto::resources::Resources;
+use proffer_sdk::proto::v1::master::response::{GetAgents, get_agents::Agent};
+use proffer_sdk::proto::v1::{AgentInfo, Request, master};
+use serde_json::{Value, json};
+
+use super::*;
+
+impl Cluster {
+    /// Waits for a REQUEST for which `is_wanted` returns true.
+    async fn requests(&mut self, is_wanted: impl Fn(&[Request]) -> bool) -> Vec<Request> {
+        loop {
+            let requests = self.master.call(call::Type::Request).await.request.unwrap().requests;
+            if is_wanted(&requests) {
+                return requests;
+            }
+        }
+    }
+
+    /// Waits for the request of one gang that avoids these agents, and returns its id.
+    async fn gang_request(&mut self, count: u32, avoided: &[&str]) -> String {
+        let is_wanted = |requests: &[Request]| {
+            let [request] = requests else { return false };
+            let options = RequestOptions::read(request).unwrap();
+            let avoid = options.avoid.iter().map(|agent| agent.value.as_str());
+            options.gang && request.count() == count && avoid.eq(avoided.iter().copied())
+        };
+        let requests = self.requests(is_wanted).await;
+        RequestOptions::read(&requests[0]).unwrap().id.unwrap()
+    }
+
+    /// An offer of an agent for one worker of a request.
+    fn dedicated(&mut self, agent: &str, request: &str) -> Offer {
+        self.offers += 1;
+        let offer = testing::offer(&format!("o{}", self.offers), agent, 0.5, 256.0, self.port..=self.port);
+        testing::dedicated(offer, request)
+    }
+
+    async fn http(&self, method: &str, body: Option<&Value>) -> Value {
+        let address = self.handle.as_ref().unwrap().control().to_string();
+        let mut request = proffer_http::client::Request::new(method, &address, "/v1/jobs/clicks");
+        if let Some(body) = body {
+            request = request.json(body);
+        }
+        let answer = request.send().await.unwrap();
+        assert!(answer.status.is_success(), "{answer:?}");
+        answer.json().unwrap()
+    }
+}
+
+fn run(spec: &str) -> Change {
+    Change::Run(Box::new(JobSpec::from_yaml(spec).unwrap()))
+}
+
+#[tokio::test]
+async fn a_job_is_one_gang_request_and_accepts_its_dedicated_offers() {
+    let mut cluster = Cluster::start().await;
+    cluster.change(run(CLICKS)).await.unwrap();
+    let id = cluster.gang_request(2, &[]).await;
+    let offers = vec![cluster.dedicated(HOST, &id), cluster.dedicated("127.0.0.2", &id)];
+    let stale = cluster.dedicated("127.0.0.3", "removed.1");
+    cluster.master.offers([vec![stale.clone()], offers.clone()].concat());
+    let accept = cluster.master.accept().await;
+    assert!(accept.offer_ids.iter().eq(offers.iter().map(|offer| &offer.id)));
+    let members = accept.gang.unwrap().members;
+    assert!(members.len() == 2 && members.iter().all(|task| is_long_running(task.labels.as_ref())));
+    assert_eq!(cluster.master.decline().await.offer_ids, [stale.id]);
+    cluster.requests(<[Request]>::is_empty).await;
+}
+
+#[tokio::test]
+async fn a_job_that_fails_to_start_asks_for_another_agent() {
+    let mut cluster = Cluster::start().await;
+    let first = cluster.run("{name: clicks, program: [./clicks]}", 1).await;
+    cluster.requests(<[Request]>::is_empty).await;
+    cluster.update(&first[0], TaskState::TaskFailed, "exited with code 71");
+    let id = cluster.gang_request(1, &[HOST]).await;
+    let offer = cluster.dedicated("127.0.0.2", &id);
+    cluster.master.offers(vec![offer]);
+    assert_eq!(cluster.launched().await[0].agent_id.value, "127.0.0.2");
+}
+
+#[tokio::test]
+async fn an_agent_that_the_master_cannot_rule_out_is_declined_and_avoided() {
+    let mut cluster = Cluster::start().await;
+    let spec = json!({"name": "clicks", "program": ["./clicks"], "constraints": [["@agent", "UNLIKE", HOST]]});
+    cluster.http("PUT", Some(&spec)).await;
+    let id = cluster.gang_request(1, &[]).await;
+    let offer = cluster.dedicated(HOST, &id);
+    cluster.master.offers(vec![offer.clone()]);
+    assert_eq!(cluster.master.decline().await.offer_ids, [offer.id]);
+    cluster.gang_request(1, &[HOST]).await;
+}
+
+#[tokio::test]
+async fn an_older_master_gets_the_demand_of_one_role_at_a_time() {
+    let mut cluster = Cluster::with_older_master().await;
+    let other = run("{name: other, role: other, program: [./other], workers: 3}");
+    cluster.remote().change("other", other).await.unwrap().unwrap();
+    cluster.change(run(CLICKS)).await.unwrap();
+    for count in [2, 3, 2] {
+        let is_wanted = |requests: &[Request]| {
+            assert!(requests.len() <= 1, "{requests:?}");
+            requests.iter().any(|request| request.count() == count)
+        };
+        cluster.requests(is_wanted).await;
+    }
+}
+
+#[tokio::test]
+async fn task_fields_reach_the_workers_and_outlive_the_scheduler() {
+    let mut cluster = Cluster::start().await;
+    let mut spec = json!({
+        "name": "clicks", "program": ["./clicks"], "mem": "0.25GiB", "disk": "1GiB", "gpus": 1,
+        "limits": {"mem": "1GiB"}, "volumes": ["/srv/a", {"host": "/srv/b", "path": "b"}],
+    });
+    cluster.http("PUT", Some(&spec)).await;
+    let id = cluster.gang_request(1, &[]).await;
+    let mut offer = cluster.dedicated(HOST, &id);
+    for (name, amount) in [("gpus", 1.0), ("disk", 1_024.0)] {
+        let mut resource = proffer_sdk::operations::scalar(name, amount);
+        resource.allocation_info = offer.resources[0].allocation_info.clone();
+        offer.resources.push(resource);
+    }
+    cluster.master.offers(vec![offer]);
+    let check = |task: &TaskInfo, mem_limit: f64| {
+        let resources = Resources::from_wire(&task.resources).unwrap();
+        let amounts = ["mem", "disk", "gpus"].map(|name| resources.scalar(name).as_f64());
+        assert_eq!((amounts, task.limits["mem"].value), ([256.0, 1_024.0, 1.0], mem_limit));
+        let volumes = &task.container.as_ref().unwrap().volumes;
+        assert!(volumes.iter().map(|volume| &volume.container_path).eq(["b", "/srv/a"]));
+    };
+    let first = cluster.launched().await;
+    check(&first[0], 1_024.0);
+    cluster.until_running(&first, 1).await;
+
+    cluster.fail_over().await;
+    cluster.until_running(&first, 1).await;
+    assert_eq!(cluster.http("GET", None).await["worker_options"]["gpus"], 1);
+    cluster.change(Change::Restart(None)).await.unwrap();
+    cluster.wait("it to stop", |job| job.phase == JobPhase::Stopping).await;
+    cluster.write(|current| current.ended = Some(Ended::Savepoint)).await;
+    let second = cluster.launched().await;
+    check(&second[0], 1_024.0);
+    cluster.until_running(&second, 2).await;
+
+    // A new limit restarts the workers in place.
+    spec["limits"]["mem"] = "2GiB".into();
+    cluster.http("PUT", Some(&spec)).await;
+    cluster.wait("it to stop", |job| job.phase == JobPhase::Stopping).await;
+    cluster.write(|current| current.ended = Some(Ended::Savepoint)).await;
+    let third = cluster.launched().await;
+    check(&third[0], 2_048.0);
+    cluster.until_running(&third, 3).await;
+
+    // More GPUs need new placements.
+    spec["gpus"] = 2.into();
+    cluster.http("PUT", Some(&spec)).await;
+    let gpus = |request: &Request| {
+        Resources::from_wire(&request.resources)
+            .unwrap()
+            .scalar("gpus")
+            .as_f64()
+    };
+    cluster
+        .requests(|requests| requests.iter().any(|request| gpus(request) == 2.0))
+        .await;
+}
+
+#[tokio::test]
+async fn a_waiting_job_reports_its_obstacles_without_any_offer() {
+    let cluster = Cluster::start().await;
+    let agent = |name: &str, resources: &str, disk_full: bool| Agent {
+        agent_info: AgentInfo {
+            id: Some(name.into()),
+            hostname: name.to_owned(),
+            ..AgentInfo::default()
+        },
+        active: true,
+        disk_full: Some(disk_full),
+        total_resources: Resources::parse(resources).unwrap().to_wire(),
+        ..Agent::default()
+    };
+    let (small, large) = ("cpus:4;mem:4096;ports:[1-9]", "cpus:64;mem:4096;ports:[1-9]");
+    let agents = vec![
+        agent("a", small, false),
+        agent("b", large, true),
+        agent("c", large, false),
+    ];
+    let answer = master::Response {
+        get_agents: Some(GetAgents {
+            agents,
+            ..GetAgents::default()
+        }),
+        ..master::Response::default()
+    };
+    cluster.master.answer_operator(master::call::Type::GetAgents, answer);
+    let spec = json!({
+        "name": "clicks", "program": ["./clicks"], "workers": 3, "cpus": 6, "constraints": [["hostname", "UNLIKE", "c"]],
+    });
+    cluster.http("PUT", Some(&spec)).await;
+    let job = cluster.wait("a reason", |job| job.shortfall.is_some()).await;
+    let reason = job.shortfall.unwrap();
+    for part in [
+        "3 workers: ",
+        "1 has less than 6 cpus free (largest 4)",
+        "1 has a full disk",
+        "1 does not satisfy [hostname, UNLIKE, c]",
+    ] {
+        assert!(reason.contains(part), "{reason}");
+    }
+}
