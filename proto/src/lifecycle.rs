@@ -16,6 +16,10 @@ pub const STOP_SIGNAL_LABEL: &str = "proffer/stop-signal";
 /// of `GET_AGENTS`.
 pub const ORDERED_DRAIN_LABEL: &str = "proffer/ordered-drain";
 
+/// The task label, with the value `true`, that marks a task with [`ORDERED_DRAIN_LABEL`] as free of state. Its sudden
+/// loss costs availability but no quorum, so `proffer maintenance start` does not refuse to kill it.
+pub const STATELESS_LABEL: &str = "proffer/stateless";
+
 /// The prefix of the task labels that set the permissions of secret volumes. The rest of the key is the volume's
 /// `container_path`, and the value is a mode as [`parse_file_mode`] accepts it.
 pub const FILE_MODE_LABEL_PREFIX: &str = "proffer/file-mode:";

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use proffer_proto::lifecycle::ORDERED_DRAIN_LABEL;
+use proffer_proto::lifecycle::{ORDERED_DRAIN_LABEL, STATELESS_LABEL};
 use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{AgentInfo, MachineId, Task};
@@ -37,8 +37,12 @@ pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Resu
 /// Returns true for an active task with the ordered drain label. A drain leaves it to the scheduler to stop such a
 /// task.
 pub(super) fn needs_ordered_drain(task: &Task) -> bool {
+    is_active(task) && has_flag(task, ORDERED_DRAIN_LABEL)
+}
+
+fn has_flag(task: &Task, key: &str) -> bool {
     let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
-    is_active(task) && labels.any(|label| label.key == ORDERED_DRAIN_LABEL && label.value() == "true")
+    labels.any(|label| label.key == key && label.value() == "true")
 }
 
 fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<String> {
@@ -49,7 +53,7 @@ fn risks(machines: &[MachineId], listed: &GetAgents, tasks: &[Task]) -> Vec<Stri
         let (host, id) = (&agent.agent_info.hostname, agent.agent_info.id.as_ref());
         let members = tasks
             .iter()
-            .filter(|task| Some(&task.agent_id) == id && needs_ordered_drain(task));
+            .filter(|task| Some(&task.agent_id) == id && needs_ordered_drain(task) && !has_flag(task, STATELESS_LABEL));
         if let Some(names) = abbreviated_list(members.map(|task| task.task_id.as_str())) {
             risks.push(format!("{host} runs members that must stop one at a time: {names}"));
         }

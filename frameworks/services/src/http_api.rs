@@ -53,7 +53,6 @@ use crate::catalogue::Catalogue;
 use crate::discovery;
 use crate::metrics;
 use crate::plan::InstanceId;
-use crate::scheduler::MoveAction;
 use crate::spec::ServiceSpec;
 use crate::versions::Change;
 use crate::{ChangeError, InstanceChange, Remote, RequestError};
@@ -290,16 +289,16 @@ async fn commit_move(
     Path((id, index)): InstancePath,
     Query(params): Query<MoveParams>,
 ) -> Response {
-    let result = remote
-        .change_move(&InstanceId::new(&id, index), MoveAction::Commit(params.id))
-        .await;
+    let result = remote.commit_move(&InstanceId::new(&id, index), params.id).await;
     instance_response(&remote, result.map(|()| json!({})))
 }
 
-async fn cancel_move(Authorized(remote): Authorized, Path((id, index)): InstancePath) -> Response {
-    let result = remote
-        .change_move(&InstanceId::new(&id, index), MoveAction::Cancel)
-        .await;
+async fn cancel_move(
+    Authorized(remote): Authorized,
+    Path((id, index)): InstancePath,
+    Query(ReplaceParams { destroy_volumes, .. }): Query<ReplaceParams>,
+) -> Response {
+    let result = remote.cancel_move(&InstanceId::new(&id, index), destroy_volumes).await;
     instance_response(&remote, result.map(|()| json!({})))
 }
 

@@ -5,10 +5,11 @@
 //! Volumes are recognized by their ids, which have the form `SERVICE.INDEX.SET.POSITION`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_proto::v1::{AgentInfo, Resource};
 use proffer_sdk::operations;
 
 use crate::agent_metadata::AgentMetadata;
@@ -56,9 +57,7 @@ impl Inventory {
     pub fn new(response: &GetAgents, other_frameworks: &BTreeSet<String>) -> Self {
         let mut agents = BTreeMap::new();
         let mut volume_sets: BTreeMap<InstanceId, Vec<VolumeSet>> = BTreeMap::new();
-        let registered = response.agents.iter().map(|agent| (agent, state_of(agent)));
-        let unreachable = response.unreachable_agents.iter();
-        for (agent, state) in registered.chain(unreachable.map(|agent| (agent, AgentState::Disconnected))) {
+        for (agent, state) in known_agents(response) {
             let metadata = AgentMetadata::from_agent_info(&agent.agent_info);
             for found in volume_sets_of(agent, &metadata, other_frameworks) {
                 volume_sets.entry(found.instance.clone()).or_default().push(found);
@@ -132,6 +131,46 @@ impl Inventory {
     }
 }
 
+/// The last inventory, with the parts of the masters' response that it was built from.
+#[derive(Debug, Default)]
+pub(crate) struct InventoryCache {
+    source: Vec<(AgentInfo, Vec<Resource>, AgentState)>,
+    other_frameworks: BTreeSet<String>,
+    inventory: Option<Arc<Inventory>>,
+}
+
+impl InventoryCache {
+    /// Returns the inventory of a response. It is rebuilt only if an agent or its total resources have changed.
+    pub(crate) fn get(&mut self, response: &GetAgents, other_frameworks: BTreeSet<String>) -> Arc<Inventory> {
+        let recovered = response.recovered_agents.iter();
+        let recovered = recovered.map(|info| (info, &[][..], AgentState::Recovered));
+        let known = known_agents(response).map(|(agent, state)| (&agent.agent_info, &agent.total_resources[..], state));
+        let source = known.chain(recovered);
+        let cached = self
+            .source
+            .iter()
+            .map(|(info, resources, state)| (info, &resources[..], *state));
+        if other_frameworks != self.other_frameworks || !source.clone().eq(cached) {
+            *self = Self {
+                source: source
+                    .map(|(info, resources, state)| (info.clone(), resources.to_vec(), state))
+                    .collect(),
+                other_frameworks,
+                inventory: None,
+            };
+        }
+        let build = || Arc::new(Inventory::new(response, &self.other_frameworks));
+        self.inventory.get_or_insert_with(build).clone()
+    }
+}
+
+/// The agents whose resources the masters know.
+fn known_agents(response: &GetAgents) -> impl Iterator<Item = (&Agent, AgentState)> + Clone {
+    let registered = response.agents.iter().map(|agent| (agent, state_of(agent)));
+    let unreachable = response.unreachable_agents.iter();
+    registered.chain(unreachable.map(|agent| (agent, AgentState::Disconnected)))
+}
+
 fn only(found: Vec<&VolumeSet>) -> Option<Location<'_>> {
     match found[..] {
         [] => None,
@@ -184,4 +223,34 @@ fn volume_sets_of(agent: &Agent, metadata: &AgentMetadata, other_frameworks: &BT
         ));
     }
     volume_sets.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_sdk::testing;
+
+    use super::*;
+
+    #[test]
+    fn the_inventory_is_rebuilt_only_when_its_source_changes() {
+        let resources = || testing::offer("o", "a1", 1.0, 64.0, 31_000..=31_000).resources;
+        let mut response = GetAgents {
+            agents: vec![Agent::default()],
+            ..GetAgents::default()
+        };
+        let mut cache = InventoryCache::default();
+        let mut last = cache.get(&response, BTreeSet::new());
+        let mut is_rebuilt = |response: &GetAgents| {
+            let previous = std::mem::replace(&mut last, cache.get(response, BTreeSet::new()));
+            !Arc::ptr_eq(&previous, &last)
+        };
+        response.agents[0].allocated_resources = resources();
+        assert!(!is_rebuilt(&response));
+        response.agents[0].total_resources = resources();
+        assert!(is_rebuilt(&response));
+        response.agents[0].active = true;
+        assert!(is_rebuilt(&response));
+        response.recovered_agents.push(AgentInfo::default());
+        assert!(is_rebuilt(&response) && !is_rebuilt(&response));
+    }
 }

@@ -16,7 +16,7 @@
 //! | [`per_agent`] | pure: the assignment of instance indices to agents for `instances: per-agent` |
 //! | [`autoscaler`] | pure: the number of instances that a load calls for |
 //! | [`plan`] | pure: the reconciliation state machine: launches, kills, restarts and rolling updates |
-//! | [`placement`] | pure: the choice of an agent, and offer constraints |
+//! | [`placement`] | pure: the choice of an agent |
 //! | [`inventory`] | pure: the volumes that agents have, and their comparison with the scheduler's records |
 //! | [`preview`] | pure: the dry run of a change |
 //! | `scheduler` | the SDK event loop: offers, task updates and change requests |

@@ -8,7 +8,6 @@ mod agent_selector;
 mod attribute_counts;
 mod failed_ports;
 mod networks;
-mod offer_constraints;
 pub mod reservation;
 mod round;
 pub mod volume_affinity;
@@ -17,8 +16,6 @@ pub use crate::agent_metadata::AgentMetadata;
 pub use agent_selector::AgentSelector;
 pub use failed_ports::FailedPorts;
 pub(crate) use networks::missing_network;
-pub(crate) use offer_constraints::demand_by_role;
-pub use offer_constraints::{constraints, demand};
 pub use round::{InstancePlacement, PlacementRound};
 
 #[cfg(test)]

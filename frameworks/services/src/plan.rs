@@ -51,6 +51,7 @@ pub use task_group::TaskGroup;
 pub use crate::agent_metadata::PortAssignment;
 
 use agent_outage::{AgentLiveness, Outage, OutageDetector};
+use proffer_sdk::agent_avoidance::{AgentAvoidance, Suitability};
 use proffer_sdk::restart_backoff::Jitter;
 use slot::AbandonedTask;
 use volume_sets::{VolumeSet, VolumeSets};
@@ -72,8 +73,7 @@ pub enum Input {
     Drain(String),
     /// An agent is no longer being drained.
     Undrain(String),
-    /// The tasks on draining agents that the scheduler, not the agent, must stop. They belong to services with the
-    /// field `members`, whose instances form one replicated system.
+    /// The tasks on draining agents that the scheduler, not the agent, must stop.
     DrainedTasks(BTreeSet<String>),
     /// The stored requests to restart or replace instances. Must follow the recovery of launches and volumes.
     StopRequests {
@@ -244,6 +244,8 @@ pub struct Plan {
     /// All agents, while a per-agent service exists.
     agents: Option<Arc<AgentList>>,
     outage_detector: OutageDetector,
+    /// The agents that have recently reconnected, and those on which instances have failed.
+    avoidance: AgentAvoidance,
     suppressed: bool,
     jitter: Jitter,
 }
@@ -259,6 +261,7 @@ impl Plan {
             draining: BTreeSet::new(),
             agents: None,
             outage_detector: OutageDetector::default(),
+            avoidance: AgentAvoidance::default(),
             suppressed: false,
             jitter: Jitter::new(seed),
         }
@@ -291,7 +294,18 @@ impl Plan {
 
     /// Returns true if an agent is or recently was unresponsive. New instances prefer other agents.
     pub fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
-        self.outage_detector.is_suspect(now, agent_id)
+        self.outage_detector.is_unresponsive(agent_id) || self.avoidance.is_unresponsive(now, agent_id)
+    }
+
+    /// Returns true if a service's instances prefer other agents, because one has recently failed on this one. The
+    /// agent is never excluded, since the restart backoff already limits the retries.
+    pub fn avoids(&self, now: Millis, service: &str, agent_id: &str) -> bool {
+        self.avoidance.suitability(now, service, agent_id) != Suitability::Preferred
+    }
+
+    /// Returns true if an instance is missing, or volumes need offers.
+    pub fn needs_offers(&self) -> bool {
+        !self.suppressed
     }
 
     /// Returns true if the agent has an instance that is not being killed. Per-agent instances do not count.
@@ -397,10 +411,12 @@ impl Plan {
                 }
             }
             Input::DrainedTasks(task_ids) => {
-                for service in self.services.values_mut() {
-                    service.set_drained_tasks(&task_ids);
+                let services = self.services.iter_mut();
+                let changed =
+                    services.filter_map(|(id, service)| service.set_drained_tasks(&task_ids).then(|| id.clone()));
+                for id in changed.collect::<Vec<_>>() {
+                    self.reconcile_all_slots(now, &id, effects);
                 }
-                self.reconcile_matching(now, |spec| spec.members.is_some(), effects);
             }
             Input::StopRequests { service: id, requests } => {
                 if let Some(service) = self.services.get_mut(&id) {
@@ -445,7 +461,11 @@ impl Plan {
                     _ if agent_id.is_empty() => false,
                     ObservedState::Unreachable => self.outage_detector.mark_unreachable(now, agent_id),
                     ObservedState::Starting | ObservedState::Running => {
-                        self.outage_detector.mark_reachable(now, agent_id)
+                        let has_returned = self.outage_detector.mark_reachable(agent_id);
+                        if has_returned {
+                            self.avoidance.record_unresponsive(now, agent_id);
+                        }
+                        has_returned
                     }
                     ObservedState::Ended | ObservedState::Lost => false,
                 };
@@ -455,7 +475,9 @@ impl Plan {
                 self.on_task_update(now, update, effects);
             }
             Input::AgentLiveness(liveness) => {
-                self.outage_detector.record_liveness(now, liveness);
+                for agent_id in self.outage_detector.record_liveness(liveness) {
+                    self.avoidance.record_unresponsive(now, &agent_id);
+                }
                 self.apply_liveness(now, effects);
             }
             Input::Stalled(gap) => {
@@ -537,6 +559,10 @@ impl Plan {
 
     fn apply_desired(&mut self, now: Millis, desired: DesiredService, effects: &mut Vec<Effect>) {
         let id = desired.spec.id.clone();
+        let current = self.services.get(&id).map(|service| service.instance_version);
+        if current.is_some_and(|current| current != desired.instance_version) {
+            self.avoidance.retain_workloads(|other| other != id);
+        }
         match self.services.get_mut(&id) {
             Some(service) => service.apply_desired(now, desired),
             None => drop(self.services.insert(id.clone(), Service::new(now, &desired))),
@@ -604,6 +630,9 @@ impl Plan {
         let main = task.map(|task| task.task_id.clone()).unwrap_or_default();
         let outcome = service.apply_update(now, instance.index, update, &mut self.jitter);
         let grace_ms = millis(service.spec.kill_grace_seconds);
+        if let Some(agent_id) = agent_id.as_ref().filter(|_| outcome.has_failed_early) {
+            self.avoidance.record_failure(now, &instance.service, agent_id);
+        }
         if let Some(agent_id) = agent_id.filter(|_| outcome.is_running) {
             self.volume_sets.confirm_exists(instance, &agent_id, effects);
         }
@@ -771,6 +800,7 @@ impl Plan {
         {
             let deletes = service.spec.persistence.scale_down == ScaleDown::Delete;
             self.services.remove(id);
+            self.avoidance.retain_workloads(|other| other != id);
             // Once any member has run, its data may name the hosts and ports of the others.
             let never_started = self.volume_sets.of_service(id).all(|volume_set| volume_set.is_unused);
             if deletes || never_started {
@@ -809,7 +839,7 @@ impl Plan {
             missing |= service.missing(now).next().is_some();
         }
         missing |= self.volume_sets.request_offers(now);
-        if needs_revive && missing {
+        if missing && (needs_revive || self.suppressed) {
             self.suppressed = false;
             effects.push(Effect::Revive);
         } else if !missing && !self.suppressed {

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::resources::Resources;
+use proffer_proto::permissions::ALL;
 use proffer_proto::roles;
+use proffer_proto::v1::Offer;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::master::response::get_loans;
-use proffer_proto::v1::quota::QuotaStatus;
-use proffer_proto::v1::{Offer, Resource};
+use proffer_sdk::wait_reason::{ClusterSnapshot, free_offer};
 use serde::Serialize;
 
 use crate::catalogue::{Catalogue, Instance, State, VolumeLocation};
 use crate::diff::differences;
-use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound, reservation};
+use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound};
 use crate::plan::SECOND_SIDE_START;
 use crate::plan::rollout::UpdateBounds;
 use crate::scheduler::shape;
@@ -63,20 +63,38 @@ pub struct Preview {
 /// A snapshot of the cluster from the masters.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    pub agents: Vec<Agent>,
-    /// The quotas of roles.
-    pub quota: QuotaStatus,
+    pub snapshot: ClusterSnapshot,
     /// The revocable resources in use on each agent. The masters' API calls them loans.
     pub revocable: Vec<get_loans::Agent>,
 }
 
-/// A service's role, and which of its ancestor roles the caller may see. A preview omits the quotas of hidden
-/// ancestors.
+impl Cluster {
+    /// The cluster for an instance that is pinned to these agents, and so runs there in spite of maintenance.
+    fn pinned_to(&self, agents: Vec<Agent>) -> Self {
+        let mut pinned = Self::from(agents);
+        pinned.snapshot.quota = self.snapshot.quota.clone();
+        pinned.snapshot.claims = self.snapshot.claims.clone();
+        pinned.snapshot.only_region = self.snapshot.only_region.clone();
+        pinned
+    }
+}
+
+impl From<Vec<Agent>> for Cluster {
+    fn from(agents: Vec<Agent>) -> Self {
+        let mut cluster = Self::default();
+        cluster.snapshot.agents = agents;
+        cluster
+    }
+}
+
+/// A service's role, and which of its ancestor roles the caller may see. Previews and reasons omit the quotas and
+/// the names of hidden roles.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
     role: &'a str,
     /// The highest ancestor, or the role itself, that the caller may list.
     highest_visible: &'a str,
+    sees_all_roles: bool,
 }
 
 impl<'a> Scope<'a> {
@@ -84,11 +102,15 @@ impl<'a> Scope<'a> {
     pub fn new(role: &'a str, may_list: impl Fn(&str) -> bool) -> Self {
         let mut ancestors = role.match_indices('/').map(|(end, _)| &role[..end]);
         let highest_visible = ancestors.find(|ancestor| may_list(ancestor)).unwrap_or(role);
-        Self { role, highest_visible }
+        Self {
+            role,
+            highest_visible,
+            sees_all_roles: may_list(ALL),
+        }
     }
 
     fn hides(&self, role: &str) -> bool {
-        roles::is_below(self.highest_visible, role)
+        !(self.sees_all_roles || role == self.highest_visible || roles::is_below(role, self.highest_visible))
     }
 }
 
@@ -141,7 +163,7 @@ pub fn preview<'a>(
 ) -> Preview {
     let scope = scope.into();
     let role = scope.role;
-    let agents = cluster.agents.as_slice();
+    let agents = cluster.snapshot.agents.as_slice();
     let replaces_instances = current.is_some_and(|versions| {
         let after = versions.with_change(Change::Spec(Box::new(spec.clone())), u64::MAX, 0);
         after.is_none_or(|after| after.current.instance_version != versions.current.instance_version)
@@ -153,7 +175,7 @@ pub fn preview<'a>(
     };
     let shape = shape(spec);
     let unplaceable = u32::try_from(changes.missing - changes.starts.len()).unwrap_or(u32::MAX);
-    let mut quota = impact::quota(&cluster.quota, role, &shape, changes.missing);
+    let mut quota = impact::quota(&cluster.snapshot.quota, role, &shape, changes.missing);
     quota.retain(|quota| !scope.hides(&quota.role));
     let explain = || pending_reasons::explain_placement(spec, catalogue, cluster, scope, false);
     let counted = ServiceSpec {
@@ -223,10 +245,7 @@ fn plan_starts(
     agents: &[Agent],
     role: &str,
 ) -> Vec<PlannedStart> {
-    let offers: Vec<Offer> = agents
-        .iter()
-        .filter_map(|agent| free_capacity_offer(agent, role))
-        .collect();
+    let offers: Vec<Offer> = agents.iter().filter_map(|agent| free_offer(agent, role)).collect();
     let all_metadata: Vec<AgentMetadata> = agents.iter().map(agent_metadata).collect();
     let has_instance_on = |service: &str, metadata: &AgentMetadata| {
         let status = catalogue.services.get(service).filter(|status| status.role == role);
@@ -268,39 +287,6 @@ fn agent_metadata(agent: &Agent) -> AgentMetadata {
     AgentMetadata::from_agent_info(&agent.agent_info)
 }
 
-/// Builds a hypothetical offer of an agent's free resources for the role.
-fn free_capacity_offer(agent: &Agent, role: &str) -> Option<Offer> {
-    if !agent.active || agent.deactivated == Some(true) {
-        return None;
-    }
-    let is_usable = |resource: &&Resource| {
-        // Revocable allocations can be preempted, so they count as free. What an instance has reserved does not.
-        if resource.revocable.is_some() || reservation::is_dedicated(resource) {
-            return false;
-        }
-        let reserved_for = resource
-            .reservations
-            .last()
-            .and_then(|reservation| reservation.role.as_deref());
-        reserved_for.is_none_or(|reserved_for| reserved_for == role || roles::is_below(role, reserved_for))
-    };
-    let usable = |resources: &[Resource]| {
-        let resources: Vec<Resource> = resources.iter().filter(is_usable).cloned().collect();
-        Some(Resources::from_wire(&resources).ok()?.unallocate())
-    };
-    let free = usable(&agent.total_resources)?.checked_sub(&usable(&agent.allocated_resources)?)?;
-    let info = &agent.agent_info;
-    Some(Offer {
-        id: "free".into(),
-        agent_id: info.id.clone()?,
-        hostname: info.hostname.clone(),
-        attributes: info.attributes.clone(),
-        domain: info.domain.clone(),
-        resources: free.to_wire(),
-        ..Offer::default()
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use proffer_proto::v1::AgentInfo;
@@ -336,10 +322,7 @@ mod tests {
     #[test]
     fn a_new_service_shows_all_fields_and_placements() {
         let agents = [agent("a1", 4.0, 3.0), agent("a2", 3.0, 1.0)];
-        let cluster = Cluster {
-            agents: agents.into(),
-            ..Cluster::default()
-        };
+        let cluster = Cluster::from(agents.to_vec());
         let shown = preview(None, &spec("x", 4), &Catalogue::default(), &cluster, "*");
         let plan_starts: Vec<_> = shown
             .starts
@@ -357,10 +340,7 @@ mod tests {
 
     #[test]
     fn a_change_shows_its_fields_replacements_and_kills() {
-        let cluster = Cluster {
-            agents: vec![agent("a1", 8.0, 0.5)],
-            ..Cluster::default()
-        };
+        let cluster = Cluster::from(vec![agent("a1", 8.0, 0.5)]);
         let catalogue = Catalogue::default();
         let versions = Versions::first(spec("x", 4), 7, 7, 0);
         let shown = |spec: &ServiceSpec| preview(Some(&versions), spec, &catalogue, &cluster, "*");

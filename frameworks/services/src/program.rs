@@ -131,7 +131,7 @@ mod tests {
         tokio::select! {
             ended = start(&["--service", file.to_str().unwrap()]) => panic!("{ended:?}"),
             () = async {
-                master.call(call::Type::Revive).await;
+                master.call(call::Type::Request).await;
                 master.offers(offer("o1"));
                 master.accept().await;
             } => {}
@@ -145,7 +145,6 @@ mod tests {
             ended = start(&[]) => panic!("{ended:?}"),
             () = async {
                 while master.subscribe().await.framework_info.id.is_some() {}
-                master.call(call::Type::Revive).await;
                 master.offers(offer("o2"));
                 let launch = master.accept().await.operations[0].launch.clone().unwrap();
                 assert!(launch.task_infos[0].task_id.value.starts_with("web.0."));

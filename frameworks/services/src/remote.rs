@@ -1,5 +1,7 @@
 //! The in-process client of a running scheduler, with the permissions of a caller.
 
+mod move_source;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use proffer_proto::Rejection;
 use proffer_proto::access::Right;
 use proffer_proto::permissions::ALL;
 use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::wait_reason::ClusterSnapshot;
 use proffer_sdk::{CallError, Caller, Masters, Sender};
 use proffer_units::unix_time;
 use tokio::sync::{oneshot, watch};
@@ -18,8 +21,8 @@ use crate::discovery::{self, Directory};
 use crate::plan::InstanceId;
 use crate::preview::{self, Preview, Scope};
 use crate::scheduler::{
-    self, Accepted, ChangeError, InstanceAccepted, InstanceChange, InstanceRequest, Message, MoveAction, MoveRequest,
-    Request,
+    self, Accepted, ChangeError, InstanceAccepted, InstanceChange, InstanceRequest, Message, MoveAction, MoveOutcome,
+    MoveRequest, Request,
 };
 use crate::spec::ServiceSpec;
 use crate::store::StoreError;
@@ -185,12 +188,29 @@ impl Remote {
         self.caller
             .require(Right::Run, &status.role)
             .map_err(ChangeError::from)?;
-        let cluster = fetch_cluster(&mut OperatorClient::new(self.masters.clone())).await?;
+        let cluster = self
+            .fetch_cluster(&mut OperatorClient::new(self.masters.clone()))
+            .await?;
         let agent = preview::check_move(status, instance.index, agent_id, &catalogue, &cluster)?;
-        self.change_move(instance, MoveAction::Begin(agent)).await
+        self.change_move(instance, MoveAction::Begin(agent)).await.map(drop)
     }
 
-    pub(crate) async fn change_move(&self, instance: &InstanceId, action: MoveAction) -> Result<(), RequestError> {
+    /// Switches an instance to the target of its move.
+    pub(crate) async fn commit_move(&self, instance: &InstanceId, id: String) -> Result<(), RequestError> {
+        self.change_move(instance, MoveAction::Commit(id)).await.map(drop)
+    }
+
+    /// Cancels a move. Without `destroy_volumes`, fails if the target may have the only copy of the data.
+    pub(crate) async fn cancel_move(&self, instance: &InstanceId, destroy_volumes: bool) -> Result<(), RequestError> {
+        let cancel = |is_confirmed| self.change_move(instance, MoveAction::Cancel { is_confirmed });
+        if let MoveOutcome::Unconfirmed(source) = cancel(destroy_volumes).await? {
+            move_source::check(&self.masters, &source, source.role_or(&self.role)).await?;
+            cancel(true).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_move(&self, instance: &InstanceId, action: MoveAction) -> Result<MoveOutcome, RequestError> {
         let request = || MoveRequest {
             instance: instance.clone(),
             action: action.clone(),
@@ -210,7 +230,7 @@ impl Remote {
         let cluster = preview::Cluster {
             // Older masters do not support this call.
             revocable: operator.get_loans().await.map(|loans| loans.agents).unwrap_or_default(),
-            ..fetch_cluster(&mut operator).await?
+            ..self.fetch_cluster(&mut operator).await?
         };
         let scope = self.scope(spec.role_or(&self.role));
         let mut preview = preview::preview(versions.as_ref(), &spec, &self.catalogue(), &cluster, scope);
@@ -253,6 +273,14 @@ impl Remote {
         Some(status)
     }
 
+    async fn fetch_cluster(&self, operator: &mut OperatorClient) -> Result<preview::Cluster, CallError> {
+        let framework_id = self.catalogue.borrow().framework_id.clone().map(Into::into);
+        Ok(preview::Cluster {
+            snapshot: ClusterSnapshot::fetch(operator, framework_id.as_ref()).await?,
+            revocable: Vec::new(),
+        })
+    }
+
     /// Returns a recent snapshot of the cluster.
     async fn cluster(&self) -> Option<Arc<preview::Cluster>> {
         let mut cluster_cache = self.cluster_cache.0.lock().await;
@@ -262,10 +290,10 @@ impl Remote {
             return Some(cluster.clone());
         }
         let mut operator = OperatorClient::new(self.masters.clone()).timeout(CLUSTER_TIMEOUT);
-        match fetch_cluster(&mut operator).await {
+        match self.fetch_cluster(&mut operator).await {
             Ok(cluster) => {
                 let cluster = Arc::new(cluster);
-                let until = Instant::now() + scheduler::poll_interval(cluster.agents.len());
+                let until = Instant::now() + scheduler::poll_interval(cluster.snapshot.agents.len());
                 *cluster_cache = Some((until, cluster.clone()));
                 Some(cluster)
             }
@@ -337,12 +365,4 @@ impl Remote {
         let found = catalogue.wait_for(predicate).await.map_err(|_| RequestError::Ended)?;
         Ok(found.clone())
     }
-}
-
-async fn fetch_cluster(operator: &mut OperatorClient) -> Result<preview::Cluster, CallError> {
-    Ok(preview::Cluster {
-        agents: operator.get_agents().await?.agents,
-        quota: operator.get_quota().await?,
-        revocable: Vec::new(),
-    })
 }

@@ -2,10 +2,11 @@
 //! pure state machine that decides which instances to launch and kill.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_proto::lifecycle;
-use proffer_proto::v1::scheduler::{Call, OfferConstraints, event};
+use proffer_proto::v1::scheduler::{Call, event};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskState, TaskStatus};
 use proffer_sdk::clock::Clock;
 use proffer_sdk::state::State;
@@ -65,7 +66,7 @@ use stalls::StallDetector;
 pub(crate) use stalls::heartbeats;
 
 pub use message::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
-pub(crate) use message::{InstanceRequest, Message, MoveAction, MoveRequest, Request};
+pub(crate) use message::{InstanceRequest, Message, MoveAction, MoveOutcome, MoveRequest, Request};
 pub(crate) use task::shape;
 
 /// The delay before a failed write is retried.
@@ -100,10 +101,8 @@ pub struct Services {
     roles: Roles,
     /// The client for the secrets that the masters store. Only their versions are used, not their values.
     secrets: State,
-    /// The subscribed roles that are not suppressed.
+    /// The subscribed roles that have demand.
     active_roles: BTreeSet<String>,
-    /// True if offer constraints are sent. They are only hints, so they are dropped if the master rejects an update.
-    sends_constraints: bool,
     check_outputs: CheckOutputs,
     autoscalers: autoscaling::Autoscalers,
     refused_binds: refused_binds::RefusedBinds,
@@ -111,12 +110,10 @@ pub struct Services {
     pending_kills: stop_reason::PendingKills,
     volume_sizes: volume_growth::VolumeSizes,
     /// The volumes that agents have. `None` from each disconnection until the next poll.
-    inventory: Option<Inventory>,
+    inventory: Option<Arc<Inventory>>,
     /// For each service, since when its next placement has waited for the offer of a better agent.
     placement_waits: BTreeMap<String, Millis>,
     old_addresses: old_addresses::OldAddresses,
-    /// The offer constraints last sent to the master.
-    constraints: Option<OfferConstraints>,
     timer: Option<(Millis, AbortHandle)>,
     published_at: Millis,
     /// The time of the last call of [`Plan::step`]. Timeouts after this time have not been processed yet.
@@ -202,7 +199,6 @@ impl Services {
             roles,
             secrets,
             active_roles: BTreeSet::new(),
-            sends_constraints: true,
             check_outputs: CheckOutputs::default(),
             autoscalers: HashMap::new(),
             refused_binds: Default::default(),
@@ -212,7 +208,6 @@ impl Services {
             inventory: None,
             placement_waits: BTreeMap::new(),
             old_addresses: BTreeMap::new(),
-            constraints: None,
             timer: None,
             published_at: 0,
             stepped_at: now,
@@ -273,6 +268,7 @@ impl Services {
         if !self.registered {
             self.queued_effects.append(&mut effects);
         }
+        let mut needs_revive = false;
         for effect in effects {
             match effect {
                 Effect::Kill {
@@ -285,8 +281,8 @@ impl Services {
                     grace_ms,
                     drain_ms,
                 } => self.drain(context, task_id, grace_ms, drain_ms),
-                Effect::Revive => self.request_offers(context),
-                Effect::Suppress => self.suppress(context),
+                Effect::Revive => needs_revive = true,
+                Effect::Suppress => self.state_demand(context),
                 Effect::Forget(task_id) => {
                     self.placed.remove(&task_id);
                     self.draining.remove(&task_id);
@@ -316,7 +312,9 @@ impl Services {
                 | Effect::Failed { .. } => self.deferred.push_back(effect),
             }
         }
-        self.suppress_idle_roles(context);
+        if needs_revive {
+            self.request_offers(context);
+        }
         self.release_drained_agents(context);
         self.run_commands(context);
         self.update_address_waits(context);
@@ -343,7 +341,7 @@ impl Services {
     /// Returns true if the error means that another scheduler is active. This one then stops and leaves the tasks
     /// running.
     fn step_down_if_fenced(&mut self, context: &mut Context<Message>, error: &StoreError) -> bool {
-        let is_fenced = matches!(error, StoreError::Fenced(_));
+        let is_fenced = matches!(error, StoreError::Fenced);
         if is_fenced {
             context.step_down();
         }
@@ -366,16 +364,7 @@ impl Scheduler for Services {
             return context.stop();
         }
         self.registered = true;
-        let queued_effects = std::mem::take(&mut self.queued_effects);
-        // Only the last revive or suppress matters.
-        let demand = queued_effects
-            .iter()
-            .rposition(|effect| matches!(effect, Effect::Revive | Effect::Suppress));
-        let effects = queued_effects
-            .into_iter()
-            .enumerate()
-            .filter(|(index, effect)| !matches!(effect, Effect::Revive | Effect::Suppress) || Some(*index) == demand);
-        let effects = effects.map(|(_, effect)| effect).collect();
+        let effects = std::mem::take(&mut self.queued_effects);
         self.update_roles(context).await;
         self.apply_effects(context, effects);
         self.run_deferred_effects(context).await;
@@ -383,10 +372,6 @@ impl Scheduler for Services {
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {
         self.update_roles(context).await;
-        // A new subscription begins without demand.
-        if self.missing().next().is_some() || self.plan.volume_sets().changing().next().is_some() {
-            self.request_offers(context);
-        }
         self.repair_state(context).await;
         self.publish_and_arm_timer(context);
     }
@@ -395,7 +380,8 @@ impl Scheduler for Services {
         // The master sends the inverse offers again.
         self.inverse_offers.clear();
         self.inventory = None;
-        self.reset_roles(context);
+        let in_use = self.roles_in_use();
+        self.roles.disconnected(context, &in_use);
         self.step(context, Input::Tick);
     }
 
@@ -435,7 +421,7 @@ impl Scheduler for Services {
         self.step(context, Input::Launched(launches));
         match is_truncated {
             true => self.request_offers(context),
-            false => self.refresh_demand(context),
+            false => self.state_demand(context),
         }
         self.run_deferred_effects(context).await;
     }
@@ -454,8 +440,7 @@ impl Scheduler for Services {
         self.record_latency(&status);
         self.check_outputs.record(&self.plan, &status);
         self.refused_binds.record(&status);
-        let draining = status.agent_id.as_ref().filter(|_| task_updates::is_draining(&status));
-        let draining = draining.map(|agent| agent.value.clone());
+        let draining = self.overdue_drain(&status);
         if matches!(status.state(), TaskState::TaskKilling | TaskState::TaskKilled) {
             self.step(context, Input::Killing(status.task_id.value.clone()));
         }
@@ -552,10 +537,7 @@ impl Scheduler for Services {
     }
 
     async fn rejected(&mut self, _context: &mut Context<Message>, call: &Call, _reason: &str) {
-        if call.update_framework.is_some() {
-            self.roles.update_refused();
-            self.sends_constraints = false;
-        }
+        self.roles.rejected(call);
     }
 
     async fn error(&mut self, _context: &mut Context<Message>, message: &str) {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use proffer_proto::{Rejection, roles};
 pub(crate) use proffer_task_spec::constraints;
 use proffer_task_spec::resources::read_size;
+use proffer_task_spec::task_resources::TaskResources;
 use proffer_task_spec::{artifacts, document, fields, files, problems, run, values, volumes};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Value, json};
@@ -286,6 +287,7 @@ impl ServiceSpec {
         let count = fields
             .nested("instances", scaling::read_instances)
             .unwrap_or(Some(initial));
+        let task = TaskResources::read(&mut fields, DEFAULT_CPUS, DEFAULT_MEM_MIB);
         let spec = Self {
             id: fields.required("id", "a string"),
             role: fields.optional("role", "the name of a role"),
@@ -300,13 +302,13 @@ impl ServiceSpec {
             per_agent: count.is_none(),
             autoscale,
             members: fields.nested("members", MembersPolicy::read),
-            cpus: fields.optional("cpus", "a number").unwrap_or(DEFAULT_CPUS),
-            mem: fields.nested("mem", read_size).unwrap_or(DEFAULT_MEM_MIB),
-            disk: fields.nested("disk", read_size),
+            cpus: task.cpus,
+            mem: task.mem,
+            disk: task.disk,
             shared_disk: fields.nested("shared_disk", read_size),
-            limits: fields.nested("limits", Limits::read).unwrap_or_default(),
-            gpus: fields.optional("gpus", "a non-negative integer").unwrap_or(0),
-            resources: fields.optional("resources", "a map of numbers").unwrap_or_default(),
+            limits: task.limits,
+            gpus: task.gpus,
+            resources: task.resources,
             ports: fields.list("ports", PortSpec::read),
             network: fields.optional("network", "the name of a network"),
             port_mappings: fields.list("port_mappings", PortMapping::read),

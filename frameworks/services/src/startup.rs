@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use axum::serve::ListenerExt as _;
 use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
-use proffer_sdk::proto::v1::framework_info::capability;
 use proffer_sdk::state::State;
 use proffer_sdk::{Driver, Options, Roles};
 use tokio::net::TcpStream;
@@ -156,9 +155,7 @@ impl Program for ServicesProgram {
         let (catalogue_tx, catalogue) = watch::channel(Catalogue::default());
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;
         let masters = term.masters().clone();
-        // Without this capability, agents that have GPUs are not offered at all.
-        let framework = term.framework().capability(capability::Type::GpuResources);
-        let roles = Roles::new(role.clone(), framework, masters.clone());
+        let roles = Roles::new(role.clone(), term.framework(), masters.clone());
         let secrets = scheduler::secrets_client(masters.clone());
         let (mut services, known_tasks) = Services::new(store, recovered, catalogue_tx, roles, secrets, seed);
         let options = Options::new(masters.clone(), services.framework_for_subscribe())

@@ -12,7 +12,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use proffer_sdk::Masters;
-use proffer_sdk::leadership::{Fence, LEADER, LeadershipError};
+use proffer_sdk::fenced_store;
+use proffer_sdk::leadership::Fence;
 use proffer_sdk::state::StateError;
 
 use crate::plan::Launch;
@@ -60,9 +61,9 @@ pub enum StoreError {
         /// The parse error.
         reason: String,
     },
-    /// Another scheduler has become active and has written this key.
-    #[error("another scheduler is now active: it has changed `{0}` in the masters' state")]
-    Fenced(String),
+    /// Another scheduler has become active.
+    #[error("another scheduler is now active")]
+    Fenced,
     /// A specification exceeds the masters' size limit for a value.
     #[error("the specification has {bytes} bytes as JSON, but the masters store at most {max}")]
     TooLong { bytes: usize, max: usize },
@@ -75,12 +76,11 @@ pub enum StoreError {
     },
 }
 
-impl From<LeadershipError> for StoreError {
-    fn from(error: LeadershipError) -> Self {
-        let key = LEADER.to_owned();
+impl From<fenced_store::StoreError> for StoreError {
+    fn from(error: fenced_store::StoreError) -> Self {
         match error {
-            LeadershipError::Overtaken => Self::Fenced(key),
-            LeadershipError::State { action, source } => Self::State { action, key, source },
+            fenced_store::StoreError::State { action, key, source } => Self::State { action, key, source },
+            _ => Self::Fenced,
         }
     }
 }
@@ -97,15 +97,6 @@ pub struct Recovered {
     pub volume_sets: Vec<VolumeSet>,
     /// The non-terminal tasks, in launch order.
     pub launches: Vec<Launch>,
-}
-
-/// The in-memory copy of the persistent state.
-#[derive(Debug)]
-pub(crate) struct LiveState<'a> {
-    pub(crate) services: &'a BTreeMap<String, Versions>,
-    pub(crate) volume_sets: Vec<&'a VolumeSet>,
-    /// The non-terminal tasks.
-    pub(crate) launches: Vec<&'a Launch>,
 }
 
 /// The persistent state of a running scheduler.
@@ -167,7 +158,7 @@ impl Store {
     pub(crate) async fn replace_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.replace_launches(launches),
-            Self::Masters(replicated) => replicated.save_launches(launches).await,
+            Self::Masters(replicated) => replicated.replace_launches(launches).await,
         }
     }
 
@@ -209,17 +200,10 @@ impl Store {
     }
 
     /// Rewrites the state that the masters lost in a restore from a backup.
-    pub(crate) async fn repair(&mut self, live_state: LiveState<'_>) -> Result<(), StoreError> {
+    pub(crate) async fn repair(&mut self) -> Result<(), StoreError> {
         match self {
             Self::Directory(_) => Ok(()),
-            Self::Masters(replicated) => replicated.repair(live_state).await,
-        }
-    }
-
-    /// Keeps a snapshot in this process when the scheduler stops, in case it becomes active again.
-    pub(crate) fn save_snapshot(&mut self, live_state: LiveState<'_>) {
-        if let Self::Masters(replicated) = self {
-            replicated.save_snapshot(live_state);
+            Self::Masters(replicated) => replicated.repair().await,
         }
     }
 

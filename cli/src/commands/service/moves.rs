@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::instance::{INTERVAL, instance_path, missing_index, selected, wait};
 use super::path;
-use crate::commands::volumes::{VolumeRef, check_readable, copy};
+use crate::commands::volumes::{VolumeRef, copy};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::InstanceSelector;
 use crate::commands::workload::{SchedulerArgs, items, percent_encoded};
-use crate::commands::{ClusterArgs, OrFail, agents};
+use crate::commands::{OrFail, agents};
 use crate::exit::Failure;
 use crate::output;
 
@@ -45,9 +45,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
     let (client, cluster) = (SchedulerClient::find(scheduler).await?, &scheduler.cluster);
     let route = format!("{}/move", instance_path(id, index));
     let Some(to) = &args.to else {
-        if !args.destroy_volumes {
-            check_source(&client, cluster, id, index).await?;
-        }
+        let route = format!("{route}?destroy_volumes={}", args.destroy_volumes);
         client.request("DELETE", &route, None).await?;
         return Ok(output::text(&format!("{id}.{index}: move cancelled\n"))?);
     };
@@ -57,8 +55,14 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
         .await?;
     let transfer = async {
         let timeout = Duration::from_secs(args.wait.unwrap_or(STOP_TIMEOUT_SECONDS));
-        let Some((role, instance)) = await_stop(&client, id, index, &agent_id, timeout).await? else {
-            return Ok("is already on");
+        let (role, instance) = match await_stop(&client, id, index, &agent_id, timeout).await? {
+            Stop::Stopped { role, instance } => (role, instance),
+            Stop::Needless => return Ok(Ok("is already on")),
+            Stop::TimedOut(reason) => {
+                // Otherwise the instance would stop later, and stay stopped with nobody to copy its volumes.
+                client.request("DELETE", &route, None).await?;
+                return Ok(Err(reason));
+            }
         };
         for (from, to) in volumes(&role, &instance["volumes"]).zip(volumes(&role, &instance["move"]["to"])) {
             let copied = copy(cluster, &from, &to).await?;
@@ -71,7 +75,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
             "{route}/commit?id={}",
             instance["move"]["id"].as_str().unwrap_or_default()
         );
-        client.request("POST", &commit, None).await.map(|_| "moved to")
+        client.request("POST", &commit, None).await.map(|_| Ok("moved to"))
     };
     let outcome = transfer.await.map_err(|failure: Failure| {
         let remedy = format!(
@@ -82,59 +86,54 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
             format!("failed to move {id}.{index}: {}; {remedy}", failure.message),
         )
     })?;
+    let outcome = outcome.map_err(|reason| {
+        Failure::failed(format!(
+            "failed to move {id}.{index}: {reason}; the move is cancelled, and the instance keeps its volumes"
+        ))
+    })?;
     output::text(&format!("{id}.{index}: {outcome} {to}\n"))?;
     wait(&client, id, Some(index), &json!({}), args.wait).await
 }
 
-/// Fails if the target of a move may have the only copy of the data.
-async fn check_source(client: &SchedulerClient, cluster: &ClusterArgs, id: &str, index: u32) -> Result<(), Failure> {
-    let service = client.request("GET", &path(id), None).await?;
-    let instance = selected(&service, Some(index)).next().unwrap_or(&Value::Null);
-    if instance["move"]["stage"] != "copying" {
-        return Ok(());
-    }
-    let role = service["role"].as_str().unwrap_or_default();
-    for (from, to) in volumes(role, &instance["volumes"]).zip(volumes(role, &instance["move"]["to"])) {
-        check_readable(cluster, &from).await.map_err(|failure| {
-            let message = format!(
-                "the move is not cancelled, because its target may have the only copy: {}; save that with `proffer \
-                 volumes export {} {} --role {role} FILE`, and then run `proffer service move {id}.{index} --cancel \
-                 --destroy-volumes`",
-                failure.message, to.agent_id, to.id
-            );
-            Failure::new(failure.kind, message)
-        })?;
-    }
-    Ok(())
+/// The result of the wait for an instance's stop.
+enum Stop {
+    Stopped {
+        role: String,
+        instance: Value,
+    },
+    /// The instance is on the target already.
+    Needless,
+    TimedOut(String),
 }
 
-/// Waits until the volumes can be copied, and returns the service's role and the instance's status. Returns `None` if
-/// the instance is on the target already.
+/// Waits until the volumes can be copied.
 async fn await_stop(
     client: &SchedulerClient,
     id: &str,
     index: u32,
     agent_id: &str,
     timeout: Duration,
-) -> Result<Option<(String, Value)>, Failure> {
+) -> Result<Stop, Failure> {
     let (started, mut last_reason) = (Instant::now(), String::new());
     loop {
         let service = client.request("GET", &path(id), None).await?;
         let instance = selected(&service, Some(index)).next().unwrap_or(&Value::Null);
         if instance["volumes"]["agent_id"] == agent_id {
-            return Ok(None);
+            return Ok(Stop::Needless);
         }
         if instance["move"]["to"]["agent_id"] != agent_id {
             return Err(Failure::failed("the move was cancelled, or the instance was removed"));
         }
         if instance["move"]["stage"] == "copying" {
-            let role = service["role"].as_str().unwrap_or_default();
-            return Ok(Some((role.to_owned(), instance.clone())));
+            return Ok(Stop::Stopped {
+                role: service["role"].as_str().unwrap_or_default().to_owned(),
+                instance: instance.clone(),
+            });
         }
         let reason = plain(instance["waits_for"].as_str().unwrap_or("it is stopping")).to_string();
         if started.elapsed() >= timeout {
-            return Err(Failure::failed(format!(
-                "timed out after {} s: {reason}; the instance will still stop, and stay stopped",
+            return Ok(Stop::TimedOut(format!(
+                "timed out after {} s: {reason}",
                 timeout.as_secs()
             )));
         }

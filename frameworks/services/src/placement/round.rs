@@ -61,9 +61,46 @@ impl PlacementRound {
         placed: impl IntoIterator<Item = &'a AgentMetadata>,
         has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
     ) -> Vec<InstancePlacement> {
+        self.decide_among(spec, shape, indices, placed, has_instance_on, |_| true)
+    }
+
+    /// Like [`Self::decide`], but uses an agent for which `is_avoided` returns true only if no other takes an instance.
+    pub fn decide_avoiding<'a>(
+        &mut self,
+        spec: &ServiceSpec,
+        shape: &TaskShape,
+        indices: &[u32],
+        placed: impl IntoIterator<Item = &'a AgentMetadata>,
+        has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
+        is_avoided: impl Fn(&AgentMetadata) -> bool,
+    ) -> Vec<InstancePlacement> {
+        let placed: Vec<&AgentMetadata> = placed.into_iter().collect();
+        let (all, is_preferred) = (indices.iter().copied(), |agent: &AgentMetadata| !is_avoided(agent));
+        let mut decisions = self.decide_among(spec, shape, all, placed.iter().copied(), &has_instance_on, is_preferred);
+        if decisions.len() < indices.len() && self.agents.iter().any(&is_avoided) {
+            let rest = indices[decisions.len()..].iter().copied();
+            let placed = decisions
+                .iter()
+                .map(|decision| &decision.agent)
+                .chain(placed.iter().copied());
+            let more = self.decide(spec, shape, rest, placed, &has_instance_on);
+            decisions.extend(more);
+        }
+        decisions
+    }
+
+    fn decide_among<'a>(
+        &mut self,
+        spec: &ServiceSpec,
+        shape: &TaskShape,
+        indices: impl IntoIterator<Item = u32>,
+        placed: impl IntoIterator<Item = &'a AgentMetadata>,
+        has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
+        is_allowed: impl Fn(&AgentMetadata) -> bool,
+    ) -> Vec<InstancePlacement> {
         let mut selector = AgentSelector::new(spec, &self.agents, self.capacity.clone(), placed, has_instance_on);
         for (agent, agent_set_attributes) in self.agent_set_attributes.iter().enumerate() {
-            if missing_network(spec, agent_set_attributes).is_some() {
+            if missing_network(spec, agent_set_attributes).is_some() || !is_allowed(&self.agents[agent]) {
                 selector.exclude(agent);
             }
         }

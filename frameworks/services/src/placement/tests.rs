@@ -208,39 +208,3 @@ fn each_operator_places_as_documented() {
         assert_eq!(six(&constraints).join(" "), expected, "{constraints:?}");
     }
 }
-
-#[test]
-fn offer_constraints_are_sent_only_if_every_service_has_some() {
-    let ruled = |operator| ServiceSpec {
-        constraints: vec![Constraint::new("rack", operator)],
-        ..ServiceSpec::command("web", "true")
-    };
-    let (like, unique) = (ruled(Operator::Like("r1".to_owned())), ruled(Operator::Unique));
-    let free = ServiceSpec::command("free", "true");
-    let told = constraints("web", [&like, &unique]).unwrap();
-    assert_eq!(told.role_constraints["web"].groups.len(), 2);
-    assert!(constraints("web", [&like, &free]).is_none());
-    assert!(constraints("web", []).is_none());
-}
-
-#[test]
-fn demand_names_the_larger_shapes_first() {
-    let of = |cpus, ports: usize| {
-        let mut spec = ServiceSpec::command("web", "true");
-        spec.cpus = cpus;
-        spec.ports = (0..ports)
-            .map(|number| crate::spec::PortSpec::any(number.to_string()))
-            .collect();
-        spec
-    };
-    let (small, large) = (of(0.1, 0), of(2.0, 3));
-    let requests = demand([(&small, 5), (&large, 1), (&small, 2)]);
-    let counts: Vec<_> = requests.iter().map(|request| request.count()).collect();
-    assert_eq!(counts, [1, 7]);
-    let names: Vec<_> = requests[0]
-        .resources
-        .iter()
-        .map(|resource| resource.name.as_str())
-        .collect();
-    assert_eq!(names, ["cpus", "mem", "ports"]);
-}

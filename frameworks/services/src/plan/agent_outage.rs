@@ -31,9 +31,6 @@ pub const SETTLE_DURATION: Millis = 10_000;
 /// instances.
 const OUTAGE_WINDOW: Millis = 30_000;
 
-/// How long an agent that has reconnected is used only as a last resort for new instances.
-const SUSPECT_DURATION: Millis = 30_000;
-
 /// The liveness of the agents that have instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentLiveness {
@@ -87,8 +84,6 @@ pub(super) struct OutageDetector {
     liveness: AgentLiveness,
     /// Agents that the masters have marked unreachable, and since when.
     unreachable: BTreeMap<String, Millis>,
-    /// Agents that have recently returned, and when.
-    returned: BTreeMap<String, Millis>,
     outage: Option<Outage>,
     /// The time since which some agent could run replacements during the outage.
     replaceable_since: Option<Millis>,
@@ -106,21 +101,19 @@ impl OutageDetector {
         self.outage.as_ref()
     }
 
-    /// Returns true if new instances should prefer other agents.
-    pub(super) fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
-        let silent = self.unresponsive.silent.contains_key(agent_id) || self.liveness.disconnected.contains(agent_id);
-        let until = self.returned.get(agent_id).map(|since| since + SUSPECT_DURATION);
-        silent || until.is_some_and(|until| now < until)
+    /// Returns true if an agent has no contact with the masters.
+    pub(super) fn is_unresponsive(&self, agent_id: &str) -> bool {
+        self.unresponsive.silent.contains_key(agent_id) || self.liveness.disconnected.contains(agent_id)
     }
 
-    /// Records the result of the latest liveness poll.
-    pub(super) fn record_liveness(&mut self, now: Millis, liveness: AgentLiveness) {
+    /// Records the result of the latest liveness poll, and returns the agents that have reconnected.
+    pub(super) fn record_liveness(&mut self, liveness: AgentLiveness) -> Vec<String> {
         let reconnected = self.liveness.disconnected.difference(&liveness.disconnected);
-        self.returned.retain(|_, since| now < *since + SUSPECT_DURATION);
-        self.returned.extend(reconnected.map(|agent| (agent.clone(), now)));
+        let reconnected = reconnected.cloned().collect();
         self.unreachable
             .retain(|agent, _| liveness.disconnected.contains(agent));
         self.liveness = liveness;
+        reconnected
     }
 
     /// Records that the masters marked an agent unreachable. Returns true if that is new.
@@ -130,10 +123,9 @@ impl OutageDetector {
     }
 
     /// Records a sign of life from a task on an agent. Returns true if the agent was unreachable.
-    pub(super) fn mark_reachable(&mut self, now: Millis, agent_id: &str) -> bool {
+    pub(super) fn mark_reachable(&mut self, agent_id: &str) -> bool {
         let was_unreachable = self.unreachable.remove(agent_id).is_some();
         if was_unreachable {
-            self.returned.insert(agent_id.to_owned(), now);
             self.liveness.disconnected.remove(agent_id);
             self.liveness.silent.remove(agent_id);
         }

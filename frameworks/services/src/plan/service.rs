@@ -75,6 +75,8 @@ pub(super) struct UpdateOutcome {
     pub(super) tasks_to_kill: Vec<String>,
     /// True if the instance terminated without being killed, and so will be restarted.
     pub(super) is_restart: bool,
+    /// True if it failed before it had run for `backoff.reset_after_seconds`, so that its agent may be at fault.
+    pub(super) has_failed_early: bool,
 }
 
 impl Service {
@@ -183,7 +185,7 @@ impl Service {
     fn surge(&self) -> u32 {
         // A paused update keeps its surge, because those instances may be the only ready ones.
         let is_blue_green = self.spec.update.strategy == Strategy::BlueGreen;
-        let replaces_in_place = !self.draining.is_empty() || self.dependencies.follows_addresses;
+        let replaces_in_place = self.is_evacuating() || self.dependencies.follows_addresses;
         let uses_other_side = self.blue_green.awaits_switch() || is_blue_green && !replaces_in_place;
         let needs_no_surge = self.removed || self.rollout.state == RolloutState::Done || uses_other_side;
         if needs_no_surge || self.outdated() == 0 && !self.needs_surge() {
@@ -316,9 +318,7 @@ impl Service {
     pub(super) fn apply_draining(&mut self, agents: &BTreeSet<String>) {
         self.set_maintenance(agents);
         let empty = BTreeSet::new();
-        let moves = !self.spec.is_stateful() && self.spec.members.is_none();
-        let agents = if moves { agents } else { &empty };
-        let agents = if self.spec.per_agent { &empty } else { agents };
+        let agents = if self.spec.is_movable() { agents } else { &empty };
         if self.draining != *agents {
             self.draining.clone_from(agents);
             self.rebuild_counters();
@@ -357,10 +357,20 @@ impl Service {
         self.counters.alive
     }
 
-    /// Returns true if the instance's agent is being drained.
-    fn is_draining(&self, slot: &Slot) -> bool {
-        let agent = slot.agent_id();
-        agent.is_some_and(|agent| self.draining.contains(agent))
+    /// Returns true if instances may have to leave their agents as in a rolling update.
+    pub fn is_evacuating(&self) -> bool {
+        !self.draining.is_empty() || self.stops.has_drained() && self.spec.is_movable()
+    }
+
+    /// Why an instance has to leave its agent as in a rolling update, if it does.
+    pub fn evacuation_cause(&self, slot: &Slot) -> Option<StopCause> {
+        let task = slot.task.as_ref()?;
+        if self.stops.is_drained(&task.task_id) && self.spec.is_movable() {
+            return Some(StopCause::Drain);
+        }
+        self.draining
+            .contains(task.agent_id()?)
+            .then_some(StopCause::Maintenance)
     }
 
     /// Completes a blue-green switch. The old side keeps running without traffic for `retire_after_seconds`.
@@ -424,6 +434,7 @@ impl Service {
             let is_unreachable = update.state == ObservedState::Unreachable;
             let (is_terminating, version) = (slot.is_terminating(), slot.version());
             slot.apply_update(now, update, &self.spec.backoff, jitter);
+            outcome.has_failed_early = ended && slot.failures > 0;
             let unready =
                 was_ready && !outcome.has_terminated && !is_unreachable && !is_terminating && !slot.is_ready();
             match version == Some(self.instance_version) {
@@ -543,7 +554,7 @@ impl Service {
     }
 
     fn summary(&self, index: u32, slot: &Slot) -> SlotSummary {
-        let current = slot.version() == Some(self.instance_version) && !self.is_draining(slot);
+        let current = slot.version() == Some(self.instance_version) && self.evacuation_cause(slot).is_none();
         let current = current && !self.dependencies.is_outdated(index, slot);
         let is_silent = self.is_silent(slot);
         let ready = slot.is_ready() && !is_silent;

@@ -74,6 +74,8 @@ pub struct Slot {
     pub task_group: TaskGroup,
     /// Consecutive failures, which determine the backoff.
     pub failures: u32,
+    /// True if one of those failures came after its task had been ready.
+    pub(super) fails_after_ready: bool,
     /// The times of recent exits after a run of at least `reset_after_seconds`, oldest first. Such exits do not
     /// increase the backoff.
     pub recent_restarts: VecDeque<Millis>,
@@ -161,15 +163,17 @@ impl Slot {
         self.task.as_ref().and_then(Launch::agent_id)
     }
 
-    /// Returns true after [`CRASH_LOOP_FAILURES`] consecutive failures.
+    /// Returns true after [`CRASH_LOOP_FAILURES`] consecutive failures, unless its task is the first to become ready.
     pub fn is_crash_looping(&self) -> bool {
-        self.failures >= CRASH_LOOP_FAILURES
+        self.failures >= CRASH_LOOP_FAILURES && (self.fails_after_ready || !self.is_ready())
     }
 
-    /// When a crash loop is over, if its task keeps running.
+    /// The time at which the failures of a crash loop are forgotten, if its task keeps running.
     fn recovers_at(&self, backoff: &Backoff) -> Option<Millis> {
         match self.phase {
-            Phase::Running { since } if self.is_crash_looping() => Some(since + millis(backoff.reset_after_seconds)),
+            Phase::Running { since } if self.failures >= CRASH_LOOP_FAILURES => {
+                Some(since + millis(backoff.reset_after_seconds))
+            }
             _ => None,
         }
     }
@@ -299,6 +303,7 @@ impl Slot {
             return 0;
         }
         if state == ObservedState::Ended {
+            self.fails_after_ready = self.has_been_ready || self.fails_after_ready && self.failures > 0;
             self.failures = self.failures.saturating_add(1);
         }
         restart_backoff::restart_delay(backoff, self.failures, jitter)

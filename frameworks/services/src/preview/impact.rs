@@ -11,9 +11,10 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::master::response::get_loans;
 use proffer_proto::v1::quota::QuotaStatus;
 use proffer_sdk::offers::TaskShape;
+use proffer_sdk::wait_reason::free_offer;
 use serde::Serialize;
 
-use super::{PlannedStart, free_capacity_offer};
+use super::PlannedStart;
 
 /// The effect of a change on the quota of one resource.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -91,10 +92,7 @@ pub(super) fn preemptions(
         let agent = agents
             .iter()
             .find(|agent| agent.agent_info.id.as_ref() == Some(&agent_loans.agent_id));
-        let Some(offer) = agent
-            .filter(|_| count > 0)
-            .and_then(|agent| free_capacity_offer(agent, role))
-        else {
+        let Some(offer) = agent.filter(|_| count > 0).and_then(|agent| free_offer(agent, role)) else {
             continue;
         };
         let (available, backing) = (scalar_totals(&offer.resources), scalar_totals(&agent_loans.backing));

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use proffer_proto::Rejection;
 use proffer_proto::lifecycle::INSTANCE_LABEL;
+use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::response::get_agents::Agent;
-use proffer_proto::v1::{Offer, Resource};
-use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
-use proffer_sdk::unschedulable::{Obstacle, Summary};
+use proffer_sdk::offers::Matcher;
+use proffer_sdk::unschedulable::Obstacle;
+use proffer_sdk::wait_reason::{WaitCause, WaitingTasks, free_offer};
 
-use super::{Cluster, Scope, agent_metadata, free_capacity_offer, impact, occupied_agent, per_agent};
+use super::{Cluster, Scope, agent_metadata, impact, occupied_agent, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
 use crate::placement::{AgentMetadata, missing_network, reservation, volume_affinity};
 use crate::plan::Millis;
@@ -87,7 +88,7 @@ fn pinned_reason(
     cluster: &Cluster,
     scope: Scope<'_>,
 ) -> String {
-    let agents = cluster.agents.iter();
+    let agents = cluster.snapshot.agents.iter();
     let mut agents: Vec<Agent> = agents
         .filter(|agent| agent_id_of(agent) == volumes.agent_id)
         .cloned()
@@ -102,14 +103,10 @@ fn pinned_reason(
     }
     let reserved = impact::scalar_totals(&reserved);
     let is_reserved = |(name, amount): (&String, &f64)| reserved.get(name.as_str()).is_some_and(|has| has >= amount);
-    let cluster = Cluster {
-        agents,
-        quota: match shape(spec).scalars.iter().all(is_reserved) {
-            true => Default::default(),
-            false => cluster.quota.clone(),
-        },
-        revocable: Vec::new(),
-    };
+    let mut cluster = cluster.pinned_to(agents);
+    if shape(spec).scalars.iter().all(is_reserved) {
+        cluster.snapshot.quota = Default::default();
+    }
     let mut spec = spec.clone();
     for port in spec.ports.iter_mut().filter(|port| port.port == 0) {
         let kept = volumes.ports.iter().find(|kept| kept.name == port.name);
@@ -137,7 +134,7 @@ pub fn check_move(
             "an active agent where the instance can run",
         )
     };
-    let find = |id: &str| cluster.agents.iter().find(|agent| agent_id_of(agent) == id);
+    let find = |id: &str| cluster.snapshot.agents.iter().find(|agent| agent_id_of(agent) == id);
     let agent = find(agent_id).ok_or_else(|| reject("is not registered"))?;
     let (spec, metadata) = (&status.spec, agent_metadata(agent));
     let (own, others): (Vec<_>, Vec<_>) = status.instances.iter().partition(|instance| instance.index == index);
@@ -164,12 +161,12 @@ pub fn check_move(
     if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
         return Err(reject(&format!("has no network `{network}`")));
     }
-    let offer = free_capacity_offer(agent, &status.role).ok_or_else(|| reject("is not active"))?;
+    let offer = free_offer(agent, &status.role).ok_or_else(|| reject("is not active"))?;
     let shape = volume_affinity::shape_with(&shape(spec), spec.persistent_volumes().map(|(_, size)| size).sum());
     if Matcher::new([&offer]).place(&shape).is_none() {
-        let mut summary = Summary::default();
-        check_resources(&mut summary, &shape, agent, &offer, catalogue);
-        return Err(reject(&format!("has no room ({summary})")));
+        let target = Cluster::from(vec![agent.clone()]);
+        let tasks = WaitingTasks::new(&status.role, &shape).port_user(|agent, port| port_owner(catalogue, agent, port));
+        return Err(reject(&format!("has no room ({})", target.snapshot.explain(&tasks))));
     }
     Ok(metadata)
 }
@@ -210,22 +207,7 @@ pub(super) fn explain_placement<'a>(
     has_volumes: bool,
 ) -> String {
     let scope = scope.into();
-    let role = scope.role;
-    let quotas = impact::quota(&cluster.quota, role, &shape(spec), 1);
-    if let Some(quota) = quotas.iter().find(|quota| quota.beyond_limit) {
-        if scope.hides(&quota.role) {
-            return format!(
-                "the quota of role {} has too little {} left",
-                quota.role, quota.resource
-            );
-        }
-        let (resource, limit) = (&quota.resource, quota.limit.unwrap_or_default());
-        return format!(
-            "the quota of role {} has {limit} {resource}; {} are in use, and the instance needs {}",
-            quota.role, quota.used, quota.additional
-        );
-    }
-    let all_metadata: Vec<AgentMetadata> = cluster.agents.iter().map(agent_metadata).collect();
+    let all_metadata: Vec<AgentMetadata> = cluster.snapshot.agents.iter().map(agent_metadata).collect();
     let existing = catalogue.services.get(&spec.id);
     let existing = existing.into_iter().flat_map(|service| &service.instances);
     let existing = existing.filter_map(occupied_agent);
@@ -237,81 +219,40 @@ pub(super) fn explain_placement<'a>(
     let shape = volume_affinity::shape_with(&shape(spec), volumes_mib);
     // Constraints do not move an instance that has volumes.
     let constraints: &[Constraint] = if has_volumes { &[] } else { &spec.constraints };
-    let mut summary = Summary::default();
-    for (agent, metadata) in cluster.agents.iter().zip(&all_metadata) {
-        if let Some((singular, plural)) = constraints.iter().find_map(|rule| violation(rule, metadata, &placed)) {
-            summary.add(Obstacle::Rule { singular, plural });
-        } else if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
-            summary.add(Obstacle::MissingNetwork(network.to_owned()));
-        } else if let Some(offer) = free_capacity_offer(agent, role) {
-            check_resources(&mut summary, &shape, agent, &offer, catalogue);
-        } else {
-            summary.add(Obstacle::Unavailable(match () {
-                () if agent.drain_info.is_some() => "being drained",
-                () if agent.deactivated() => "deactivated",
-                () => "disconnected",
-            }));
-        }
-    }
+    let rule = |agent: &Agent| {
+        let metadata = agent_metadata(agent);
+        let violated = constraints.iter().find_map(|rule| violation(rule, &metadata, &placed));
+        let network = || missing_network(spec, &agent.agent_info.attributes);
+        let violated = violated.map(|(singular, plural)| Obstacle::Rule { singular, plural });
+        violated.or_else(|| Some(Obstacle::MissingNetwork(network()?.to_owned())))
+    };
+    let tasks = WaitingTasks::new(scope.role, &shape)
+        .noun("instance")
+        .rule(rule)
+        .port_user(|agent, port| port_owner(catalogue, agent, port))
+        .hide_quota(|role| scope.hides(role));
+    let reason = cluster.snapshot.explain(&tasks);
     let is_offered = |port: &u16| {
         let mut ranges = cluster
+            .snapshot
             .agents
             .iter()
             .flat_map(|agent| impact::ports(&agent.total_resources));
         *port == 0 || ranges.any(|range| range.contains(port))
     };
     match spec.ports.iter().map(|port| port.port).find(|port| !is_offered(port)) {
-        Some(port) if !cluster.agents.is_empty() => {
-            let obstacle = match cluster.agents.len() {
-                1 => summary.to_string(),
+        Some(port) if reason.cause == WaitCause::Agents && !cluster.snapshot.agents.is_empty() => {
+            let obstacle = match cluster.snapshot.agents.len() {
+                1 => reason.to_string(),
                 _ => format!(
                     "no agent offers port {port} (the first offers {})",
-                    port_ranges(&cluster.agents[0])
+                    port_ranges(&cluster.snapshot.agents[0])
                 ),
             };
             format!("{obstacle}; add the port to `ports` in an agent's `--resources`, or choose another")
         }
-        _ => summary.to_string(),
+        _ => reason.to_string(),
     }
-}
-
-/// Counts an agent under the first resource that `offer`, its free capacity, lacks.
-fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offer: &Offer, catalogue: &Catalogue) {
-    let available = |name: &str| {
-        impact::scalar_totals(&offer.resources)
-            .get(name)
-            .copied()
-            .unwrap_or_default()
-    };
-    for (name, wanted) in &shape.scalars {
-        let available = available(name);
-        if available + 1e-9 < *wanted {
-            return summary.add_shortage(name, *wanted, available);
-        }
-    }
-    let fixed = shape.ports.iter().filter_map(|port| match port {
-        WantedPort::Fixed(port) => Some(*port),
-        WantedPort::Any => None,
-    });
-    for port in fixed {
-        if !impact::ports(&agent.total_resources).any(|range| range.contains(&port)) {
-            let offered = port_ranges(agent);
-            return summary.add(Obstacle::PortNotOffered { port, offered });
-        }
-        if !impact::ports(&offer.resources).any(|range| range.contains(&port)) {
-            let user = port_owner(catalogue, agent, port);
-            return summary.add(Obstacle::PortInUse { port, user });
-        }
-    }
-    let ports: usize = impact::ports(&offer.resources).map(|range| range.count()).sum();
-    if ports < shape.ports.len() {
-        return summary.add_shortage("ports", shape.ports.len() as f64, ports as f64);
-    }
-    summary.add(match Matcher::new([offer]).place(shape) {
-        Some(_) => Obstacle::AwaitingOffer,
-        // The free resources are partly reserved for the role, and the parts cannot be combined.
-        None => Obstacle::Unavailable("too full"),
-    });
 }
 
 /// All ports of an agent, as in `31000-31999`.
@@ -439,10 +380,7 @@ mod tests {
             agent("a3", 2.0, "r3"),
             away,
         ];
-        Cluster {
-            agents,
-            ..Cluster::default()
-        }
+        Cluster::from(agents)
     }
 
     #[test]
@@ -505,11 +443,15 @@ mod tests {
     #[test]
     fn the_quota_of_a_role_above_has_figures_only_for_callers_who_list_it() {
         let mut cluster = cluster();
-        cluster.quota.configs.push(proffer_proto::v1::quota::QuotaConfig {
-            role: "eng".to_owned(),
-            limits: [("mem".to_owned(), value::Scalar { value: 7.0 })].into(),
-            ..Default::default()
-        });
+        cluster
+            .snapshot
+            .quota
+            .configs
+            .push(proffer_proto::v1::quota::QuotaConfig {
+                role: "eng".to_owned(),
+                limits: [("mem".to_owned(), value::Scalar { value: 7.0 })].into(),
+                ..Default::default()
+            });
         for (listed, quotas, expected) in [("eng", 1, "has 7 mem"), ("eng/web", 0, "has too little mem left")] {
             let (spec, catalogue) = (ServiceSpec::command("web", "x"), Catalogue::default());
             let scope = Scope::new("eng/web", |role| role == listed);
@@ -522,8 +464,8 @@ mod tests {
     #[test]
     fn instances_go_only_to_agents_with_their_network() {
         let mut cluster = cluster();
-        cluster.agents.truncate(3);
-        for (agent, networks) in cluster.agents.iter_mut().zip(["default", "office", "default"]) {
+        cluster.snapshot.agents.truncate(3);
+        for (agent, networks) in cluster.snapshot.agents.iter_mut().zip(["default", "office", "default"]) {
             agent.agent_info.attributes.push(Attribute {
                 name: "networks".to_owned(),
                 set: Some(value::Set {
@@ -552,8 +494,8 @@ mod tests {
     #[test]
     fn a_reservation_is_capacity_only_for_its_own_instance() {
         let mut cluster = cluster();
-        cluster.agents.truncate(1);
-        for resource in &mut cluster.agents[0].total_resources {
+        cluster.snapshot.agents.truncate(1);
+        for resource in &mut cluster.snapshot.agents[0].total_resources {
             *resource = reservation::labelled(resource.clone(), "db", &[(INSTANCE_LABEL, "db.0")]);
             resource.allocation_info = None;
         }
@@ -588,7 +530,7 @@ mod tests {
             ports: Vec::new(),
         });
         let mut cluster = cluster();
-        cluster.agents.truncate(1);
+        cluster.snapshot.agents.truncate(1);
         let reasons = pending_reasons(&catalogue.services["web"], &catalogue, &cluster, "*", 5_000);
         assert!(reasons[&0].ends_with("will be offered"), "{reasons:?}");
         assert!(reasons[&1].ends_with("UNIQUE allows"), "{reasons:?}");
@@ -602,9 +544,9 @@ mod tests {
         let missing = &mut service.instances[1];
         (missing.state, missing.agent_id, missing.ports) = (State::Missing, None, Vec::new());
         let mut cluster = cluster();
-        cluster.agents.truncate(1);
+        cluster.snapshot.agents.truncate(1);
         let mut taken = testing::offer("o", "a0", 0.5, 64.0, 31_000..=31_000).resources;
-        std::mem::swap(&mut cluster.agents[0].allocated_resources, &mut taken);
+        std::mem::swap(&mut cluster.snapshot.agents[0].allocated_resources, &mut taken);
         let pending_reasons =
             |catalogue: &Catalogue| pending_reasons(&catalogue.services["web"], catalogue, &cluster, "*", 5_000);
         assert_eq!(

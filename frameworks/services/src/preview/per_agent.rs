@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use proffer_sdk::wait_reason::free_offer;
+
 use super::pending_reasons::explain_placement;
-use super::{Changes, Cluster, PlannedStart, Scope, free_capacity_offer, plan_starts};
+use super::{Changes, Cluster, PlannedStart, Scope, plan_starts};
 use crate::catalogue::{Catalogue, Instance};
 use crate::per_agent::{AgentList, Assignment, Assignments, no_agent_reason};
 use crate::placement::PlacementRound;
@@ -37,14 +39,14 @@ pub(super) fn changes(
             instances: spec.instances,
             retained: spec.instances - count(missing.len()),
             missing: missing.len(),
-            starts: plan_starts(spec, missing, catalogue, &cluster.agents, scope.role),
+            starts: plan_starts(spec, missing, catalogue, &cluster.snapshot.agents, scope.role),
             removed_indices: tasks.into_keys().filter(|index| !desired.contains(index)).collect(),
             unplaceable_reason: None,
         };
     }
     let assigned = |instance: &Instance| Some((instance.index, instance.assignment.clone()?));
     let previous: Assignments = existing.iter().filter_map(assigned).collect();
-    let agents = AgentList::registered(&cluster.agents);
+    let agents = AgentList::registered(&cluster.snapshot.agents);
     let assignments = agents.assign(spec, base..base + SECOND_SIDE_START, &previous, &tasks);
     let schedulable = || assignments.iter().filter(|(_, to)| to.is_schedulable);
     let mut missing: BTreeMap<u32, &Assignment> = schedulable()
@@ -52,10 +54,8 @@ pub(super) fn changes(
         .map(|(index, to)| (*index, to))
         .collect();
     let missing_count = missing.len();
-    let offers = cluster.agents.iter();
-    let offers: Vec<_> = offers
-        .filter_map(|agent| free_capacity_offer(agent, scope.role))
-        .collect();
+    let offers = cluster.snapshot.agents.iter();
+    let offers: Vec<_> = offers.filter_map(|agent| free_offer(agent, scope.role)).collect();
     let targets = missing.iter().map(|(index, to)| (*index, to.agent_id.as_str()));
     let placements = PlacementRound::new(&offers).decide_assigned(spec, &shape(spec), targets);
     let starts: Vec<PlannedStart> = placements.into_iter().map(PlannedStart::from).collect();
@@ -92,7 +92,7 @@ pub(super) fn explain(
     scope: Scope<'_>,
 ) -> String {
     let host = &assignment.host;
-    let mut agents = cluster.agents.iter();
+    let mut agents = cluster.snapshot.agents.iter();
     let agent = agents.find(|agent| {
         agent
             .agent_info
@@ -103,11 +103,7 @@ pub(super) fn explain(
     let Some(agent) = agent else {
         return format!("its agent {host} is disconnected");
     };
-    let cluster = Cluster {
-        agents: vec![agent.clone()],
-        quota: cluster.quota.clone(),
-        revocable: Vec::new(),
-    };
+    let cluster = cluster.pinned_to(vec![agent.clone()]);
     let reason = explain_placement(spec, catalogue, &cluster, scope, false);
     reason.replacen("the only agent", &format!("its agent {host}"), 1)
 }
@@ -135,10 +131,7 @@ mod tests {
             total_resources: testing::offer("o", id, cpus, 1024.0, 31_000..=31_009).resources,
             ..Agent::default()
         };
-        let cluster = Cluster {
-            agents: [("a0", 4.0), ("a1", 4.0), ("a2", 0.5), ("a3", 4.0)].map(agent).into(),
-            ..Cluster::default()
-        };
+        let cluster = Cluster::from([("a0", 4.0), ("a1", 4.0), ("a2", 0.5), ("a3", 4.0)].map(agent).to_vec());
         let catalogue = web(&[true, true]);
         let current = Versions::first(catalogue.services["web"].spec.clone(), 1, 1, 0);
         let text = "{id: web, command: x, cpus: 1, instances: per-agent, constraints: [[hostname, UNLIKE, a0]]}";

@@ -265,8 +265,8 @@ impl Services {
         let default = self.roles.own();
         let role = spec.role_or(default);
         let mut roles = self.roles_in_use();
-        if roles.insert(role) {
-            ROLES_MAX.check("role", role, roles.into_iter().map(|role| (role, 1)))?;
+        if roles.insert(role.to_owned()) {
+            ROLES_MAX.check("role", role, roles.iter().map(|role| (role.as_str(), 1)))?;
         }
         let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
         let agents = self.plan.agents().map_or(0, AgentList::count) as u64;
@@ -295,7 +295,7 @@ impl Services {
         let has_command = spec.images().any(|image| image.is_none());
         let user = spec.user_of(None).filter(|_| has_command);
         let authorized = self.roles.authorize(&role, user).await;
-        authorized.map_err(|forbidden| ChangeError::Forbidden(super::roles::permission_message(forbidden)))
+        authorized.map_err(|forbidden| ChangeError::Forbidden(proffer_sdk::Roles::describe(&forbidden)))
     }
 }
 

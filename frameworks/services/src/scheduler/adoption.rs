@@ -1,5 +1,7 @@
 //! Adoption of the volumes that the [inventory](crate::inventory) has, and that the records lack or place elsewhere.
 
+use std::sync::Arc;
+
 use proffer_sdk::Context;
 
 use super::{Message, Services};
@@ -9,28 +11,19 @@ use crate::plan::{Input, InstanceId, Service};
 use crate::spec::ServiceSpec;
 
 impl Services {
-    pub(super) fn apply_inventory(&mut self, context: &mut Context<Message>, inventory: Inventory) {
-        let has_changed = self.inventory.as_ref() != Some(&inventory);
-        // An instance that is held between several copies must not fall back to an earlier one if the agent of the
-        // latest leaves. It waits for that agent instead.
-        let mut adopted = self.records_for(|location| match location {
-            Location::Ambiguous(copies) => {
-                let latest = copies.iter().map(|copy| copy.generation()).max();
-                let has_left = |copy: &&VolumeSet| inventory.lacks(&copy.agent.agent_id);
-                let (latest, earlier): (Vec<_>, Vec<_>) =
-                    copies.into_iter().partition(|copy| Some(copy.generation()) == latest);
-                (!earlier.is_empty() && latest.iter().all(has_left)).then(|| latest[0])
-            }
-            _ => None,
+    pub(super) fn apply_inventory(&mut self, context: &mut Context<Message>, inventory: Arc<Inventory>) {
+        let previous = self.inventory.replace(inventory.clone());
+        let is_same = |previous: &Arc<Inventory>| Arc::ptr_eq(previous, &inventory) || *previous == inventory;
+        let has_changed = !previous.as_ref().is_some_and(is_same);
+        let previous = previous.filter(|_| has_changed);
+        let services = self.plan.services().values();
+        let stateful = services.filter(|service| service.spec.is_stateful());
+        let instances = stateful.flat_map(|service| service.member_indices().map(move |index| (service, index)));
+        let adopted = instances.filter_map(|(service, index)| {
+            let found = self.volumes_to_adopt(service, index, previous.as_deref(), &inventory)?;
+            Some(self.record_for(&service.spec, found))
         });
-        adopted.retain(|set| !self.plan.services()[&set.instance.service].has_task(set.instance.index));
-        self.inventory = Some(inventory);
-        let mut found = self.records_for(|location| match location {
-            Location::Found(found) => Some(found),
-            _ => None,
-        });
-        found.retain(|set| adopted.iter().all(|other| other.instance != set.instance));
-        for volume_set in adopted.into_iter().chain(found) {
+        for volume_set in adopted.collect::<Vec<_>>() {
             let (instance, agent) = (&volume_set.instance, &volume_set.agent);
             let is_confirmed =
                 |record: &VolumeSet| record.id == volume_set.id && record.agent.agent_id == agent.agent_id;
@@ -49,18 +42,30 @@ impl Services {
         }
     }
 
-    /// Returns a record for each instance for which `choose` returns volumes.
-    fn records_for<'a>(&'a self, choose: impl Fn(Location<'a>) -> Option<&'a VolumeSet>) -> Vec<VolumeSet> {
-        let stateful = self
-            .plan
-            .services()
-            .values()
-            .filter(|service| service.spec.is_stateful());
-        let instances = stateful.flat_map(|service| service.member_indices().map(move |index| (service, index)));
-        let record = |(service, index): (&Service, u32)| {
-            Some(self.record_for(&service.spec, choose(self.locate(service, index)?)?))
-        };
-        instances.filter_map(record).collect()
+    /// The volumes that an instance must adopt. `previous` is the last inventory, if it was different.
+    fn volumes_to_adopt<'a>(
+        &self,
+        service: &Service,
+        index: u32,
+        previous: Option<&'a Inventory>,
+        current: &'a Inventory,
+    ) -> Option<&'a VolumeSet> {
+        let (instance, role) = (InstanceId::new(&service.spec.id, index), self.role_of(service));
+        let locate = |inventory: &'a Inventory| inventory.locate(&instance, role, self.plan.volume_sets());
+        // An instance that is held between several copies must not fall back to an earlier one if the agent of the
+        // latest leaves. It waits for that agent instead.
+        if let Some(Location::Ambiguous(copies)) = previous.filter(|_| !service.has_task(index)).map(locate) {
+            let latest = copies.iter().map(|copy| copy.generation()).max();
+            let (latest, earlier): (Vec<_>, Vec<_>) =
+                copies.into_iter().partition(|copy| Some(copy.generation()) == latest);
+            if !earlier.is_empty() && latest.iter().all(|copy| current.lacks(&copy.agent.agent_id)) {
+                return Some(latest[0]);
+            }
+        }
+        match locate(current) {
+            Location::Found(found) => Some(found),
+            _ => None,
+        }
     }
 
     /// Finds the data of an instance. Returns `None` until there is an inventory.

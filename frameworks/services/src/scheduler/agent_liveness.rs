@@ -23,10 +23,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Message;
-use super::maintenance::{drained_tasks, member_tasks};
+use super::maintenance::{drained_agents, ordered_tasks};
 use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
-use crate::inventory::Inventory;
+use crate::inventory::InventoryCache;
 use crate::per_agent::AgentList;
 use crate::placement::reservation::{FRAMEWORK_LABEL, label_of};
 use crate::plan::agent_outage::AgentLiveness;
@@ -73,13 +73,15 @@ pub(crate) async fn poll_liveness(
     let mut agent_list: Option<Arc<AgentList>> = None;
     let mut last_liveness = None;
     let mut last_drained = BTreeSet::new();
+    let mut draining = BTreeSet::new();
+    let mut inventories = InventoryCache::default();
     let mut unresponsive = BTreeSet::new();
     loop {
         let mut interval = INTERVAL;
         let endpoints = probe_endpoints(&catalogue.borrow());
         let volume_agents = volume_agents(&catalogue.borrow());
-        // The tasks of services whose instances form one replicated system, such as a database.
-        let members = member_tasks(&catalogue.borrow());
+        // Read before the poll, so that a stale response cannot name a task that was launched after a reactivation.
+        let ordered = ordered_tasks(&catalogue.borrow(), &draining);
         let needs_list = catalogue
             .borrow()
             .services
@@ -105,12 +107,17 @@ pub(crate) async fn poll_liveness(
                     if has_volumes {
                         let own_id = catalogue.borrow().framework_id.clone().unwrap_or_default();
                         let others = other_frameworks(&mut operator, &agents, &own_id).await;
-                        let inventory = others.map(|others| Inventory::new(&agents, &others));
+                        let inventory = others.map(|others| inventories.get(&agents, others));
                         let _ = sender
                             .send_bounded(Message::Inventory(inventory.unwrap_or_default()))
                             .await;
                     }
-                    let drained = drained_tasks(members, &agents);
+                    let known = std::mem::replace(&mut draining, drained_agents(&agents));
+                    if !draining.is_subset(&known) {
+                        interval = Duration::ZERO;
+                    }
+                    let drained = ordered.into_iter().filter(|(agent, _)| draining.contains(agent));
+                    let drained: BTreeSet<String> = drained.map(|(_, task_id)| task_id).collect();
                     if drained != last_drained {
                         last_drained.clone_from(&drained);
                         let _ = sender.send_bounded(Message::DrainedTasks(drained)).await;
@@ -134,7 +141,7 @@ pub(crate) async fn poll_liveness(
                 }
                 Err(error) => {
                     tracing::debug!(%error, "failed to fetch the agent list from the masters");
-                    let _ = sender.send_bounded(Message::Inventory(Inventory::default())).await;
+                    let _ = sender.send_bounded(Message::Inventory(Arc::default())).await;
                 }
             }
         }

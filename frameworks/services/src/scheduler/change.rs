@@ -305,18 +305,12 @@ impl Services {
         );
         let desired = desired_service(&versions);
         let role = versions.current.spec.role_or(self.roles.own());
-        let has_moved = self.owner(&id).is_some_and(|owner| owner != role);
-        if has_moved {
+        if self.owner(&id).is_some_and(|owner| owner != role) {
             self.check_outputs.remove(&id);
         }
         self.versions.insert(id, versions);
-        self.sends_constraints = true;
         self.step(context, Input::Put(Box::new(desired)));
         self.update_roles(context).await;
-        if has_moved {
-            // Instances that were missing already need offers for the new role.
-            self.request_offers(context);
-        }
         Ok(accepted)
     }
 

@@ -111,6 +111,7 @@ impl Services {
         if offers.is_empty() {
             return;
         }
+        let now = self.clock.now();
         let mut round = PlacementRound::new(&self.without_failed_ports(offers));
         // Per-agent instances come first, because they cannot go elsewhere.
         let missing = self.missing_in(role, false);
@@ -133,12 +134,13 @@ impl Services {
                 indices.truncate((service.desired() as usize).saturating_sub(live_count));
             }
             let shape = task::shape(&service.spec);
-            let placements = round.decide(
+            let placements = round.decide_avoiding(
                 &service.spec,
                 &shape,
-                indices,
+                &indices,
                 instance_agents(service),
                 self.has_instance_on(role),
+                |agent| self.plan.avoids(now, &service.spec.id, &agent.agent_id),
             );
             decisions.placed.extend(self.build_instances(service, placements));
         }

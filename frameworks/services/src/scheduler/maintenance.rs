@@ -4,21 +4,21 @@
 //! offer, with a filter that expires when the instances must begin to move. The scheduler accepts the inverse offer
 //! once all instances on the agent are being killed.
 //!
-//! When an operator drains an agent, the agent itself kills its tasks. At the first status update about such a kill,
-//! the scheduler starts replacing all instances on that agent. The exception is a service with the `members` field,
-//! whose instances (*members*) form one replicated system. The agent kills no member. The scheduler detects the
-//! drain by polling the masters, and stops the members one at a time.
+//! A drain leaves it to the scheduler to stop the instances, except per-agent instances and those with persistent
+//! volumes that are not members. The scheduler detects the drain by polling the masters. It then replaces instances as
+//! for maintenance, and stops members one at a time. The masters kill those that remain at the drain's deadline.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use proffer_proto::v1::master::response::GetAgents;
-use proffer_proto::v1::{InverseOffer, Offer, OfferId, Unavailability};
+use proffer_proto::v1::{InverseOffer, Offer, OfferId, TaskStatus, Unavailability};
 use proffer_sdk::Context;
+use proffer_sdk::agent_avoidance::is_maintenance_due;
 
-use super::{Message, Services};
+use super::{Message, Services, task_updates};
 use crate::catalogue::Catalogue;
-use crate::plan::{Input, Millis};
+use crate::plan::{Input, InstanceId, Millis};
 
 /// The lead time before maintenance at which instances begin to move.
 const DRAIN_LEAD: Millis = 10 * 60_000;
@@ -50,6 +50,15 @@ impl Services {
             self.inverse_offers.entry(agent_id.clone()).or_default().push(offer.id);
             self.step(context, Input::Drain(agent_id));
         }
+    }
+
+    /// The agent, if a drain has killed an instance that the scheduler would have stopped itself. The deadline has then
+    /// passed, or the task is from an older release, so the agent's other instances are being killed too.
+    pub(super) fn overdue_drain(&self, status: &TaskStatus) -> Option<String> {
+        let agent_id = status.agent_id.as_ref().filter(|_| task_updates::is_draining(status))?;
+        let (instance, _) = InstanceId::from_group_task_id(&status.task_id.value)?;
+        let service = self.plan.services().get(&instance.service)?;
+        service.spec.has_ordered_drain().then(|| agent_id.value.clone())
     }
 
     /// Stops moving instances away from an agent if its offer shows no imminent maintenance.
@@ -91,31 +100,31 @@ impl Services {
     }
 }
 
-/// The agent id and the task id of each member.
-pub(super) fn member_tasks(catalogue: &Catalogue) -> Vec<(String, String)> {
-    let ordered = (catalogue.services.values()).filter(|service| service.spec.members.is_some());
-    let members = ordered.flat_map(|service| &service.instances);
-    let tasks = members.filter_map(|member| member.agent_id.clone().zip(member.task_id.clone()));
-    tasks.collect()
+/// The ids of the agents that are drained, or being drained.
+pub(super) fn drained_agents(agents: &GetAgents) -> BTreeSet<String> {
+    let drained = agents.agents.iter().filter(|agent| agent.drain_info.is_some());
+    let ids = drained.filter_map(|agent| agent.agent_info.id.as_ref());
+    ids.map(|id| id.value.clone()).collect()
 }
 
-/// The tasks among `members` whose agents are drained. `members` must have been read before `agents` was fetched, so
-/// that a stale response cannot name a task that was launched after a reactivation.
-pub(super) fn drained_tasks(members: Vec<(String, String)>, agents: &GetAgents) -> BTreeSet<String> {
-    let drained = agents.agents.iter().filter(|agent| agent.drain_info.is_some());
-    let drained: BTreeSet<&str> = (drained.filter_map(|agent| agent.agent_info.id.as_ref()))
-        .map(|id| id.as_str())
-        .collect();
-    let tasks = members
-        .into_iter()
-        .filter(|(agent, _)| drained.contains(agent.as_str()));
-    tasks.map(|(_, task_id)| task_id).collect()
+/// The agent id and the task id of each instance on these agents that a drain leaves to the scheduler.
+pub(super) fn ordered_tasks(catalogue: &Catalogue, agents: &BTreeSet<String>) -> Vec<(String, String)> {
+    let services = catalogue.services.values().take_while(|_| !agents.is_empty());
+    let ordered = services.filter(|service| service.spec.has_ordered_drain());
+    let instances = ordered.flat_map(|service| &service.instances);
+    let there = instances.filter(|instance| instance.agent_id.as_ref().is_some_and(|id| agents.contains(id)));
+    let tasks = there.filter_map(|instance| instance.agent_id.clone().zip(instance.task_id.clone()));
+    tasks.collect()
 }
 
 /// Returns true if the agent has no maintenance within `lead_time`.
 fn is_available_for(offer: &Offer, now: Millis, lead_time: Millis) -> bool {
-    let start = offer.unavailability.as_ref().map(window_start);
-    start.is_none_or(|start| start > now.saturating_add(lead_time))
+    // The master asks for the agent until the schedule changes, even if the announced duration is over.
+    let window = offer.unavailability.map(|window| Unavailability {
+        duration: None,
+        ..window
+    });
+    !window.is_some_and(|window| is_maintenance_due(&window, now, Duration::from_millis(lead_time)))
 }
 
 /// The start of a maintenance window.

@@ -13,6 +13,7 @@ use crate::inventory::Inventory;
 use crate::per_agent::AgentList;
 use crate::plan::InstanceId;
 use crate::plan::agent_outage::AgentLiveness;
+use crate::plan::volume_sets::VolumeSet;
 use crate::spec::{AutoscaleTarget, ServiceSpec};
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
@@ -27,7 +28,7 @@ pub enum Message {
     /// Restarts or replaces one instance.
     ChangeInstance(InstanceRequest, oneshot::Sender<Result<InstanceAccepted, ChangeError>>),
     /// Begins, commits or cancels the move of an instance.
-    Move(MoveRequest, oneshot::Sender<Result<(), ChangeError>>),
+    Move(MoveRequest, oneshot::Sender<Result<MoveOutcome, ChangeError>>),
     /// Fetches the version history of a service.
     Versions(String, oneshot::Sender<Option<Versions>>),
     /// Removes a service.
@@ -51,11 +52,10 @@ pub enum Message {
     /// The list of all agents has changed; `None` once no per-agent service needs it.
     AgentList(Option<Arc<AgentList>>),
     /// The current volumes of all agents.
-    Inventory(Inventory),
+    Inventory(Arc<Inventory>),
     /// One round of samples of an autoscaled service.
     Load(LoadSamples),
-    /// The new set of tasks that the scheduler must stop because their agents are being drained. It has only tasks of
-    /// services with the field `members`, whose instances form one replicated system.
+    /// The new set of tasks that the scheduler must stop because their agents are being drained.
     DrainedTasks(BTreeSet<String>),
     /// The current versions of the secrets, by name.
     SecretVersions(BTreeMap<String, u64>),
@@ -129,7 +129,18 @@ pub enum MoveAction {
     Begin(AgentMetadata),
     /// Switch to the target, because the data of the move with this id has been copied.
     Commit(String),
-    Cancel,
+    /// Return to the source, and destroy the target. Once the copy may have begun, that needs `is_confirmed`.
+    Cancel {
+        is_confirmed: bool,
+    },
+}
+
+/// The result of an accepted [`MoveRequest`].
+#[derive(Debug)]
+pub enum MoveOutcome {
+    Done,
+    /// The cancellation needs a confirmation, because the target of this source may have the only copy.
+    Unconfirmed(Box<VolumeSet>),
 }
 
 /// The result of an accepted [`InstanceChange`].

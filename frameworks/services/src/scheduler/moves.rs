@@ -8,10 +8,12 @@
 //! Each step is one write. Until the commit the source is unchanged, so a move can be repeated or cancelled.
 
 use proffer_proto::Rejection;
-use proffer_sdk::Context;
+use proffer_proto::access::Right;
+use proffer_sdk::{Caller, Context};
 
-use super::message::{MoveAction, MoveRequest};
+use super::message::{MoveAction, MoveOutcome, MoveRequest};
 use super::{ChangeError, Message, Services};
+use crate::agent_metadata::AgentMetadata;
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{InstanceAction, InstanceId, Service};
 use crate::versions::Change;
@@ -21,58 +23,85 @@ impl Services {
         &mut self,
         context: &mut Context<Message>,
         request: MoveRequest,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<MoveOutcome, ChangeError> {
         let MoveRequest {
             instance,
             action,
             caller,
         } = request;
-        self.admit(context, &caller, &instance.service, Change::Restart).await?;
-        let service = self.plan.services().get(&instance.service);
-        let service = service.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
-        let kind = match action {
-            MoveAction::Begin(_) => "move-requested",
-            MoveAction::Commit(_) => "moved",
-            MoveAction::Cancel => "move-cancelled",
+        let (kind, record) = match action {
+            MoveAction::Begin(agent) => {
+                self.admit(context, &caller, &instance.service, Change::Restart).await?;
+                ("move-requested", self.begin_move(&instance, agent)?)
+            }
+            MoveAction::Commit(id) => {
+                self.admit(context, &caller, &instance.service, Change::Restart).await?;
+                ("moved", self.commit_move(&instance, &id)?)
+            }
+            MoveAction::Cancel { is_confirmed } => {
+                let (source, target) = self.move_to_cancel(&caller, &instance)?;
+                let service = self.plan.services().get(&instance.service);
+                let runs = service.is_some_and(|service| service.has_task(instance.index));
+                if target.exists && !runs && !is_confirmed {
+                    return Ok(MoveOutcome::Unconfirmed(Box::new(source.clone())));
+                }
+                let obsolete = VolumeSet {
+                    obsolete: true,
+                    // They may exist even if no offer has confirmed them.
+                    exists: !target.volumes.is_empty(),
+                    ..target.clone()
+                };
+                ("move-cancelled", Some(obsolete))
+            }
         };
-        if let Some(record) = self.check_move(service, &instance, action)? {
+        if let Some(record) = record {
             self.store_volume_set(context, record).await?;
             tracing::info!(%instance, kind, "instance change accepted");
             context.report(kind, &instance.service, &format!("instance {}", instance.index));
         }
-        Ok(())
+        Ok(MoveOutcome::Done)
     }
 
-    /// Returns the record to store, or `None` if the action has been carried out before.
-    fn check_move(
-        &self,
-        service: &Service,
-        instance: &InstanceId,
-        action: MoveAction,
-    ) -> Result<Option<VolumeSet>, Rejection> {
-        let index = instance.index;
-        let reject =
-            |problem: &str, accepted: &str| Rejection::new("index", format!("is {index}, {problem}"), accepted);
+    /// The source and the target of a move. Their service may have been removed or scaled down since it began.
+    fn move_to_cancel(&self, caller: &Caller, instance: &InstanceId) -> Result<(&VolumeSet, &VolumeSet), ChangeError> {
+        let role = self.owner(&instance.service).filter(|role| caller.lists_in(role));
+        let role = role.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
+        caller.require(Right::Run, role)?;
         let source = self.plan.volume_sets().of(instance);
-        let source = source.filter(|set| set.exists && !set.volumes.is_empty() && service.slots.contains_key(&index));
-        let source = source.ok_or_else(|| reject("which has no volumes", "an instance with persistent volumes"))?;
+        let both = source.and_then(|source| Some((source, source.move_target.as_deref()?)));
+        Ok(both.ok_or_else(|| not_moving(instance))?)
+    }
+
+    fn move_source(&self, instance: &InstanceId) -> Result<(&Service, &VolumeSet), ChangeError> {
+        let service = self.plan.services().get(&instance.service);
+        let service = service.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
+        let source = self.plan.volume_sets().of(instance);
+        let is_listed = service.slots.contains_key(&instance.index);
+        let source = source.filter(|set| set.exists && !set.volumes.is_empty() && is_listed);
+        let source =
+            source.ok_or_else(|| reject(instance, "which has no volumes", "an instance with persistent volumes"))?;
+        Ok((service, source))
+    }
+
+    /// Returns the record to store, or `None` if the move has begun or finished before.
+    fn begin_move(&self, instance: &InstanceId, agent: AgentMetadata) -> Result<Option<VolumeSet>, ChangeError> {
+        let (service, source) = self.move_source(instance)?;
+        let index = instance.index;
         let mut requests = service.stop_requests();
         let is_replaced = requests.any(|request| request.index == index && request.action == InstanceAction::Replace);
-        Ok(match (action, source.move_target.as_deref()) {
-            (MoveAction::Begin(_), _) if is_replaced => {
-                return Err(reject(
-                    "which is being replaced",
-                    "another instance, or cancel the replacement",
-                ));
-            }
-            (MoveAction::Begin(_), _) if !self.trusts_record(service, index) => {
-                let accepted = format!(
-                    "an instance that `proffer why {}` does not show as held",
-                    instance.service
-                );
-                return Err(reject("whose current volumes are not known", &accepted));
-            }
-            (MoveAction::Begin(agent), None) => (agent.agent_id != source.agent.agent_id).then(|| {
+        if is_replaced {
+            let accepted = "another instance, or cancel the replacement";
+            return Err(reject(instance, "which is being replaced", accepted).into());
+        }
+        if !self.trusts_record(service, index) {
+            let accepted = format!(
+                "an instance that `proffer why {}` does not show as held",
+                instance.service
+            );
+            return Err(reject(instance, "whose current volumes are not known", &accepted).into());
+        }
+        match source.move_target.as_deref() {
+            None => Ok((agent.agent_id != source.agent.agent_id).then(|| {
                 let id = source.generation().moved().id(super::stable_placement::random_suffix());
                 VolumeSet {
                     move_target: Some(Box::new(VolumeSet {
@@ -81,35 +110,40 @@ impl Services {
                     })),
                     ..source.clone()
                 }
-            }),
-            (MoveAction::Begin(agent), Some(target)) if agent.agent_id == target.agent.agent_id => None,
-            (MoveAction::Begin(_), Some(target)) => {
+            })),
+            Some(target) if agent.agent_id == target.agent.agent_id => Ok(None),
+            Some(target) => {
+                let problem = format!("which is being moved to {}", target.agent.hostname);
                 let accepted = format!("that agent, or run `proffer service move {instance} --cancel` first");
-                return Err(reject(
-                    &format!("which is being moved to {}", target.agent.hostname),
-                    &accepted,
-                ));
+                Err(reject(instance, &problem, &accepted).into())
             }
-            (MoveAction::Cancel, Some(target)) => Some(VolumeSet {
-                obsolete: true,
-                // They may exist even if no offer has confirmed them.
-                exists: !target.volumes.is_empty(),
-                ..target.clone()
-            }),
-            (MoveAction::Commit(id), _) if id == source.id => None,
-            (MoveAction::Commit(id), Some(target)) if id == target.id && target.exists && !service.has_task(index) => {
-                Some(VolumeSet {
-                    placed_at_ms: None,
-                    is_empty: source.is_empty,
-                    generated: source.generated.clone(),
-                    ..target.clone()
-                })
-            }
-            (MoveAction::Commit(id), Some(_)) => {
-                let accepted = "the id of the current move, once its stage is `copying`";
-                return Err(Rejection::new("id", format!("is {id:?}"), accepted));
-            }
-            (_, None) => return Err(reject("which is not being moved", "an instance that is being moved")),
-        })
+        }
     }
+
+    /// Returns the record to store, or `None` if the move has been committed before.
+    fn commit_move(&self, instance: &InstanceId, id: &str) -> Result<Option<VolumeSet>, ChangeError> {
+        let (service, source) = self.move_source(instance)?;
+        if id == source.id {
+            return Ok(None);
+        }
+        let target = source.move_target.as_deref().ok_or_else(|| not_moving(instance))?;
+        if id != target.id || !target.exists || service.has_task(instance.index) {
+            let accepted = "the id of the current move, once its stage is `copying`";
+            return Err(Rejection::new("id", format!("is {id:?}"), accepted).into());
+        }
+        Ok(Some(VolumeSet {
+            placed_at_ms: None,
+            is_empty: source.is_empty,
+            generated: source.generated.clone(),
+            ..target.clone()
+        }))
+    }
+}
+
+fn reject(instance: &InstanceId, problem: &str, accepted: &str) -> Rejection {
+    Rejection::new("index", format!("is {}, {problem}", instance.index), accepted)
+}
+
+fn not_moving(instance: &InstanceId) -> Rejection {
+    reject(instance, "which is not being moved", "an instance that is being moved")
 }

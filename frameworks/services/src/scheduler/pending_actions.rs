@@ -18,21 +18,15 @@ impl Services {
             let stop = self.pending_stop(service, *index);
             stop.or_else(|| self.pending_start(service, *index))
         });
-        members.chain(self.pending_step(service)).collect()
+        members
+            .chain(evacuations(service))
+            .chain(self.pending_step(service))
+            .collect()
     }
 
     fn pending_stop(&self, service: &Service, index: u32) -> Option<PendingAction> {
         let (cause, blocker) = service.pending_stop(index)?;
         let id = &service.spec.id;
-        let purpose = match cause {
-            StopCause::Drain => "for the drain of its agent",
-            StopCause::Move => "for its move",
-            StopCause::Maintenance => "for the maintenance of its agent",
-            StopCause::Replace => "to be replaced",
-            StopCause::Restart => "to be restarted",
-            StopCause::ScaleDown => "for the scale-down",
-            StopCause::Update => "for the update",
-        };
         let gate = self.commands.gates.get(id).filter(|_| blocker == StopBlocker::Gate);
         let condition = match blocker {
             // The instance's own reason explains the hold.
@@ -48,7 +42,7 @@ impl Services {
         Some(PendingAction {
             index: Some(index),
             kind: ActionKind::Stop(cause),
-            reason: format!("it stops {purpose} {condition}"),
+            reason: format!("it stops {} {condition}", purpose(cause)),
             output: output(gate),
         })
     }
@@ -80,6 +74,35 @@ impl Services {
             reason: format!("the after_ready step `{name}` {state}{}", failures(command)),
             output: output(command),
         })
+    }
+}
+
+/// The instances that wait for a replacement before they leave their agents.
+fn evacuations(service: &Service) -> impl Iterator<Item = PendingAction> {
+    let slots = service.slots.iter().take_while(|_| service.is_evacuating());
+    slots
+        .filter(|(_, slot)| !slot.is_terminating())
+        .filter_map(|(index, slot)| {
+            let cause = service.evacuation_cause(slot)?;
+            let condition = "when enough other instances are ready for `minimum_healthy`";
+            Some(PendingAction {
+                index: Some(*index),
+                kind: ActionKind::Stop(cause),
+                reason: format!("it stops {} {condition}", purpose(cause)),
+                output: None,
+            })
+        })
+}
+
+fn purpose(cause: StopCause) -> &'static str {
+    match cause {
+        StopCause::Drain => "for the drain of its agent",
+        StopCause::Move => "for its move",
+        StopCause::Maintenance => "for the maintenance of its agent",
+        StopCause::Replace => "to be replaced",
+        StopCause::Restart => "to be restarted",
+        StopCause::ScaleDown => "for the scale-down",
+        StopCause::Update => "for the update",
     }
 }
 

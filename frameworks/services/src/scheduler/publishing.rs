@@ -41,7 +41,9 @@ impl Services {
         }
     }
 
+    /// Publishes the catalogue, and states the demand, which also takes a pass over the instances.
     pub(super) fn publish(&mut self, context: &mut Context<Message>) {
+        self.state_demand(context);
         let framework_id = context.framework_id().map(|id| id.value.clone());
         let mut catalogue = Catalogue::build(
             &self.plan,
@@ -52,11 +54,7 @@ impl Services {
             &self.counts,
         );
         for service in catalogue.services.values_mut() {
-            service.blocked_reason = self
-                .roles
-                .check(&service.role)
-                .err()
-                .map(super::roles::permission_message);
+            service.blocked_reason = self.roles.missing_permission(&service.role);
             service.autoscale = self.autoscale_status(service);
             self.check_outputs.attach_to(service);
             self.refused_binds.attach_to(service);

@@ -365,7 +365,7 @@ impl Services {
     }
 
     /// The agents of a service's instances other than `unplaced`, including those that have no task at present.
-    fn member_agents(&self, service: &Service, unplaced: &[u32]) -> Vec<AgentMetadata> {
+    pub(super) fn member_agents(&self, service: &Service, unplaced: &[u32]) -> Vec<AgentMetadata> {
         let unplaced: BTreeSet<&u32> = unplaced.iter().collect();
         let slots = service.slots.iter().filter(|(index, _)| !unplaced.contains(index));
         let agents = slots.filter_map(|(index, slot)| {

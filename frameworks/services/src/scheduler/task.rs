@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, ORDERED_DRAIN_LABEL, STOP_SIGNAL_LABEL};
+use proffer_proto::demand::LONG_RUNNING;
+use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, ORDERED_DRAIN_LABEL, STATELESS_LABEL, STOP_SIGNAL_LABEL};
 use proffer_proto::secrets;
 use proffer_proto::v1::{
     CheckInfo, CommandInfo, ContainerInfo, Environment, HealthCheck, Label, Labels, NetworkInfo, TaskInfo, check_info,
@@ -231,9 +232,9 @@ fn labels(spec: &ServiceSpec, index: u32, sidecar: Option<&str>) -> Labels {
     };
     let mut labels = vec![label("service", &spec.id), label("instance", &index.to_string())];
     labels.extend(sidecar.map(|name| label("sidecar", name)));
-    if spec.members.is_some() {
-        labels.push(label(ORDERED_DRAIN_LABEL, "true"));
-    }
+    labels.push(label(LONG_RUNNING, "true"));
+    labels.extend(spec.has_ordered_drain().then(|| label(ORDERED_DRAIN_LABEL, "true")));
+    labels.extend(spec.is_movable().then(|| label(STATELESS_LABEL, "true")));
     if sidecar.is_none() {
         labels.extend(spec.stop_signal.iter().map(|name| label(STOP_SIGNAL_LABEL, name)));
         labels.extend(file_mode_labels(&spec.files));

@@ -217,6 +217,17 @@ impl ServiceSpec {
         self.update.over_capacity.unwrap_or(default)
     }
 
+    /// Returns true if its instances leave an agent as in a rolling update. Members leave one at a time instead, and
+    /// per-agent instances and those with persistent volumes cannot leave.
+    pub(crate) fn is_movable(&self) -> bool {
+        !self.is_stateful() && !self.per_agent && self.members.is_none()
+    }
+
+    /// Returns true if a drain leaves it to the scheduler to stop the instances.
+    pub(crate) fn has_ordered_drain(&self) -> bool {
+        self.members.is_some() || self.is_movable()
+    }
+
     /// If the service cannot have extra instances during an update, returns its kind for an error message. Extra
     /// instances would leave volumes behind, join the members' cluster, or share an agent.
     fn forbids_surge(&self) -> Option<&'static str> {

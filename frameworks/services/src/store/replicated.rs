@@ -10,12 +10,8 @@
 //! restarts/<id>         the restart count of a service
 //! ```
 //!
-//! Only the active scheduler writes. After a write, and before it acts on that write, the scheduler checks its *fence*,
-//! which shows whether it is still the active one: see [`leadership`](proffer_sdk::leadership). When it opens the
-//! store, it *claims* the services: it rewrites their keys unchanged, so that any compare-and-set by the previous
-//! scheduler fails.
+//! A [`FencedStore`] keeps a replaced scheduler from writing, and repeats the writes that a restore has lost.
 
-mod repair;
 mod write_behind;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -23,8 +19,9 @@ use std::path::PathBuf;
 
 use futures_util::future::try_join_all;
 use proffer_sdk::Masters;
-use proffer_sdk::leadership::{self, Fence};
-use proffer_sdk::state::{Entry, Outcome, State, StateError};
+use proffer_sdk::fenced_store::{FencedStore, Layout};
+use proffer_sdk::leadership::Fence;
+use proffer_sdk::state::{Entry, State, StateError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,8 +30,7 @@ use crate::plan::volume_sets::VolumeSet;
 use crate::versions::{Version, Versions};
 
 use self::write_behind::WriteBehind;
-use super::namespace::{Namespace, SharedSnapshot};
-use super::{Recovered, StoreError};
+use super::{Namespace, Recovered, StoreError};
 
 /// The key of the framework's id.
 pub(crate) const FRAMEWORK_ID: &str = "framework-id";
@@ -43,6 +39,8 @@ const OVERFLOW: &str = "past/";
 const TASK: &str = "task/";
 const VOLUME_SET: &str = "home/";
 const RESTARTS: &str = "restarts/";
+
+const LAYOUT: Layout = Layout::claiming(&[FRAMEWORK_ID, SERVICE]).unclaimed(&[OVERFLOW, TASK, VOLUME_SET, RESTARTS]);
 
 /// The masters' size limit for a value.
 const VALUE_BYTES_MAX: usize = 1024 * 1024;
@@ -64,237 +62,174 @@ struct StoredService {
 /// The store in the masters' state.
 #[derive(Debug)]
 pub struct Replicated {
-    state: State,
-    fence: Fence,
-    written: WrittenKeys,
+    store: FencedStore,
     write_behind: WriteBehind,
-    snapshot: SharedSnapshot,
-}
-
-/// A record of this scheduler's writes, for compare-and-set and for detecting that the masters were restored from a
-/// backup.
-#[derive(Clone, Debug, Default)]
-pub(super) struct WrittenKeys {
-    /// The framework id, and the version of its key.
-    id: String,
-    id_version: u64,
-    /// The compare-and-set version of each `service/` key (not a version of the service). The next write must match it.
-    services: HashMap<String, u64>,
     /// The number of the overflow version (the one under a `past/` key), by service id.
     overflow: HashMap<String, u64>,
-    /// The ids of the stored tasks.
+    /// The ids of the stored tasks that have not been forgotten.
     live: HashSet<String>,
-    /// The restart counts, by service.
-    restarts: BTreeMap<String, u64>,
 }
 
 impl Replicated {
-    /// Opens the store as the active scheduler. Fails if no master responds in time.
+    /// Opens the store as the active scheduler, and loads it. Fails if no master responds in time.
     pub(crate) async fn open(
         masters: Masters,
         namespace: &Namespace,
         fence: Fence,
     ) -> Result<(Self, Recovered), StoreError> {
-        let state = State::of(masters, &**namespace);
-        let mut replicated = Self {
-            write_behind: WriteBehind::start(state.clone(), fence.clone()),
-            state,
-            fence,
-            written: WrittenKeys::default(),
-            snapshot: namespace.snapshot.clone(),
+        let (state, known) = (State::of(masters, &**namespace), namespace.cache.versions(SERVICE));
+        let (store, mut entries) = FencedStore::open(state, fence, namespace.cache.clone(), LAYOUT).await?;
+        // The masters number all writes in increasing order, so this sorts the tasks by launch time.
+        entries.sort_by_key(|entry| entry.version);
+        let claimed_at = entries.last().map_or(0, |entry| entry.version);
+        warn_about_lost_services(&known, &store, claimed_at);
+        let under = |prefix: &'static str| entries.iter().filter(move |entry| entry.key.starts_with(prefix));
+        let past = under(OVERFLOW).map(|entry| Ok((entry.key.clone(), parse(entry)?)));
+        let mut past = past.collect::<Result<BTreeMap<String, Version>, StoreError>>()?;
+        let (mut recovered, mut overflow) = (Recovered::default(), HashMap::new());
+        for entry in under(SERVICE) {
+            let mut stored: StoredService = parse(entry)?;
+            if let Some(version) = stored.overflow {
+                let (id, history) = (&stored.versions.current.spec.id, &mut stored.versions.history);
+                overflow.insert(id.clone(), version);
+                history.extend(past.remove(&past_key(id, version)));
+                history.sort_by_key(|past| past.version);
+            }
+            recovered.services.push(stored.versions);
+        }
+        for entry in under(RESTARTS) {
+            recovered
+                .restarts
+                .insert(entry.key[RESTARTS.len()..].to_owned(), parse(entry)?);
+        }
+        for entry in under(VOLUME_SET) {
+            recovered.volume_sets.push(parse_volume_set(entry, claimed_at)?);
+        }
+        recovered.launches = under(TASK).map(parse).collect::<Result<_, _>>()?;
+        let id = under(FRAMEWORK_ID).next();
+        recovered.framework_id = id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
+        // No service refers to these any more.
+        let unused: Vec<_> = past.into_keys().map(|key| (key, None)).collect();
+        store.write(&unused).await?;
+        let replicated = Self {
+            write_behind: WriteBehind::start(store.clone()),
+            store,
+            overflow,
+            live: recovered.launches.iter().map(|launch| launch.task_id.clone()).collect(),
         };
-        replicated.repair_from_snapshot().await?;
-        let recovered = replicated.read().await?;
         Ok((replicated, recovered))
     }
 
-    /// Loads all state, and claims the services.
-    async fn read(&mut self) -> Result<Recovered, StoreError> {
-        let state = &self.state;
-        let id = state
-            .get(FRAMEWORK_ID)
-            .await
-            .map_err(state_error("get", FRAMEWORK_ID))?;
-        let services = leadership::claim(state, SERVICE).await;
-        let services = services.map_err(state_error("claim", SERVICE))?;
-        let mut tasks = state.list(TASK).await.map_err(state_error("list", TASK))?;
-        // The masters number all writes in increasing order, so this sorts the tasks by launch time.
-        tasks.sort_by_key(|entry| entry.version);
-        let volume_sets = state.list(VOLUME_SET).await.map_err(state_error("list", VOLUME_SET))?;
-        let restarts = state.list(RESTARTS).await.map_err(state_error("list", RESTARTS))?;
-        let restarts = restarts.iter().filter_map(|entry| {
-            let service = entry.key.strip_prefix(RESTARTS)?.to_owned();
-            Some(parse(entry).map(|restarts| (service, restarts)))
-        });
-        let restarts = restarts.collect::<Result<BTreeMap<String, u64>, StoreError>>()?;
-        let claimed_at = services.iter().map(|entry| entry.version).max().unwrap_or_default();
-        let written = services.iter().map(|entry| (entry.key.clone(), entry.version));
-        let written = written.collect();
-        let mut past: BTreeMap<String, Version> = BTreeMap::new();
-        for entry in state.list(OVERFLOW).await.map_err(state_error("list", OVERFLOW))? {
-            past.insert(entry.key.clone(), parse(&entry)?);
-        }
-        let mut overflow = HashMap::new();
-        let services = services.iter().map(|entry| {
-            let StoredService {
-                mut versions,
-                overflow: overflow_version,
-            } = parse(entry)?;
-            let id = versions.current.spec.id.clone();
-            if let Some(version) = overflow_version {
-                overflow.insert(id.clone(), version);
-                versions.history.extend(past.remove(&past_key(&id, version)));
-                versions.history.sort_by_key(|past| past.version);
-            }
-            Ok(versions)
-        });
-        let services = services.collect::<Result<Vec<Versions>, StoreError>>()?;
-        for key in past.keys() {
-            // No service refers to it any more.
-            state.delete(key).await.map_err(state_error("delete", key))?;
-        }
-        let launches = tasks.iter().map(parse);
-        let id_version = id.as_ref().map_or(0, |entry| entry.version);
-        let recovered = Recovered {
-            framework_id: id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()),
-            restarts,
-            volume_sets: volume_sets
-                .iter()
-                .map(|entry| parse_volume_set(entry, claimed_at))
-                .collect::<Result<_, _>>()?,
-            services,
-            launches: launches.collect::<Result<Vec<Launch>, _>>()?,
-        };
-        self.written = WrittenKeys {
-            id: recovered.framework_id.clone().unwrap_or_default(),
-            id_version,
-            services: written,
-            overflow,
-            live: recovered.launches.iter().map(|launch| launch.task_id.clone()).collect(),
-            restarts: recovered.restarts.clone(),
-        };
-        Ok(recovered)
+    pub(super) async fn save_framework_id(&self, id: &str) -> Result<(), StoreError> {
+        Ok(self.store.put(FRAMEWORK_ID, id.to_owned()).await?)
     }
 
-    pub(super) async fn save_framework_id(&mut self, id: &str) -> Result<(), StoreError> {
-        let value = id.as_bytes().to_vec();
-        let expected = self.written.id_version;
-        let set = self.state.compare_and_set(FRAMEWORK_ID, expected, value.clone());
-        match set.await.map_err(state_error("set", FRAMEWORK_ID))?.settle(&value) {
-            Outcome::Done { version } => (self.written.id, self.written.id_version) = (id.to_owned(), version),
-            Outcome::Conflict { .. } | Outcome::Unknown { .. } => {
-                return Err(StoreError::Fenced(FRAMEWORK_ID.to_owned()));
-            }
-        }
-        Ok(self.fence.check().await?)
-    }
-
-    /// Writes with compare-and-set against the last key version that this process saw.
     pub(super) async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         let id = &versions.current.spec.id;
-        let key = format!("{SERVICE}{id}");
         let (value, overflow) = encode_within_limit(versions.clone())?;
-        let previous = self.written.overflow.get(id).copied();
+        let previous = self.overflow.get(id).copied();
         if let Some(past) = overflow.as_ref().filter(|past| previous != Some(past.version)) {
-            self.put(&past_key(id, past.version), encode(past)).await?;
+            self.store.put(past_key(id, past.version), encode(past)).await?;
         }
-        let expected = self.written.services.get(&key).copied().unwrap_or_default();
-        let outcome = self.state.compare_and_set(&key, expected, value.clone()).await;
-        match outcome.map_err(state_error("set", &key))?.settle(&value) {
-            Outcome::Done { version } => {
-                let checked = self.fence.check().await.map_err(StoreError::from);
-                if let Err(StoreError::Fenced(_)) = checked
-                    && expected == 0
-                {
-                    // The new active scheduler has not seen this service, so undo the write.
-                    let _ = self.state.compare_and_delete(&key, version).await;
-                }
-                self.written.services.insert(key, version);
-                let overflow = overflow.map(|past| past.version);
-                match overflow {
-                    Some(version) => self.written.overflow.insert(id.clone(), version),
-                    None => self.written.overflow.remove(id),
-                };
-                if let Some(previous) = previous.filter(|previous| overflow != Some(*previous)) {
-                    self.write_behind.delete(past_key(id, previous));
-                }
-                checked
-            }
-            Outcome::Conflict { .. } | Outcome::Unknown { .. } => Err(StoreError::Fenced(key)),
-        }
-    }
-
-    pub(super) async fn delete_service(&mut self, id: &str) -> Result<(), StoreError> {
-        let key = format!("{SERVICE}{id}");
-        let expected = self.written.services.get(&key).copied().unwrap_or_default();
-        let outcome = self.state.compare_and_delete(&key, expected).await;
-        match outcome.map_err(state_error("delete", &key))? {
-            // If the response was lost, a missing key still means success.
-            Outcome::Done { .. } | Outcome::Conflict { present: None } | Outcome::Unknown { present: None } => {
-                self.written.services.remove(&key);
-                if let Some(version) = self.written.overflow.remove(id) {
-                    self.write_behind.delete(past_key(id, version));
-                }
-                if self.written.restarts.remove(id).is_some() {
-                    self.write_behind.delete(format!("{RESTARTS}{id}"));
-                }
-                Ok(self.fence.check().await?)
-            }
-            Outcome::Conflict { .. } | Outcome::Unknown { .. } => Err(StoreError::Fenced(key)),
-        }
-    }
-
-    /// Writes concurrently, so that the masters can batch the writes.
-    pub(super) async fn save_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
-        let keys = launches.iter().map(|launch| format!("{TASK}{}", launch.task_id));
-        let puts = keys
-            .zip(launches)
-            .map(async |(key, launch)| self.put(&key, encode(launch)).await);
-        try_join_all(puts).await?;
-        self.fence.check().await?;
-        self.written
-            .live
-            .extend(launches.iter().map(|launch| launch.task_id.clone()));
+        self.store.put(format!("{SERVICE}{id}"), value).await?;
+        self.set_overflow(id, overflow.map(|past| past.version)).await;
         Ok(())
     }
 
+    pub(super) async fn delete_service(&mut self, id: &str) -> Result<(), StoreError> {
+        self.store.delete(format!("{SERVICE}{id}")).await?;
+        self.set_overflow(id, None).await;
+        self.write_behind.delete(format!("{RESTARTS}{id}"));
+        Ok(())
+    }
+
+    /// Records the overflow version of a service, and deletes the previous one.
+    async fn set_overflow(&mut self, id: &str, version: Option<u64>) {
+        let previous = match version {
+            Some(version) => self.overflow.insert(id.to_owned(), version),
+            None => self.overflow.remove(id),
+        };
+        if let Some(previous) = previous.filter(|previous| version != Some(*previous)) {
+            // After a failure, the next scheduler deletes it.
+            let _ = self.store.delete(past_key(id, previous)).await;
+        }
+    }
+
+    pub(super) async fn save_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
+        self.write_launches(launches.iter()).await?;
+        self.live.extend(launches.iter().map(|launch| launch.task_id.clone()));
+        Ok(())
+    }
+
+    /// Skips the tasks that are forgotten, because their deletion may be in flight.
+    pub(super) async fn replace_launches(&self, launches: &[Launch]) -> Result<(), StoreError> {
+        let live = launches.iter().filter(|launch| self.live.contains(&launch.task_id));
+        self.write_launches(live.collect::<Vec<_>>()).await
+    }
+
+    async fn write_launches(&self, launches: impl IntoIterator<Item = &Launch>) -> Result<(), StoreError> {
+        let mut puts = Vec::new();
+        for launch in launches {
+            puts.push((format!("{TASK}{}", launch.task_id), Some(encode(launch).into())));
+        }
+        Ok(self.store.write(&puts).await?)
+    }
+
     pub(super) async fn save_volume_set(&self, volume_set: &VolumeSet) -> Result<(), StoreError> {
-        self.put(&format!("{VOLUME_SET}{}", volume_set.id), encode(volume_set))
-            .await?;
-        Ok(self.fence.check().await?)
+        let key = format!("{VOLUME_SET}{}", volume_set.id);
+        Ok(self.store.put(key, encode(volume_set)).await?)
     }
 
     pub(super) async fn delete_volume_set(&self, id: &str) -> Result<(), StoreError> {
-        let key = format!("{VOLUME_SET}{id}");
-        self.state.delete(&key).await.map_err(state_error("delete", &key))
+        Ok(self.store.delete(format!("{VOLUME_SET}{id}")).await?)
     }
 
-    pub(super) fn save_restarts(&mut self, id: &str, restarts: u64) {
-        self.written.restarts.insert(id.to_owned(), restarts);
+    pub(super) fn save_restarts(&self, id: &str, restarts: u64) {
         self.write_behind.put(format!("{RESTARTS}{id}"), encode(&restarts));
     }
 
     pub(super) fn forget(&mut self, task_id: &str) {
-        if !self.written.live.remove(task_id) {
-            return;
+        if self.live.remove(task_id) {
+            self.write_behind.delete(format!("{TASK}{task_id}"));
         }
-        self.write_behind.delete(format!("{TASK}{task_id}"));
+    }
+
+    /// Repeats the writes and deletions that the masters lost in a restore.
+    pub(super) async fn repair(&self) -> Result<(), StoreError> {
+        self.write_behind.flush().await;
+        Ok(self.store.repair().await.map(drop)?)
     }
 
     pub(super) async fn clear(&mut self) -> Result<(), StoreError> {
-        self.written = WrittenKeys::default();
         self.write_behind.flush().await;
-        let keys = self.state.keys("").await.map_err(state_error("list", ""))?;
+        self.store.cache().clear();
+        let state = self.store.state();
+        let keys = state.keys("").await.map_err(state_error("list", ""))?;
         let deletes = keys.iter().map(async |key| {
-            let deleted = self.state.delete(&key.name).await;
+            let deleted = state.delete(&key.name).await;
             deleted.map_err(state_error("delete", &key.name))
         });
         try_join_all(deletes).await.map(drop)
     }
+}
 
-    async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), StoreError> {
-        let put = self.state.put(key, value).await;
-        put.map(drop).map_err(state_error("put", key))
+/// Warns about the services that a restore has lost. `known` has the versions of their keys in this process's last
+/// term. They are not rewritten, because another scheduler has continued from the backup.
+fn warn_about_lost_services(known: &HashMap<String, u64>, store: &FencedStore, current: u64) {
+    let is_lost = |(key, version): &(&String, &u64)| {
+        current.saturating_sub(**version) > RESTORE_GAP && store.cache().version(key).is_none()
+    };
+    let lost: Vec<&str> = known
+        .iter()
+        .filter(is_lost)
+        .map(|(key, _)| &key[SERVICE.len()..])
+        .collect();
+    if !lost.is_empty() {
+        tracing::warn!(
+            services = ?lost,
+            "services were lost: the masters were restored from a backup that lacks them, and another scheduler \
+             continued from that backup; run the services again if they are still needed"
+        );
     }
 }
 
@@ -361,9 +296,59 @@ fn state_error(action: &'static str, key: &str) -> impl FnOnce(StateError) -> St
 
 #[cfg(test)]
 mod tests {
+    use proffer_sdk::leadership::{Candidate, Leader};
+    use proffer_sdk::testing::FakeMaster;
+
     use super::*;
     use crate::spec::ServiceSpec;
     use crate::versions::Change;
+
+    /// Becomes the active scheduler, and returns the store and the ids of its services.
+    async fn open(master: &FakeMaster, namespace: &Namespace) -> (Replicated, Vec<String>) {
+        let me = Leader::new(([127, 0, 0, 1], 9).into());
+        let lease = Candidate::new(master.masters(), namespace, me).lead(|_| {}).await;
+        let fence = lease.unwrap().fence();
+        let (store, recovered) = Replicated::open(master.masters(), namespace, fence).await.unwrap();
+        let ids = recovered.services.into_iter().map(|versions| versions.current.spec.id);
+        let mut ids: Vec<String> = ids.collect();
+        ids.sort();
+        (store, ids)
+    }
+
+    async fn save(store: &mut Replicated, ids: &[&str]) {
+        for id in ids {
+            let versions = Versions::first(ServiceSpec::command(*id, "serve"), 1, 1, 0);
+            store.save_service(&versions).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reactivated_scheduler_rewrites_lost_state() {
+        // The backup predates the last scheduler.
+        let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
+        let (mut before, _) = open(&backup, &"x".to_owned().into()).await;
+        before.save_framework_id("f1").await.unwrap();
+        save(&mut before, &["old", "web"]).await;
+
+        let namespace = Namespace::from("x".to_owned());
+        let (mut store, _) = open(&master, &namespace).await;
+        for id in ["f0", "f0", "f0", "f0", "f1"] {
+            store.save_framework_id(id).await.unwrap();
+        }
+        store.save_restarts("web", 7);
+        store.write_behind.flush().await;
+        save(&mut store, &["web", "new"]).await;
+        let (store, ids) = open(&backup, &namespace).await;
+        assert_eq!(ids, ["new", "web"]);
+        let restarts = store.store.state().get("restarts/web").await.unwrap().unwrap();
+        assert_eq!(restarts.value, "7");
+
+        // The changes of another scheduler are not undone.
+        let (mut other, _) = open(&backup, &"x".to_owned().into()).await;
+        other.delete_service("new").await.unwrap();
+        save(&mut other, &["newer"]).await;
+        assert_eq!(open(&backup, &namespace).await.1, ["newer", "web"]);
+    }
 
     #[test]
     fn a_move_survives_a_failover_but_not_a_restore() {

@@ -41,6 +41,8 @@ impl Bench {
         let directory = tempfile::tempdir().unwrap();
         let services = run(Config::new(master.masters(), directory.path())).await.unwrap();
         master.subscribe().await;
+        let subscribed = services.remote().wait_for(|catalogue| catalogue.connected);
+        subscribed.await.unwrap();
         Self {
             master,
             services,
@@ -400,6 +402,46 @@ async fn an_instance_that_ended_is_replaced() {
 }
 
 #[tokio::test]
+async fn an_agent_on_which_an_instance_failed_is_the_last_resort() {
+    let mut bench = Bench::start().await;
+    bench.put(web(1)).await;
+    let small = |id: &str, agent: &str| testing::offer(id, agent, 1.0, 1024.0, 31000..=31099);
+    for (offers, expected) in [
+        (vec![big("o1", "a1"), small("o2", "a2")], "a1"),
+        (vec![big("o3", "a1"), small("o4", "a2")], "a2"),
+        (vec![big("o5", "a1")], "a1"),
+    ] {
+        bench.master.call(call::Type::Revive).await;
+        let task = bench.launch_on(offers).await.remove(0);
+        assert_eq!(task.agent_id.as_str(), expected);
+        bench.master.call(call::Type::Suppress).await;
+        bench.master.calls_so_far(call::Type::Revive);
+        bench.says(&task, TaskState::TaskFailed);
+    }
+}
+
+#[tokio::test]
+async fn a_new_instance_with_volumes_is_declared_with_their_disk() {
+    let mut master = FakeMaster::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let services = run(Config::new(master.masters(), directory.path())).await.unwrap();
+    master.subscribe().await;
+    let spec = "{id: db, role: data, command: x, cpus: 4, volumes: [{persistent: {size: 8}, path: d}]}";
+    services
+        .remote()
+        .put(ServiceSpec::from_yaml(spec).unwrap())
+        .await
+        .unwrap();
+    let mut amounts = Vec::new();
+    while !amounts.contains(&("disk".to_owned(), 8.0)) {
+        let requests = master.call(call::Type::Request).await.request.unwrap().requests;
+        let resources = requests.into_iter().flat_map(|request| request.resources);
+        amounts = Vec::from_iter(resources.filter_map(|resource| Some((resource.name, resource.scalar?.value))));
+    }
+    assert!(amounts.contains(&("cpus".to_owned(), 4.0)), "{amounts:?}");
+}
+
+#[tokio::test]
 async fn a_refused_launch_is_retried_with_a_new_id() {
     let mut bench = Bench::start().await;
     bench.put(web(1)).await;
@@ -734,6 +776,7 @@ async fn a_fenced_scheduler_changes_and_launches_nothing() {
         let (services_kept, tasks_kept) = (state.keys("service/").await.unwrap(), usize::from(launches));
         let other = r#"{"id": "another", "control": "127.0.0.1:1", "network": "far away", "beat": 7}"#;
         state.put("leader", other).await.unwrap();
+        proffer_sdk::leadership::claim(&state, "service/").await.unwrap();
         if launches {
             master.offers(vec![big("o1", "a1")]);
         } else {

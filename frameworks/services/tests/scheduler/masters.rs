@@ -150,23 +150,24 @@ async fn state_lost_by_the_masters_is_rewritten() {
         services,
         directory,
     };
+    let state = Kept::of(bench.master.masters(), "services/restored");
+    // The restore brings back a service that was removed after the backup.
+    let ended = include_str!("service-before-done.json").replace("\"id\": \"web\"", "\"id\": \"ended\"");
+    state.put("service/ended", ended).await.unwrap();
     bench.put(web(1)).await;
     let task = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
     bench.says(&task, TaskState::TaskRunning);
     bench.running("web", 1).await;
-    let state = Kept::of(bench.master.masters(), "services/restored");
     let names = async || {
         let keys = state.keys("").await.unwrap().into_iter().map(|key| key.name);
         keys.filter(|key| key != "leader").collect::<Vec<_>>()
     };
-    let before = names().await;
+    let mut before = names().await;
+    before.retain(|key| key != "service/ended");
     assert_eq!(before.len(), 3);
     for key in &before {
         state.delete(key).await.unwrap();
     }
-    // The restore brings back a service that was removed after the backup.
-    let ended = include_str!("service-before-done.json").replace("\"id\": \"web\"", "\"id\": \"ended\"");
-    state.put("service/ended", ended).await.unwrap();
     bench.master.break_stream();
     bench.master.subscribe().await;
     let wait = async {
@@ -300,11 +301,15 @@ async fn restart_counts_survive_a_failover() {
         };
         bench.put(web(1)).await;
         for restarts in 1..=4 {
-            bench.master.call(call::Type::Revive).await;
+            // A new subscription has nothing to revive.
+            if restarts % 2 == 0 {
+                bench.master.call(call::Type::Revive).await;
+            }
             let offer = format!("o{restarts}");
             let task = bench.launch_on(vec![big(&offer, "a1")]).await.remove(0);
-            bench.master.calls_so_far(call::Type::Revive);
             bench.says(&task, TaskState::TaskRunning);
+            bench.master.acknowledge().await;
+            bench.master.calls_so_far(call::Type::Revive);
             bench.says(&task, TaskState::TaskFailed);
             restarts_of(&bench.services, restarts).await;
             if restarts != 2 {

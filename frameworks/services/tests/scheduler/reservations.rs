@@ -69,6 +69,9 @@ async fn a_volume_record_that_a_restore_brings_back_is_deleted() {
         .put("home/3f2a9c01d4e7", include_str!("volume-set-with-ports.json"))
         .await
         .unwrap();
+    // The backup has that record, and lacks a later write.
+    services.remote().put(web(0)).await.unwrap();
+    state.delete("service/web").await.unwrap();
     master.break_stream();
     master.subscribe().await;
     let is_deleted = async {

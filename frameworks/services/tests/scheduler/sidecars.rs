@@ -226,5 +226,5 @@ async fn demand_is_declared_again_after_a_group_is_launched() {
     assert_eq!(before.requests.len(), 2);
     assert!(!bench.groups_on(vec![big("o1", "a1")]).await.is_empty());
     let after = bench.master.call(call::Type::Request).await.request.unwrap();
-    assert_eq!(after.requests, before.requests[1..]);
+    assert_eq!(after.requests, before.requests[..1]);
 }

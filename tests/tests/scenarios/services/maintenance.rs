@@ -1,6 +1,6 @@
 //! Instances move off an agent before maintenance or a drain. The replacement starts first.
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use serde_json::{Value, json};
 
@@ -42,14 +42,23 @@ async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyho
     })
     .await?;
 
+    // Both instances are on the drained agent, and wait until another one has room.
+    administer(&master, &["agents", "deactivate", "machine0"]).await?;
     administer(&master, &["maintenance", "unschedule", "machine0"]).await?;
-    let agents = hosts(&master).await?;
-    let (_, drained) = agents
-        .iter()
-        .find(|(host, _)| host == "machine1")
-        .context("a machine")?;
-    administer(&master, &["agents", "drain", drained]).await?;
-    leaves(&services, "machine1").await?;
+    administer(&master, &["agents", "drain", "machine1", "--no-wait"]).await?;
+    until("the reason for the wait", async || {
+        let (why, _) = succeed(&master, &["why", "web"]).await?;
+        Ok(why.contains("for the drain of its agent") && why.contains("is deactivated"))
+    })
+    .await?;
+    let reactivate = ["agents", "reactivate", "machine0"];
+    let (least, _) = tokio::try_join!(leaves(&services, "machine1"), administer(&master, &reactivate))?;
+    ensure!(least == 2, "so many were ready at any time: {least}");
+
+    // The deadline stops instances that have no replacement.
+    administer(&master, &["agents", "drain", "machine0", "--grace", "1"]).await?;
+    administer(&master, &["agents", "reactivate", "machine1"]).await?;
+    leaves(&services, "machine0").await?;
     let service = services.ask("GET", "/v1/services/web", "", 200).await?;
     let failures = service["instances"].as_array().into_iter().flatten();
     ensure!(

@@ -104,6 +104,9 @@ async fn a_move_is_not_cancelled_while_its_source_is_lost() -> anyhow::Result<()
     std::fs::remove_dir_all(directory)?;
 
     let shell = Shell::of(&mut cluster);
+    services
+        .ask("DELETE", "/v1/services/db/instances/0/move", "", 400)
+        .await?;
     let refused = shell.output("service move db.0 --cancel").await?;
     let message = String::from_utf8(refused.stderr)?;
     ensure!(!refused.status.success() && message.contains("is missing"), "{message}");
@@ -117,6 +120,54 @@ async fn a_move_is_not_cancelled_while_its_source_is_lost() -> anyhow::Result<()
     ensure!(ready(&services, "db", 0).await?["agent_id"] == source);
     services.stop().await?;
     cluster.expect_error("a persistent volume is lost");
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_is_cancelled_by_its_timeout_and_after_the_service_has_stopped() -> anyhow::Result<()> {
+    require_isolation!();
+    let builder = Cluster::builder("services-move-timeout").role("data");
+    let mut cluster = builder.agents(AGENTS).start().await?;
+    let services = Services::start_with(&mut cluster, "services", &["--role", "data"]).await?;
+    let members = json!({"gate": "test -e data/may-stop"});
+    services
+        .put(
+            "db",
+            &spec("db", json!({"members": members, "volumes": [volume("data")]})),
+        )
+        .await?;
+    let before = ready(&services, "db", 0).await?;
+    let agents = cluster.operator().get_agents().await?.agents;
+    let mut ids = agents.into_iter().filter_map(|agent| Some(agent.agent_info.id?.value));
+    let target = ids.find(|id| before["agent_id"] != **id).context("another agent")?;
+    let shell = Shell::of(&mut cluster);
+    let timed_out = shell
+        .output(&format!("service move db.0 --to {target} --wait 1"))
+        .await?;
+    let message = String::from_utf8(timed_out.stderr)?;
+    ensure!(
+        !timed_out.status.success() && message.contains("the move is cancelled"),
+        "{message}"
+    );
+    shell.run("service exec db.0 -- touch data/may-stop").await?;
+    let after = ready(&services, "db", 0).await?;
+    ensure!(
+        after["task_id"] == before["task_id"] && after["move"].is_null(),
+        "{after}"
+    );
+
+    let begin = format!("/v1/services/db/instances/0/move?to={target}");
+    services.ask("POST", &begin, "", 202).await?;
+    shell.remedy("why db", "service move db.0 --to").await?;
+    shell.run("service stop db").await?;
+    shell.run("service move db.0 --cancel").await?;
+    until("only the source's volume", async || {
+        let volumes = shell.run("volumes ls").await?;
+        let source = before["volumes"]["volumes"][0].as_str().context("a volume")?;
+        Ok(volumes.matches("db.0.").count() == 1 && volumes.contains(source))
+    })
+    .await?;
+    services.stop().await?;
     cluster.stop().await
 }
 

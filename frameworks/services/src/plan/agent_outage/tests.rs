@@ -179,7 +179,7 @@ fn a_single_unresponsive_agent_is_excluded_and_then_replaced() {
     bench.record_liveness(&[], &[], true);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]));
     assert!(bench.plan.is_suspect(bench.now, "a1"), "it was silent a moment ago");
-    assert!(!bench.plan.is_suspect(bench.now + SUSPECT_DURATION, "a1"));
+    assert!(!bench.plan.is_suspect(bench.now + 30_000, "a1"));
 }
 
 #[test]

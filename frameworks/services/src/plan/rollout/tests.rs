@@ -581,6 +581,42 @@ fn instances_on_a_draining_agent_are_replaced_first() {
 }
 
 #[test]
+fn a_drain_keeps_the_minimum_and_continues_when_room_appears() {
+    for update in [policy(None, None), blue_green(None)] {
+        for wait in [0, 120_000] {
+            let mut world = World::new(spec(2, update));
+            world.go_on();
+            let drained: BTreeSet<String> = world.tasks.keys().cloned().collect();
+            world.step(Input::DrainedTasks(drained.clone()));
+            // No agent has room, in the second case for longer than the progress deadline.
+            world.apply(&Event::Time(wait));
+            assert!(world.obsolete.is_empty(), "the replacement comes first");
+            for round in 0..200 {
+                for event in [Event::Offers(1), Event::Hear(1, round), Event::Time(1)] {
+                    world.apply(&event);
+                    assert!(world.serving().len() >= 2);
+                }
+            }
+            assert_eq!(world.versions(), [1; 2]);
+            assert!(world.tasks.keys().all(|task_id| !drained.contains(task_id)));
+            assert_eq!(world.plan.services()["web"].rollout.state, RolloutState::Done);
+        }
+    }
+}
+
+#[test]
+fn a_reactivation_ends_the_drain_of_waiting_instances() {
+    let mut world = World::new(spec(2, policy(None, None)));
+    world.go_on();
+    let tasks: BTreeSet<String> = world.tasks.keys().cloned().collect();
+    world.step(Input::DrainedTasks(tasks.clone()));
+    world.step(Input::DrainedTasks(BTreeSet::new()));
+    world.go_on();
+    assert!(world.tasks.keys().eq(&tasks));
+    assert_eq!(world.plan.services()["web"].rollout.state, RolloutState::Done);
+}
+
+#[test]
 fn blue_green_switches_all_instances_at_once() {
     let mut world = World::new(spec(3, blue_green(Some(5.0))));
     world.go_on();

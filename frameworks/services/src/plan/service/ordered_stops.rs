@@ -113,6 +113,14 @@ impl OrderedStops {
         self.maintenance.contains_key(agent_id) || self.drained.values().any(|agent| agent == agent_id)
     }
 
+    pub(super) fn has_drained(&self) -> bool {
+        !self.drained.is_empty()
+    }
+
+    pub(super) fn is_drained(&self, task_id: &str) -> bool {
+        self.drained.contains_key(task_id)
+    }
+
     fn is_broken(&self, now: Millis, index: u32) -> bool {
         let since = self.unready_since.get(&index);
         since.is_some_and(|since| since + READINESS_TIMEOUT <= now)
@@ -179,12 +187,19 @@ impl Service {
         }
     }
 
-    pub(in crate::plan) fn set_drained_tasks(&mut self, task_ids: &BTreeSet<String>) {
+    /// Records the tasks on drained agents. Returns true if those of this service have changed.
+    pub(in crate::plan) fn set_drained_tasks(&mut self, task_ids: &BTreeSet<String>) -> bool {
         let own = self.slots.values().filter_map(|slot| slot.task.as_ref());
         let drained = own.filter(|task| task_ids.contains(&task.task_id));
-        self.stops.drained = drained
+        let drained: BTreeMap<_, _> = drained
             .map(|task| (task.task_id.clone(), task.agent.agent_id.clone()))
             .collect();
+        let has_changed = drained != self.stops.drained;
+        if has_changed {
+            self.stops.drained = drained;
+            self.rebuild_counters();
+        }
+        has_changed
     }
 
     /// Records the agents with imminent maintenance.

@@ -53,6 +53,8 @@ impl Service {
             } else if self.blue_green.retires_at().is_none() && !self.is_ordered() {
                 self.kill_outdated(effects);
             }
+        } else if self.is_evacuating() && !self.blue_green.awaits_switch() && self.blue_green.retires_at().is_none() {
+            self.evacuate_while_paused(effects);
         }
         self.indices() != self.ranges
     }
@@ -74,11 +76,7 @@ impl Service {
     fn kill_outdated(&mut self, effects: &mut Vec<Effect>) {
         let min_available = UpdateBounds::of(&self.spec).min_available;
         let min_available = min_available.saturating_sub(self.unplaced());
-        let under_observation = if self.rollout.is_observing() {
-            self.counters.current
-        } else {
-            0
-        };
+        let under_observation = self.under_observation();
         while self.canary_allows_more()
             && let Some(index) = self
                 .counters
@@ -94,6 +92,35 @@ impl Service {
                 .copied()
         {
             self.kill(index, effects);
+        }
+    }
+
+    /// Kills the instances that must leave their agents, within the same bounds. An update also pauses if their
+    /// replacements find no room in time, and that must not block the drain once there is room.
+    fn evacuate_while_paused(&mut self, effects: &mut Vec<Effect>) {
+        let min_available = UpdateBounds::of(&self.spec).min_available;
+        let outdated = self
+            .counters
+            .outdated_unready
+            .iter()
+            .chain(&self.counters.outdated_ready);
+        let leaving = outdated.filter(|index| self.evacuation_cause(&self.slots[*index]).is_some());
+        for index in leaving.copied().collect::<Vec<_>>() {
+            let available = match self.counters.outdated_ready.contains(&index) {
+                true => self.counters.ready.saturating_sub(self.under_observation()),
+                false => self.counters.alive,
+            };
+            if available > min_available {
+                self.kill(index, effects);
+            }
+        }
+    }
+
+    /// The number of ready instances that do not count as replacements yet.
+    fn under_observation(&self) -> u32 {
+        match self.rollout.is_observing() {
+            true => self.counters.current,
+            false => 0,
         }
     }
 

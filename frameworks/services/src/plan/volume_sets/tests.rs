@@ -232,7 +232,7 @@ fn undestroyable_volumes_are_forgotten_after_a_month_across_restarts() {
     let month = 30 * 24 * 3_600_000;
     assert_eq!(again.plan.wake_at(600_000), Some(1_000 + month));
     again.step(999 + month, Input::Tick);
-    assert!(again.effects.is_empty(), "{:?}", again.effects);
+    assert_eq!(again.effects, [Effect::Suppress]);
     again.step(1_000 + month, Input::Tick);
     assert!(again.effects.contains(&Effect::DeleteVolumeSet("h0".to_owned())));
     assert_eq!(again.plan.volume_sets().obsolete().count(), 0);

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
-use proffer_sdk::leadership::Fence;
-use proffer_sdk::state::{State, StateError};
+use proffer_sdk::fenced_store::{FencedStore, StoreError};
+use proffer_sdk::state::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 /// Applies queued writes in order, in batches.
@@ -15,14 +14,14 @@ pub(super) struct WriteBehind(mpsc::UnboundedSender<Command>);
 #[derive(Debug)]
 enum Command {
     /// A put, or a delete if the value is `None`.
-    Write(String, Option<Vec<u8>>),
+    Write(String, Option<Bytes>),
     /// Signals when all earlier writes are done.
     Flush(oneshot::Sender<()>),
 }
 
 impl WriteBehind {
     /// Spawns the writer, a Tokio task that still drains the queue after the `WriteBehind` is dropped.
-    pub(super) fn start(state: State, fence: Fence) -> Self {
+    pub(super) fn start(store: FencedStore) -> Self {
         let (sender, mut commands) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             while let Some(command) = commands.recv().await {
@@ -35,7 +34,7 @@ impl WriteBehind {
                     }
                     next = commands.try_recv().ok();
                 }
-                write(&state, &fence, writes).await;
+                write(&store, writes).await;
                 for done in flush_waiters {
                     let _ = done.send(());
                 }
@@ -45,7 +44,7 @@ impl WriteBehind {
     }
 
     pub(super) fn put(&self, key: String, value: Vec<u8>) {
-        let _ = self.0.send(Command::Write(key, Some(value)));
+        let _ = self.0.send(Command::Write(key, Some(value.into())));
     }
 
     pub(super) fn delete(&self, key: String) {
@@ -63,25 +62,14 @@ impl WriteBehind {
 /// Writes one batch, with the puts first. A put stores a restart count, and a delete removes the record of a terminated
 /// task. If the scheduler crashes in between, the next scheduler finds the task's record and counts the restart again.
 /// So this order never loses a restart.
-async fn write(state: &State, fence: &Fence, writes: BTreeMap<String, Option<Vec<u8>>>) {
+async fn write(store: &FencedStore, writes: BTreeMap<String, Option<Bytes>>) {
     let (puts, deletes): (Vec<_>, Vec<_>) = writes.into_iter().partition(|(_, value)| value.is_some());
-    // Skip the puts if another scheduler has become active, so that its restart counts are not overwritten.
-    if !puts.is_empty() && fence.check().await.is_ok() {
-        let puts = puts.into_iter().map(async |(key, value)| {
-            let put = state.put(&key, value.unwrap_or_default()).await;
-            log_failure(&key, put.map(drop));
-        });
-        join_all(puts).await;
-    }
-    let deletes = deletes
-        .into_iter()
-        .map(async |(key, _)| log_failure(&key, state.delete(&key).await));
-    join_all(deletes).await;
-}
-
-fn log_failure(key: &str, written: Result<(), StateError>) {
-    if let Err(error) = written {
-        let error = &error as &dyn std::error::Error;
-        tracing::warn!(key, error, "background write to the masters' state failed");
+    for batch in [puts, deletes] {
+        if let Err(error) = store.write(&batch).await
+            && !matches!(error, StoreError::Replaced)
+        {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(error, "background write to the masters' state failed");
+        }
     }
 }

@@ -164,3 +164,16 @@ fn restarts_and_crash_loops_are_remembered_until_they_are_over() {
     world.pass(RESTART_WINDOW);
     assert_eq!((state(&world), world.plan.wake_at(world.now)), ((0, false), None));
 }
+
+#[test]
+fn a_crash_loop_before_readiness_is_over_when_the_instance_is_ready() {
+    let mut world = World::deployed(policy(None, None));
+    world.crash(1);
+    world.kinds.insert(1, Kind::Crashing);
+    world.go_on();
+    assert!(world.web().slots[&2].is_crash_looping());
+    world.kinds.insert(1, Kind::Good);
+    world.go_on();
+    let slot = &world.web().slots[&2];
+    assert!(slot.failures > 0 && !slot.is_crash_looping());
+}
