@@ -7,7 +7,7 @@ use proffer_proto::internal::link::{AgentMessage, Conditions, Problem, agent_mes
 
 use crate::launch::launcher::Launcher;
 
-/// How often the conditions are evaluated.
+/// The interval between evaluations of the conditions.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// The disk counts as hung once an operation has taken this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);

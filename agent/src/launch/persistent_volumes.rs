@@ -53,12 +53,23 @@ struct Store {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The volumes of the latest layout.
-    listed: Vec<Volume>,
-    users: Vec<(User, PathBuf)>,
+    /// The volumes of the latest layout. They change only while the store is locked too.
+    listed: HashMap<PathBuf, Volume>,
+    /// Has no empty lists.
+    users: HashMap<PathBuf, Vec<User>>,
     /// The volumes whose container has exited since their last inspection.
     released: HashSet<PathBuf>,
     lost: BTreeMap<PathBuf, (Volume, Loss)>,
+}
+
+impl State {
+    fn users(&self, path: &Path) -> &[User] {
+        self.users.get(path).map_or(&[], Vec::as_slice)
+    }
+
+    fn add_user(&mut self, path: &Path, user: User) {
+        self.users.entry(path.to_owned()).or_default().push(user);
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -120,23 +131,26 @@ impl PersistentVolumes {
 
     /// Records the volumes of a container that outlived the previous agent process.
     pub(crate) fn recover(&self, container: &ContainerId, volumes: &[Volume]) {
-        let paths = volumes.iter().filter_map(|volume| self.path(volume).ok());
-        let users = paths.map(|path| (User::Container(container.clone()), path));
-        self.state.lock().users.extend(users);
+        for path in volumes.iter().flat_map(|volume| self.path(volume)) {
+            self.state.lock().add_user(&path, User::Container(container.clone()));
+        }
     }
 
     /// Records that a container has exited, or has failed to launch.
     pub(crate) fn release(&self, container: &ContainerId) {
         let State { users, released, .. } = &mut *self.state.lock();
-        let used = users.extract_if(.., |(user, _)| matches!(user, User::Container(id) if id == container));
-        released.extend(used.map(|(_, path)| path));
+        users.retain(|path, users| {
+            let removed = users.extract_if(.., |user| matches!(user, User::Container(id) if id == container));
+            released.extend(removed.map(|_| path.clone()));
+            !users.is_empty()
+        });
     }
 
     /// Returns the lost volumes. Does not block.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let state = self.state.lock();
         let lost = state.lost.iter();
-        let lost = lost.filter(|(path, _)| !state.users.iter().any(|used| used.0 == User::Lease && used.1 == **path));
+        let lost = lost.filter(|(path, _)| !state.users(path).contains(&User::Lease));
         let problems = lost.map(|(_, (volume, loss))| Problem {
             kind: Some(problem::Kind::VolumeLost.into()),
             detail: Some(loss.to_string()),
@@ -147,38 +161,41 @@ impl PersistentVolumes {
 
     /// Compares all volumes with the catalog.
     pub(crate) fn inspect_all(&self) {
-        let mut store = self.store.lock();
-        let listed = self.state.lock().listed.clone();
-        for (volume, path) in listed
-            .iter()
-            .filter_map(|volume| Some((volume, self.path(volume).ok()?)))
-        {
-            let inspected = self.inspect(&mut store, &path, volume);
-            // Only the next mount shows whether an image was repaired.
-            let was_unmountable = matches!(self.state.lock().lost.get(&path), Some((_, Loss::Unmountable { .. })));
-            if inspected.is_err() || !was_unmountable {
-                self.set_loss(&path, volume, inspected.err());
-            }
-        }
-        if let Err(error) = store.catalog.sync() {
-            tracing::debug!(%error, "failed to write the volume catalog");
-        }
+        let paths = self.state.lock().listed.keys().cloned().collect();
+        self.inspect_each(paths);
     }
 
-    /// Inspects the volumes if a container has released one, so that later changes are not attributed to it.
+    /// Inspects the volumes that containers have released, so that later changes are not attributed to these.
     pub(crate) fn inspect_released(&self) {
-        if !self.state.lock().released.is_empty() {
-            self.inspect_all();
+        let paths = self.state.lock().released.iter().cloned().collect();
+        self.inspect_each(paths);
+    }
+
+    fn inspect_each(&self, paths: Vec<PathBuf>) {
+        for path in &paths {
+            // Launches may take the lock between two volumes.
+            let mut store = self.store.lock();
+            let Some(volume) = self.state.lock().listed.get(path).cloned() else {
+                continue;
+            };
+            let inspected = self.inspect(&mut store, path, &volume);
+            // Only the next mount shows whether an image was repaired.
+            let was_unmountable = matches!(self.state.lock().lost.get(path), Some((_, Loss::Unmountable { .. })));
+            if inspected.is_err() || !was_unmountable {
+                self.set_loss(path, &volume, inspected.err());
+            }
+        }
+        if !paths.is_empty()
+            && let Err(error) = self.store.lock().catalog.sync()
+        {
+            tracing::debug!(%error, "failed to write the volume catalog");
         }
     }
 
     /// Compares a volume with its catalog entry, and updates that in memory.
     fn inspect(&self, store: &mut Store, path: &Path, volume: &Volume) -> Result<Observation, Loss> {
         let mut state = self.state.lock();
-        let is_used = state
-            .users
-            .iter()
-            .any(|(user, used)| *user != User::Lease && used == path);
+        let is_used = state.users(path).iter().any(|user| *user != User::Lease);
         let was_used = state.released.remove(path) || is_used;
         drop(state);
         let (observation, entry) = (Observation::of(&self.layout, path), store.catalog.get(volume));
@@ -193,10 +210,10 @@ impl PersistentVolumes {
 
     fn set_loss(&self, path: &Path, volume: &Volume, loss: Option<Loss>) {
         let (role, volume_id) = (&volume.role, &volume.id);
-        if !self.is_listed(volume) {
+        let mut state = self.state.lock();
+        if !state.listed.contains_key(path) {
             return;
         }
-        let mut state = self.state.lock();
         match (state.lost.remove(path), &loss) {
             (None, Some(Loss::PartialImport)) | (Some((_, Loss::PartialImport)), None) => {}
             (None, Some(loss)) => tracing::error!(role, volume_id, %loss, "a persistent volume is lost"),
@@ -210,25 +227,35 @@ impl PersistentVolumes {
 
     /// Mounts a volume, creates it if it is new, and sets its limit. `user` is a container that is about to use it.
     fn ensure(&self, path: &Path, volume: &Volume, user: Option<&ContainerId>) -> Result<(), Failure> {
+        let result = self.ensure_unsynced(path, volume, user);
+        self.sync_catalog();
+        result
+    }
+
+    fn sync_catalog(&self) {
+        if let Err(error) = self.store.lock().catalog.sync() {
+            tracing::warn!(%error, "failed to write the volume catalog; will retry");
+        }
+    }
+
+    /// Like [`Self::ensure`], but changes the catalog only in memory.
+    fn ensure_unsynced(&self, path: &Path, volume: &Volume, user: Option<&ContainerId>) -> Result<(), Failure> {
         let mut store = self.store.lock();
         if store.has_left {
             return Ok(());
         }
         let result = self.mount_and_inspect(&mut store, path, volume);
-        if let Err(error) = store.catalog.sync() {
-            tracing::warn!(%error, "failed to write the volume catalog; will retry");
-        }
         if let Err(Failure::Lost(loss)) = &result {
             self.set_loss(path, volume, Some(loss.clone()));
             return result;
         }
         self.set_loss(path, volume, None);
         if let Some(user) = user {
-            let users = &mut self.state.lock().users;
-            if users.iter().any(|(user, used)| *user == User::Lease && used == path) {
+            let mut state = self.state.lock();
+            if state.users(path).contains(&User::Lease) {
                 return Err(Failure::Leased);
             }
-            users.push((User::Container(user.clone()), path.to_owned()));
+            state.add_user(path, User::Container(user.clone()));
         }
         result
     }
@@ -239,7 +266,7 @@ impl PersistentVolumes {
         *newest = (volume.changed_version, volume.bytes).max(*newest);
         let bytes = newest.1;
         let before = self.inspect(store, path, volume).map_err(Failure::Lost)?;
-        let is_in_use = self.state.lock().users.iter().any(|(_, used)| used == path);
+        let is_in_use = self.state.lock().users.contains_key(path);
         let resized = match is_in_use && before.has_files.is_some() {
             true => self.disk.resize_online(path, bytes),
             false => self.create_or_resize(path, bytes),
@@ -354,16 +381,17 @@ impl PersistentVolumes {
 
     /// Creates and resizes the `desired` volumes. Returns the failures.
     pub(crate) fn create_all(&self, desired: &Volumes) -> Vec<VolumeFailure> {
+        let with_path = |volume: &Volume| Some((self.path(volume).ok()?, volume.clone()));
+        let listed: HashMap<PathBuf, Volume> = desired.volumes.iter().filter_map(with_path).collect();
         {
             let (_store, mut state) = (self.store.lock(), self.state.lock());
-            let paths: HashSet<PathBuf> = desired.volumes.iter().flat_map(|volume| self.path(volume)).collect();
-            state.lost.retain(|path, _| paths.contains(path));
-            state.released.retain(|path| paths.contains(path));
-            state.listed.clone_from(&desired.volumes);
+            state.lost.retain(|path, _| listed.contains_key(path));
+            state.released.retain(|path| listed.contains_key(path));
+            state.listed = listed;
         }
         let failures = desired.volumes.iter().filter_map(|volume| {
             let (role, volume_id) = (&volume.role, &volume.id);
-            let message = match self.path(volume).map(|path| self.ensure(&path, volume, None)) {
+            let message = match self.path(volume).map(|path| self.ensure_unsynced(&path, volume, None)) {
                 Ok(Ok(())) => return None,
                 Ok(Err(lost @ Failure::Lost(_))) => return Some(failure(volume, lost.to_string())),
                 Ok(Err(pending @ Failure::GrowthPending(_))) => {
@@ -379,7 +407,9 @@ impl PersistentVolumes {
             tracing::error!(role, volume_id, message, "failed to create or resize a volume");
             Some(failure(volume, message))
         });
-        failures.collect()
+        let failures = failures.collect();
+        self.sync_catalog();
+        failures
     }
 
     /// Removes the data of the volumes in `desired.destroyed`, and returns the volumes that are gone.
@@ -400,14 +430,6 @@ impl PersistentVolumes {
             }
         }
         removed
-    }
-
-    fn is_listed(&self, volume: &Volume) -> bool {
-        self.state
-            .lock()
-            .listed
-            .iter()
-            .any(|listed| listed.is_same_data(volume))
     }
 
     fn path(&self, volume: &Volume) -> Result<PathBuf, String> {

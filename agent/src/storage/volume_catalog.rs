@@ -3,6 +3,7 @@
 //! It shows that a volume is missing, and not new. It also describes the volumes if the journal or the masters have lost
 //! them. The tags are the on-disk format and never change their meaning.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
@@ -39,51 +40,56 @@ pub(crate) enum Content {
     PartialImport = 3,
 }
 
+/// The identity of a volume's data: the parts of its path.
+type Key = (String, String, i64, u64);
+
+fn key(volume: &Volume) -> Key {
+    let (role, id) = (volume.role.clone(), volume.id_on_disk().to_owned());
+    (role, id, volume.admission, volume.created_version)
+}
+
 #[derive(Debug)]
 pub(crate) struct Catalog {
     path: PathBuf,
-    stored: Entries,
+    entries: BTreeMap<Key, Entry>,
     /// True if the file lacks a change.
     is_dirty: bool,
 }
 
 impl Catalog {
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
+        let Entries { entries } = checked_file::read(&path)?.unwrap_or_default();
         Ok(Self {
-            stored: checked_file::read(&path)?.unwrap_or_default(),
+            entries: entries.into_iter().map(|entry| (key(&entry.volume), entry)).collect(),
             path,
             is_dirty: false,
         })
     }
 
     pub(crate) fn volumes(&self) -> impl Iterator<Item = &Volume> {
-        self.stored.entries.iter().map(|entry| &entry.volume)
+        self.entries.values().map(|entry| &entry.volume)
     }
 
     pub(crate) fn get(&self, volume: &Volume) -> Option<&Entry> {
-        let mut entries = self.stored.entries.iter();
-        entries.find(|entry| entry.volume.is_same_data(volume))
+        self.entries.get(&key(volume))
     }
 
     /// Adds or replaces an entry, in memory.
     pub(crate) fn put(&mut self, entry: Entry) {
-        if self.get(&entry.volume) != Some(&entry) {
-            self.remove(&entry.volume);
-            self.stored.entries.push(entry);
-            self.is_dirty = true;
-        }
+        self.is_dirty |= self.get(&entry.volume) != Some(&entry);
+        self.entries.insert(key(&entry.volume), entry);
     }
 
     /// Removes an entry, in memory.
     pub(crate) fn remove(&mut self, volume: &Volume) {
-        self.is_dirty |= self.get(volume).is_some();
-        self.stored.entries.retain(|entry| !entry.volume.is_same_data(volume));
+        self.is_dirty |= self.entries.remove(&key(volume)).is_some();
     }
 
     /// Makes all changes durable. After a failure, the next call tries again.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if self.is_dirty {
-            checked_file::write(&self.path, &self.stored)?;
+            let entries = self.entries.values().cloned().collect();
+            checked_file::write(&self.path, &Entries { entries })?;
             self.is_dirty = false;
         }
         Ok(())

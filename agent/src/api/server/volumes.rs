@@ -27,7 +27,7 @@ use crate::launch::persistent_volumes::{LeaseError, Purpose, VolumeAccess, Volum
 const CHUNK_BYTES: usize = 256 << 10;
 /// The time after which a caller that sends or reads nothing loses its lease.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a request waits for a task or a transfer that has just stopped to release the volume.
+/// The time that a request waits for a task or a transfer that has just stopped to release the volume.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -40,15 +40,14 @@ impl VolumeAccess {
     /// Mounts and locks a volume. For an import, a missing one is created, as incomplete. Blocks.
     pub(crate) fn lease(&self, role: &str, id: &str, purpose: Purpose) -> Result<VolumeLease, LeaseError> {
         let volumes = &self.0;
-        let listed = volumes.state.lock().listed.clone();
-        let volume = listed.into_iter().find(|volume| volume.has_name(role, id));
-        let volume = volume.ok_or(LeaseError::Unknown)?;
-        let path = volumes.path(&volume).map_err(LeaseError::Unavailable)?;
         let mut state = volumes.state.lock();
-        if state.users.iter().any(|(_, used)| *used == path) {
+        let found = state.listed.iter().find(|(_, volume)| volume.has_name(role, id));
+        let (path, volume) = found.ok_or(LeaseError::Unknown)?;
+        let (path, volume) = (path.clone(), volume.clone());
+        if state.users.contains_key(&path) {
             return Err(LeaseError::InUse);
         }
-        state.users.push((User::Lease, path.clone()));
+        state.add_user(&path, User::Lease);
         drop(state);
         let lease = VolumeLease {
             volumes: Arc::clone(volumes),
@@ -113,7 +112,7 @@ impl VolumeLease {
 
     fn record(&self, content: Content) -> io::Result<()> {
         let mut store = self.volumes.store.lock();
-        if !self.volumes.is_listed(&self.volume) {
+        if !self.volumes.state.lock().listed.contains_key(&self.path) {
             return Err(io::Error::other("the volume was destroyed"));
         }
         store.catalog.put(Entry {
@@ -138,9 +137,9 @@ impl VolumeLease {
 
 impl Drop for VolumeLease {
     fn drop(&mut self) {
-        let mut state = self.volumes.state.lock();
-        state
-            .users
-            .retain(|(user, path)| *user != User::Lease || *path != self.path);
+        self.volumes.state.lock().users.retain(|path, users| {
+            users.retain(|user| *user != User::Lease || *path != self.path);
+            !users.is_empty()
+        });
     }
 }
