@@ -159,3 +159,28 @@ fn frameworks_learn_of_the_tasks_of_an_agent_that_the_registry_lacked() {
            f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent has reregistered",
     );
 }
+
+#[test]
+fn a_restored_reservation_loses_the_ports_that_tasks_use_without_it() {
+    check(
+        "> 0ms level 3
+         > given 0ms f1 subscribes roles=web
+         > 0ms a1 registers cpus:4;mem:64;ports:[1-4]
+           propose admit a1
+           a1 <- registered as m1-A0001
+           f1 <- offers o1 a1 cpus{allocated to web}:4;mem{allocated to web}:64;ports{allocated to web}:[1-4]
+         > 1ms operator has a1 reserve:ports(db!),[1-3]
+           f1 <- rescind o1
+           propose lay out a1 #1 [ports(db){reserved}:[1-3]]
+           f1 <- offers o2 a1 cpus{allocated to web}:4;mem{allocated to web}:64;ports{allocated to web}:[4-4]
+           a1 <- layout #1 [ports(db){reserved}:[1-3]]
+           answer accepted
+         > 2ms a1 registers has= version=7 tasks=f1/t1:RUNNING:ports(web!),[1-1]+f1/t2:RUNNING:ports,[2-2]
+           f1 <- rescind o2
+           close a1
+           propose lay out a1 #8 [ports(db){reserved}:[3-3];ports(web){reserved}:[1-1]]
+           a1 <- registered as m1-A0001
+           a1 <- layout #8 [ports(db){reserved}:[3-3];ports(web){reserved}:[1-1]]
+           f1 <- offers o3 a1 cpus{allocated to web}:4;mem{allocated to web}:64;ports{allocated to web}:[4-4]",
+    );
+}

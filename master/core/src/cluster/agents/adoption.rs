@@ -2,7 +2,8 @@
 //! new agent id.
 //!
 //! The volumes enter the layout before the agent is offered, together with the reservations that its tasks use. A volume
-//! that does not fit into the agent's disk space is *stranded* until space is released.
+//! that does not fit into the agent's disk space is *stranded* until space is released. A restored reservation loses the
+//! ports that a task uses without it, because it was released after the backup.
 
 use proffer_proto::internal::{link, registry as wire};
 use proffer_proto::resources::Resources;
@@ -41,7 +42,8 @@ pub(super) fn plan(agent: &Agent, step: &Step<'_>, register: &link::Register) ->
     let pending = pending.filter(|destroyed| destroyed.version > accepted_version);
     let being_destroyed: Resources = pending.map(|destroyed| parse([&destroyed.volume])).sum();
     let (declared, in_use) = (parse(&register.agent.resources), in_use(register));
-    let (mut resources, mut created) = (agent.layout_resources.clone(), agent.layout.created.clone());
+    let mut resources = without_taken_ports(&agent.layout_resources, &in_use, register);
+    let mut created = agent.layout.created.clone();
     let mut stranded = Vec::new();
     for volume in &stored.volumes {
         let reported = parse(&volume.resources).converted();
@@ -107,12 +109,33 @@ fn fits(declared: &Resources, resources: &Resources, added: &Resources) -> bool 
     unconverted.contains(&added.clone().to_declared())
 }
 
-/// Returns the dynamic reservations and volumes that the agent's tasks and executors use.
-fn in_use(register: &link::Register) -> Resources {
+/// Removes from a layout the ports, and other named items, that tasks use under another reservation or under none.
+fn without_taken_ports(layout: &Resources, in_use: &Resources, register: &link::Register) -> Resources {
+    let idle = layout.filter(|entry| entry.scalar().is_none()).without(in_use);
+    if idle.is_empty() {
+        return layout.clone();
+    }
+    let taken: Resources = held(register)
+        .map(|list| parse(list).non_revocable().to_declared())
+        .sum();
+    let stale = idle.iter().map(|entry| {
+        let reservation = idle.filter(|other| other.key() == entry.key());
+        let layers = entry.key().reservations().iter().filter(|layer| layer.dynamic);
+        layers.fold(reservation.to_declared().common(&taken), Resources::reserve)
+    });
+    layout.without(&stale.sum())
+}
+
+/// Returns the resources of each task and executor of the agent.
+fn held(register: &link::Register) -> impl Iterator<Item = &Vec<v1::Resource>> {
     let tasks = register.tasks.iter().filter(|task| !task.state().is_terminal());
     let executors = register.executors.iter().map(|executor| &executor.resources);
-    let lists = tasks.map(|task| &task.resources).chain(executors);
-    let reserved = lists.filter(|list| list.iter().any(|resource| !resource.reservations.is_empty()));
+    tasks.map(|task| &task.resources).chain(executors)
+}
+
+/// Returns the dynamic reservations and volumes that the agent's tasks and executors use.
+fn in_use(register: &link::Register) -> Resources {
+    let reserved = held(register).filter(|list| list.iter().any(|resource| !resource.reservations.is_empty()));
     reserved.map(|list| parse(list).non_revocable().converted()).sum()
 }
 
