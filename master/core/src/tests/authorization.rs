@@ -63,7 +63,10 @@ impl World {
         let name = words.words.first().map(|name| (*name).to_owned()).unwrap_or_default();
         let request = self.request();
         let token = NewToken {
-            id: request.0.to_be_bytes().into(),
+            id: words
+                .list("token")
+                .pop()
+                .map_or(request.0.to_be_bytes().into(), String::into_bytes),
             sha256: vec![7; 32],
             valid_ms: None,
         };
@@ -198,6 +201,35 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
             "{kind:?}: {answer:?}"
         );
     }
+}
+
+#[test]
+fn a_repeated_call_that_issues_a_token_succeeds_and_changes_nothing() {
+    let mut world = world(&["as admin"]);
+    for call in ["add anna token=first", "renew anna token=second"] {
+        let first = world.answer(&format!("1ms access {call}"));
+        let stored = world.master.registry.access.principal("anna").cloned();
+        assert!(matches!(first, Answer::Access(_)), "{first:?}");
+        assert_eq!(world.answer(&format!("1ms access {call}")), first);
+        assert_eq!(world.master.registry.access.principal("anna"), stored.as_ref());
+    }
+    for call in ["add anna token=third", "add bert token=first"] {
+        let answer = world.answer(&format!("2ms access {call}"));
+        assert!(matches!(answer, Answer::Rejected(_)), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_refusal_names_only_the_role_that_the_call_needs() {
+    let mut world = world(&[
+        "0ms a1 registers cpus:4;mem:64",
+        "as admin",
+        "0ms access add anna run=db",
+        "as anna",
+    ]);
+    let expected = "anna may not manage the role db; an administrator can run \"proffer access grant anna manage db\"";
+    let answer = world.answer("1ms operator has a1 reserve:cpus(db!),1");
+    assert_eq!(answer, Answer::Forbidden(expected.to_owned()));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use proffer_http::HttpError;
-use proffer_master_core::access::operator_permission;
+use proffer_master_core::access::{RequiredPermission, operator_permission};
 use proffer_master_core::view::{View, Visibility};
 use proffer_proto::v1::master::call::Type;
 
@@ -30,9 +30,16 @@ impl Context {
         Context { caller, ..self.clone() }
     }
 
-    /// Checks that the caller may make this type of call.
+    /// Checks that the caller may make this type of call. The core checks the calls that name roles, so that its
+    /// refusal can name the role too.
     pub(in crate::transport) fn permit(&self, kind: Type) -> Result<(), HttpError> {
-        authentication::check(&self.handle, &self.caller, operator_permission(kind))
+        let required = match operator_permission(kind) {
+            RequiredPermission::EachRole(_) | RequiredPermission::EachRoleOrOwner(_) => {
+                RequiredPermission::Authenticated
+            }
+            required => required,
+        };
+        authentication::check(&self.handle, &self.caller, required)
     }
 
     /// Returns the caller's current visibility filter: the objects that it may list.

@@ -140,6 +140,12 @@ fn plan_change(leader: &LeaderState, step: &Step<'_>, body: &call::Body) -> Resu
 fn plan_edit(access: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome, Rejection> {
     let done = || answer::Body::Done(Done {});
     let principal = match body {
+        // A client repeats a call whose response was lost, for example in a change of leader.
+        call::Body::Add(AddPrincipal { name, token, .. }) | call::Body::Renew(RenewToken { name, token, .. })
+            if has_token(access, name, token) =>
+        {
+            return Ok(Outcome::Answer(done()));
+        }
         call::Body::Add(add) => new_principal(access, add, now_ms)?,
         call::Body::Renew(renew) => renew_token(access, renew, now_ms)?,
         call::Body::Change(change) => {
@@ -174,6 +180,11 @@ fn plan_edit(access: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome,
         removed: Vec::new(),
     };
     Ok(Outcome::Change(Box::new(Body::SetPrincipals(set)), done()))
+}
+
+fn has_token(access: &Access, name: &str, token: &wire::NewToken) -> bool {
+    let stored = access.token(&token.id);
+    stored.is_some_and(|(principal, stored)| principal.name == name && stored.sha256 == token.sha256)
 }
 
 fn change_grants(current: &Principal, change: &ChangeGrants) -> Result<Principal, Rejection> {

@@ -118,12 +118,12 @@ pub(crate) fn authorize_operator_call(
 ) -> Result<(), Answer> {
     let (kind, access) = (call.r#type(), &step.registry.access);
     let required = call_table::operator(kind);
-    permit(access, caller, required)?;
+    let permitted = permit(access, caller, required).map_err(Answer::from);
     let permissions = Permissions::of(access, caller);
-    if !permissions.is_limited() {
-        return Ok(());
+    if !matches!(permissions, Permissions::Of(_)) {
+        return permitted;
     }
-    match required {
+    let permitted_for_roles = match required {
         RequiredPermission::EachRole(right) => {
             let role = affected_roles(call)
                 .into_iter()
@@ -135,6 +135,11 @@ pub(crate) fn authorize_operator_call(
             (Type::KillTask, _, Some(kill)) => ownership::check_kill_task(leader, step.registry, caller, kill),
             _ => Ok(()),
         },
+    };
+    match permitted_for_roles {
+        // This refusal names the one role to grant, where that of `permit` names all roles.
+        Err(Answer::Forbidden(_)) => permitted_for_roles,
+        _ => permitted.and(permitted_for_roles),
     }
 }
 
