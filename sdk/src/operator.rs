@@ -40,6 +40,7 @@ mod status;
 
 pub use access::AccessClient;
 pub use agent_tokens::AgentTokens;
+pub use status::AgentProblem;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Passes;

@@ -1,6 +1,6 @@
 //! `proffer agents`: lists, drains, deactivates and removes agents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_proto::v1::master::response::GetAgents;
@@ -25,8 +25,8 @@ pub(crate) enum AgentsCommand {
         cluster: ClusterArgs,
         /// Agent: its id, a unique prefix of the id, or its host name.
         agent: String,
-        /// Maximum grace period of tasks, in seconds; a task's own shorter period still applies. Members of a
-        /// service that still wait for their turn after this time are killed, even if that breaks a quorum.
+        /// Deadline in seconds. Instances that still wait for a replacement or for their turn are then killed, even if
+        /// that breaks `minimum_healthy` or a quorum. It also limits each task's grace period.
         #[arg(long, value_name = "SECONDS")]
         grace: Option<u32>,
         /// Remove the agent from the cluster permanently once it is drained.
@@ -69,6 +69,8 @@ struct AgentRow {
     unreachable_since_ms: Option<i64>,
     /// The agent starts no tasks, because its disk is full.
     disk_full: bool,
+    /// The kinds of findings about the agent and its volumes.
+    problems: BTreeSet<String>,
 }
 
 columns!(row: AgentRow {
@@ -78,6 +80,7 @@ columns!(row: AgentRow {
     "STATE" => match row.unreachable_since_ms {
         Some(millis) => format!("{} since {}", row.state, format_time(TimeInfo { nanoseconds: millis * 1_000_000 })),
         None if row.disk_full => format!("{} (disk full)", row.state),
+        None if row.problems.contains("agent-disk-stalled") => format!("{} (disk hangs)", row.state),
         None => row.state.to_owned(),
     },
     "TOTAL" => row.total,
@@ -143,7 +146,10 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
         .iter()
         .filter(|task| task.agent_id == *id && needs_ordered_drain(task));
     if let Some(members) = abbreviated_list(members.map(|task| task.task_id.as_str())) {
-        eprintln!("members stop one at a time, and `proffer why SERVICE` shows what they wait for: {members}");
+        eprintln!(
+            "waiting for tasks that their schedulers stop; `proffer why SERVICE` shows what they wait for, and --grace \
+             sets a deadline: {members}"
+        );
     }
     loop {
         let agents = operator.get_agents().await.or_fail(cluster)?;
@@ -236,6 +242,11 @@ pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(
             ..Agent::default()
         })
     }));
+    for problem in operator.agent_problems().await.or_fail(cluster)? {
+        if let Some(row) = rows.iter_mut().find(|row| row.id == problem.agent_id) {
+            row.problems.insert(problem.kind);
+        }
+    }
     print_list(output, &rows, &operator)
 }
 
@@ -267,6 +278,7 @@ fn row(agent: &Agent) -> AgentRow {
         attributes: attributes(&agent.agent_info.attributes),
         unreachable_since_ms: agent.unreachable_time.map(|time| time.nanoseconds / 1_000_000),
         disk_full: agent.disk_full(),
+        problems: BTreeSet::new(),
     }
 }
 
@@ -333,12 +345,14 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_shown_beside_the_state() {
-        let row = row(&Agent {
+    fn a_full_or_hung_disk_is_shown_beside_the_state() {
+        let mut row = row(&Agent {
             active: true,
             disk_full: Some(true),
             ..Agent::default()
         });
         assert_eq!((row.state, &*row.cells()[3]), ("active", "active (disk full)"));
+        (row.disk_full, row.problems) = (false, ["agent-disk-stalled".to_owned()].into());
+        assert_eq!(row.cells()[3], "active (disk hangs)");
     }
 }

@@ -7,12 +7,14 @@ mod export;
 mod import;
 mod progress;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use proffer_proto::permissions::shell_word;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::call::{CreateVolumes, DestroyVolumes, GrowVolume, ShrinkVolume, Type};
 use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_proto::v1::resource::reservation_info;
 use proffer_proto::v1::{Resource, master::Call, value};
 use proffer_sdk::operations;
 use serde::Serialize;
@@ -20,7 +22,7 @@ use serde::Serialize;
 use self::client::VolumeClient;
 pub(crate) use self::client::VolumeRef;
 #[cfg(feature = "services")]
-pub(crate) use self::copy::{check_readable, copy};
+pub(crate) use self::copy::copy;
 use super::reservations::reserved;
 use super::{ClusterArgs, ListArgs, OnCluster, OrFail, OutputArgs, agents, print_list};
 use crate::exit::Failure;
@@ -189,7 +191,21 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
         VolumesCommand::Ls(_) => {}
     }
     operator.submit(call).await.or_fail(cluster)?;
+    if matches!(command, VolumesCommand::Destroy { .. })
+        && let Some(release) = release_command(&reference.agent_id, &volume()?)
+    {
+        eprintln!("the volume's disk space stays reserved; `{release}` releases it");
+    }
     Ok(())
+}
+
+/// Returns the command that releases the disk space of a destroyed volume, unless its reservation is static.
+fn release_command(agent_id: &str, volume: &Resource) -> Option<String> {
+    let reservation = volume.reservations.last()?;
+    let (size, role) = (volume.scalar.as_ref()?.value, shell_word(reservation.role()));
+    let id = reservation.id.as_ref().map(|id| format!(" --id {}", shell_word(id)));
+    let command = format!("proffer unreserve {} disk:{size} --role {role}", shell_word(agent_id));
+    (reservation.r#type() == reservation_info::Type::Dynamic).then(|| command + &id.unwrap_or_default())
 }
 
 /// Returns a disk resource of this size from the role's static or dynamic reservations.
@@ -244,6 +260,11 @@ fn find(agent: Option<&Agent>, target: &VolumeArgs) -> Result<Resource, Failure>
 async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.or_fail(cluster)?;
+    let problems = operator.agent_problems().await.or_fail(cluster)?.into_iter();
+    let lost = problems.filter(|problem| problem.kind == "volume-lost");
+    let lost: BTreeSet<_> = lost
+        .filter_map(|lost| Some((lost.agent_id, lost.role?, lost.volume_id?)))
+        .collect();
     let rows = agents.agents.iter().flat_map(|agent| {
         volumes(agent).map(|volume| {
             let is_in = |list: &[Resource]| {
@@ -267,5 +288,11 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
             }
         })
     });
-    print_list(output, &rows.collect::<Vec<_>>(), &operator)
+    let mut rows: Vec<VolumeRow> = rows.collect();
+    for row in &mut rows {
+        if lost.contains(&(row.agent.clone(), row.role.clone(), row.id.clone())) {
+            row.state = "lost";
+        }
+    }
+    print_list(output, &rows, &operator)
 }

@@ -33,6 +33,8 @@ pub struct ClusterMetrics {
     pub unresponsive: Vec<(AgentId, Timestamp)>,
     /// The number of problems of agents and their volumes, by kind.
     pub agent_problems: BTreeMap<problem::Kind, u64>,
+    /// The work that should have started.
+    pub stalls: Vec<crate::Stall>,
     pub frameworks: FrameworkCounts,
     /// The frameworks counted in [`FrameworkCounts::throttled`].
     pub throttled: Vec<FrameworkId>,
@@ -131,7 +133,7 @@ impl PendingMetrics {
             metrics
                 .unresponsive
                 .extend(unresponsive_since.map(|since| (agent.id.clone(), since)));
-            metrics.agents.disk_full += u64::from(agent.disk_full);
+            metrics.agents.disk_full += u64::from(agent.has_reported(problem::Kind::DiskFull));
             for problem in agent.problems(metrics.at) {
                 *metrics.agent_problems.entry(problem.kind()).or_default() += 1;
             }
@@ -155,6 +157,7 @@ impl Master {
         let leader = self.leader.as_deref()?;
         let mut metrics = ClusterMetrics {
             at: now,
+            stalls: leader.waiting.stalls.reported.clone(),
             tasks_launched: leader.counters.tasks,
             tasks_ended: leader.counters.ended_tasks.clone(),
             offers: leader.offers.len() as u64,

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The number of lines that may wait for the disk. Further lines go to the master's log.
 const QUEUED_MAX: usize = 16_384;
-/// How long a response waits for its line.
+/// The maximum time that a response waits for its line.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 enum Job {

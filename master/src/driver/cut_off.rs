@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long the leader must have heard from no caller. A connected agent sends at least a ping every 3 s.
+/// The minimum time without any caller at the leader. A connected agent sends at least a ping every 3 s.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 /// A redirect that is reported this soon after a contact may belong to that contact.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(2);
-/// How long the redirects must continue. A caller that can reach the leader arrives sooner.
+/// The minimum duration of the redirects. A caller that can reach the leader arrives sooner.
 const REDIRECTS_DURATION_MIN: Duration = Duration::from_secs(1);
 /// The same, if agents were connected before the silence. They take up to 8 s to notice that the leader is gone.
 const REDIRECTS_DURATION_AFTER_AGENTS_MIN: Duration = Duration::from_millis(400);

@@ -68,7 +68,7 @@ pub struct WriteProgress {
     entries: AtomicU64,
     bytes: AtomicU64,
     times: Histogram,
-    /// When the thread began its current disk operations. `None` while it waits for jobs.
+    /// The start of the thread's current disk operations. `None` while it waits for jobs.
     busy_since: Mutex<Option<Instant>>,
     failure: Mutex<Option<WriteError>>,
     /// Notified on every change.

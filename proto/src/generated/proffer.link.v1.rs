@@ -675,6 +675,8 @@ pub mod problem {
         Cloned = 5,
         /// A machine tries to register under the agent's id without its certificate. The detail is its address.
         Refused = 6,
+        /// The master's form of `Conditions.disk_full`. Agents do not send it, because older masters read only that field.
+        DiskFull = 7,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -690,6 +692,7 @@ pub mod problem {
                 Self::VolumeStranded => "VOLUME_STRANDED",
                 Self::Cloned => "CLONED",
                 Self::Refused => "REFUSED",
+                Self::DiskFull => "DISK_FULL",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -702,6 +705,7 @@ pub mod problem {
                 "VOLUME_STRANDED" => Some(Self::VolumeStranded),
                 "CLONED" => Some(Self::Cloned),
                 "REFUSED" => Some(Self::Refused),
+                "DISK_FULL" => Some(Self::DiskFull),
                 _ => None,
             }
         }

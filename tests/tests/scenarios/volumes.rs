@@ -211,14 +211,14 @@ async fn finding(masters: &str, kind: &str) -> anyhow::Result<String> {
     reason.context("no reason")
 }
 
-/// Runs the last command that a finding prints.
-async fn run_remedy(masters: &str, reason: &str) -> anyhow::Result<()> {
+/// Runs the last command that a message prints, and returns its standard error.
+async fn run_remedy(masters: &str, reason: &str) -> anyhow::Result<String> {
     let command = reason
         .rsplit('`')
         .nth(1)
         .and_then(|command| command.strip_prefix("proffer "));
     let arguments: Vec<&str> = command.context("no command")?.split(' ').collect();
-    succeed(masters, &arguments).await.map(drop)
+    Ok(succeed(masters, &arguments).await?.1)
 }
 
 /// Waits until the cluster is healthy, and returns the list of its volumes.
@@ -276,7 +276,12 @@ async fn the_remedies_for_a_stranded_volume_a_lost_certificate_and_a_lost_volume
     ensure!(volumes.contains("table") && volumes.contains("moved"), "{volumes}");
 
     std::fs::remove_dir_all(work.join("volumes/web"))?;
-    run_remedy(&masters, &finding(&masters, "volume-lost").await?).await?;
+    let reason = finding(&masters, "volume-lost").await?;
+    let (volumes, _) = succeed(&masters, &["volumes", "ls"]).await?;
+    let is_lost = |row: &str| row.starts_with("moved") && row.ends_with(" lost");
+    ensure!(volumes.lines().any(is_lost), "{volumes}");
+    let hint = run_remedy(&masters, &reason).await?;
+    run_remedy(&masters, &hint).await?;
     ensure!(!volumes_when_healthy(&masters).await?.contains("moved"));
     cluster.expect_error("rejected this agent");
     cluster.expect_error("a persistent volume is lost");

@@ -12,13 +12,6 @@ pub(crate) struct Copied {
     pub(crate) digest: String,
 }
 
-/// Fails unless a volume has its data. No task may use it.
-pub(crate) async fn check_readable(cluster: &ClusterArgs, volume: &VolumeRef) -> Result<(), Failure> {
-    let agents = cluster.operator().get_agents().await.or_fail(cluster)?;
-    let client = VolumeClient::new(cluster, &agents, volume, None)?;
-    client.while_reachable(client.export()).await.map(drop)
-}
-
 /// Replaces the contents of `to`, and then compares the digests of both volumes. No task may use either. The source is
 /// never changed, so a failed copy can be repeated.
 pub(crate) async fn copy(cluster: &ClusterArgs, from: &VolumeRef, to: &VolumeRef) -> Result<Copied, Failure> {

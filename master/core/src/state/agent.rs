@@ -16,7 +16,7 @@ use crate::state::slots::TaskSlot;
 use crate::state::task::Orphans;
 use crate::state::time::Timestamp;
 
-/// How long a refusal is reported. A refused agent tries again every few seconds.
+/// The time for which a refusal is reported. A refused agent tries again every few seconds.
 const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Default)]
@@ -30,8 +30,6 @@ pub(crate) struct Agent {
     pub(crate) disconnected_since: Timestamp,
     /// True if the current disconnection needs no further entry (`agent-away`) in the event history.
     pub(crate) disconnection_recorded: bool,
-    /// True if the agent reported a full disk on its current connection.
-    pub(crate) disk_full: bool,
     /// The problems that the agent reported on its current connection.
     pub(crate) reported_problems: Vec<link::Problem>,
     /// The latest refused registration under this agent's id, and its time.
@@ -157,8 +155,11 @@ impl Agent {
     }
 
     pub(crate) fn is_disk_writable(&self) -> bool {
-        let mut kinds = self.reported_problems.iter().map(link::Problem::kind);
-        !self.disk_full && !kinds.any(|kind| kind == Kind::DiskStalled)
+        !self.has_reported(Kind::DiskFull) && !self.has_reported(Kind::DiskStalled)
+    }
+
+    pub(crate) fn has_reported(&self, kind: Kind) -> bool {
+        self.reported_problems.iter().any(|problem| problem.kind() == kind)
     }
 
     /// Returns the problems that need an operator.

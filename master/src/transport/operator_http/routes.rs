@@ -69,6 +69,12 @@ pub(super) fn forwarded() -> Vec<Route> {
             Kind::Page(IGNORE),
             get(findings::page),
         ),
+        route(
+            "/agents/problems",
+            "Lists the problems of agents and their volumes",
+            Kind::List,
+            get(findings::agent_problems),
+        ),
         json("/state", "Shows the whole cluster", get(state::page)),
         json(
             "/state-summary",

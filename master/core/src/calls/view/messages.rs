@@ -71,7 +71,7 @@ fn build_agent(allocation: &Allocation, slot: AgentSlot, held: Resources) -> get
         agent_info: (*agent.info).clone(),
         active: agent.connection().is_some() && agent.is_offered(),
         deactivated: Some(agent.drain_state.deactivated()),
-        disk_full: agent.disk_full.then_some(true),
+        disk_full: agent.has_reported(link::problem::Kind::DiskFull).then_some(true),
         drain_info: drain.as_ref().map(|(info, _)| *info),
         estimated_drain_start_time: drain.map(|(_, started)| started.to_wire()),
         version: agent.version.clone(),

@@ -37,7 +37,7 @@ pub(crate) fn on_disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connec
 /// Marks an agent as disconnected. Its offers are rescinded, and its tasks stay.
 pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
-    (agent.phase, agent.disk_full) = (Phase::Disconnected, false);
+    agent.phase = Phase::Disconnected;
     agent.reported_problems.clear();
     timeout::on_detached(cluster);
     cluster.timers.cancel(Timer::Ping(slot));

@@ -84,7 +84,12 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
 pub(crate) fn set_conditions(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, report: link::Conditions) {
     let agent = &mut cluster.agents[slot];
     let was_writable = agent.is_disk_writable();
-    (agent.disk_full, agent.reported_problems) = (report.disk_full(), report.problems);
+    let disk_full = report.disk_full().then(|| link::Problem {
+        kind: Some(link::problem::Kind::DiskFull.into()),
+        ..link::Problem::default()
+    });
+    agent.reported_problems = report.problems;
+    agent.reported_problems.extend(disk_full);
     if agent.is_disk_writable() == was_writable {
         return;
     }
@@ -92,7 +97,7 @@ pub(crate) fn set_conditions(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
         allocation::deactivate_agent(cluster, step, slot);
     } else {
         allocation::reactivate_agent(cluster, slot);
-        cluster.gangs.mark_changed(slot);
+        cluster.waiting.mark_changed(slot);
     }
 }
 
@@ -115,7 +120,7 @@ pub(crate) fn resize(
     if let Err(rejection) = registration::check_declared_resources(&resources) {
         disconnection::detach(cluster, step, slot);
         let message = rejection.within("resources.total").to_string();
-        registration::reject(cluster, step, connection, message, false);
+        registration::reject(cluster, step, connection, message, registration::Cause::Other);
         return;
     }
     agent.change_pending = true;

@@ -61,8 +61,7 @@ pub(crate) fn register(
             "was sent twice on one stream",
             "one Register, as the first message",
         );
-        let gone = false;
-        reject(cluster, step, connection, rejection.to_string(), gone);
+        reject(cluster, step, connection, rejection.to_string(), Cause::Other);
         return;
     }
     cluster.connections.insert(connection, None);
@@ -70,8 +69,7 @@ pub(crate) fn register(
     register.agent.id = register.agent.id.filter(|id| !id.value.is_empty());
     if let Err(rejection) = check(&register) {
         let message = rejection.within("register").to_string();
-        let gone = false;
-        return reject(cluster, step, connection, message, gone);
+        return reject(cluster, step, connection, message, Cause::Other);
     }
     let registration = Registration {
         connection,
@@ -106,19 +104,29 @@ pub(super) fn check_declared_resources(resources: &[v1::Resource]) -> Result<(),
     Err(Rejection::new("", problem, accepted))
 }
 
-/// Rejects a registration and closes the stream. `gone` tells the agent that its id is no longer valid, so it must kill
-/// its tasks.
+/// The cause of a rejection, as far as the agent acts on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The agent's id is no longer valid, so it must kill its tasks.
+    Gone,
+    /// The agent's work directory is a copy. It stores that, and stays refused.
+    Copy,
+    /// The agent may try again.
+    Other,
+}
+
+/// Rejects a registration and closes the stream.
 pub(super) fn reject(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     connection: ConnectionId,
     message: String,
-    gone: bool,
+    cause: Cause,
 ) {
     let rejected = link::Rejected {
         message,
-        gone: Some(gone),
-        is_copy: None,
+        gone: Some(cause == Cause::Gone),
+        is_copy: (cause == Cause::Copy).then_some(true),
     };
     step.effects.send_agent(connection, ToAgent::Rejected(rejected));
     close(cluster, step, connection);
@@ -146,9 +154,14 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         &registration.from.address,
     ) {
         // A known agent must give up its id and its tasks.
-        let gone = registration.register.agent.id.is_some();
+        let cause = registration
+            .register
+            .agent
+            .id
+            .as_ref()
+            .map_or(Cause::Other, |_| Cause::Gone);
         let message = "the agent's machine is down for maintenance; it can register after STOP_MAINTENANCE".to_owned();
-        reject(cluster, step, connection, message, gone);
+        reject(cluster, step, connection, message, cause);
         return;
     }
     let Some(id) = registration.register.agent.id.clone() else {
@@ -160,7 +173,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
     };
     if step.registry.is_gone(&id) {
         let message = format!("agent {id} was marked gone and can never register again");
-        reject(cluster, step, connection, message, true);
+        reject(cluster, step, connection, message, Cause::Gone);
         return;
     }
     match cluster.agent_ids.get(&id).copied() {
@@ -170,7 +183,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         },
         None if cluster.admitting.contains(&id) => {
             let message = format!("agent {id} is being admitted on another stream; try again");
-            reject(cluster, step, connection, message, false);
+            reject(cluster, step, connection, message, Cause::Other);
         }
         None => admit(cluster, step, id, registration),
     }
@@ -196,14 +209,12 @@ fn refuse(cluster: &mut Cluster, step: &mut Step<'_>, registration: &Registratio
         };
         agent.refusal = Some(Box::new((problem, step.now)));
     }
-    let rejected = link::Rejected {
-        message,
-        gone: Some(false),
-        is_copy: (kind == Kind::Cloned).then_some(true),
+    let cause = if kind == Kind::Cloned {
+        Cause::Copy
+    } else {
+        Cause::Other
     };
-    step.effects
-        .send_agent(registration.connection, ToAgent::Rejected(rejected));
-    close(cluster, step, registration.connection);
+    reject(cluster, step, registration.connection, message, cause);
 }
 
 fn send_registered(step: &mut Step<'_>, connection: ConnectionId, agent_id: v1::AgentId) {

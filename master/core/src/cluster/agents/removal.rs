@@ -59,8 +59,7 @@ pub(crate) fn on_marked_gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: A
     if let Some(connection) = cluster.agents[slot].connection() {
         let id = &cluster.agents[slot].id;
         let message = format!("agent {id} was marked gone by an operator");
-        let is_gone = true;
-        registration::reject(cluster, step, connection, message, is_gone);
+        registration::reject(cluster, step, connection, message, registration::Cause::Gone);
     }
     let termination = tasks::Termination {
         state: TaskState::TaskGoneByOperator,
