@@ -80,19 +80,22 @@ pub fn has_flag(flag: &str) -> bool {
 
 /// Returns true if this part of a benchmark should run. All parts run unless `--only=PART` selects one.
 pub fn wants(part: &str) -> bool {
-    let only = std::env::args().find_map(|arg| arg.strip_prefix("--only=").map(str::to_owned));
-    only.is_none_or(|only| only == part)
+    text("--only=").is_none_or(|only| only == part)
 }
 
 /// The other `proffer` build that `--program=PATH` names, for a comparison in alternating runs.
 pub fn program() -> Option<PathBuf> {
-    std::env::args().find_map(|arg| arg.strip_prefix("--program=").map(PathBuf::from))
+    text("--program=").map(PathBuf::from)
+}
+
+/// The value of an option such as `--swf=FILE`.
+pub fn text(option: &str) -> Option<String> {
+    std::env::args().find_map(|arg| arg.strip_prefix(option).map(str::to_owned))
 }
 
 /// The value of a numeric option such as `--puts=N`.
 pub fn number<T: std::str::FromStr<Err = std::num::ParseIntError>>(option: &str) -> anyhow::Result<Option<T>> {
-    let text = std::env::args().find_map(|arg| arg.strip_prefix(option).map(str::to_owned));
-    let number = text.map(|text| text.parse().with_context(|| format!("{option}{text} is no number")));
+    let number = text(option).map(|text| text.parse().with_context(|| format!("{option}{text} is invalid")));
     number.transpose()
 }
 

@@ -13,6 +13,8 @@ pub(crate) struct Features {
     pub(crate) executors: bool,
     /// Frameworks launch gangs.
     pub(crate) gangs: bool,
+    /// Frameworks declare their demand, so the masters hold resources and make dedicated offers.
+    pub(crate) demand: bool,
     /// Frameworks also make invalid calls.
     pub(crate) invalid_calls: bool,
     /// A principal makes calls while its permissions are granted and revoked.
@@ -37,6 +39,7 @@ impl Features {
             slow_readers: rng.one_in(2),
             old_agents: rng.one_in(2),
             throttling: rng.one_in(2),
+            demand: rng.one_in(3),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_master_core::StreamId;
+use proffer_proto::demand::offered_request;
 use proffer_proto::v1::scheduler::{Call, Event, call, event};
 use proffer_proto::v1::{
     AgentId, ExecutorInfo, Filters, FrameworkId, Offer, OperationStatus, Resource, TaskGroupInfo, TaskId, TaskInfo,
@@ -10,10 +11,9 @@ use proffer_proto::v1::{
 };
 
 use super::features::Features;
-use super::invalid_calls;
 use super::rng::Rng;
 use super::volumes::{Ledger, VolumeOperation};
-use super::wire;
+use super::{demand, invalid_calls, wire};
 
 /// A task is considered lost after this many unreachable reports.
 const UNREACHABLE_MAX: u32 = 4;
@@ -111,12 +111,24 @@ impl ModelFramework {
                 self.subscribed = true;
             }
             event::Type::Offers => {
+                let mut dedicated = BTreeMap::<String, Vec<Offer>>::new();
                 for offer in event.offers.map(|offers| offers.offers).unwrap_or_default() {
+                    if let Some(request) = offered_request(&offer) {
+                        dedicated.entry(request.to_owned()).or_default().push(offer);
+                        continue;
+                    }
                     let before = self.operations.open.clone();
                     let call = self.answer(&offer, rng);
                     let asked = self.operations.open.iter().filter(|(id, _)| !before.contains_key(*id));
                     actions.push(FrameworkAction::Asks(asked.map(|(_, asked)| asked.clone()).collect()));
                     actions.push(FrameworkAction::Call(Box::new(call)));
+                }
+                for (request, offers) in dedicated {
+                    let per_call = if demand::is_gang(&request) { offers.len() } else { 1 };
+                    for offers in offers.chunks(per_call) {
+                        let call = self.answer_dedicated(&request, offers, rng);
+                        actions.push(FrameworkAction::Call(Box::new(call)));
+                    }
                 }
             }
             event::Type::Update => {
@@ -141,10 +153,58 @@ impl ModelFramework {
         }
     }
 
+    /// The number of tasks that it still has to launch.
+    fn missing(&self) -> u64 {
+        self.wanted.saturating_sub(self.finished + self.open_tasks() as u64)
+    }
+
+    /// Declares new demand, or withdraws it.
+    pub(crate) fn declare(&self, rng: &mut Rng) -> Call {
+        let requests = if self.missing() > 0 {
+            demand::requests(rng)
+        } else {
+            Vec::new()
+        };
+        self.call(call::Type::Request, |call| {
+            call.request = Some(call::Request { requests })
+        })
+    }
+
+    /// Launches one task on each offer, as a gang if the request is one, or declines.
+    fn answer_dedicated(&mut self, request: &str, offers: &[Offer], rng: &mut Rng) -> Call {
+        let offer_ids = offers.iter().map(|offer| offer.id.clone()).collect();
+        if self.missing() == 0 || rng.one_in(4) {
+            let decline = call::Decline {
+                offer_ids,
+                filters: None,
+            };
+            return self.call(call::Type::Decline, |call| call.decline = Some(decline));
+        }
+        let role = wire::role(self.index);
+        let tasks = offers.iter().map(|offer| TaskInfo {
+            max_completion_time: demand::time_limit(request),
+            ..self.described(offer.agent_id.clone(), offer.resources.clone(), &role)
+        });
+        let tasks = tasks.collect();
+        let mut accept = call::Accept {
+            offer_ids,
+            ..call::Accept::default()
+        };
+        if demand::is_gang(request) {
+            accept.gang = Some(call::accept::Gang {
+                id: format!("g{}", self.launched),
+                members: tasks,
+                ..call::accept::Gang::default()
+            });
+        } else {
+            accept.operations.push(launch(tasks));
+        }
+        self.call(call::Type::Accept, |call| call.accept = Some(accept))
+    }
+
     /// Accepts with some tasks, or declines.
     fn answer(&mut self, offer: &Offer, rng: &mut Rng) -> Call {
-        let running = self.tasks.values().filter(|task| !task.state.is_terminal()).count() as u64;
-        let missing = self.wanted.saturating_sub(self.finished + running);
+        let missing = self.missing();
         let filters = Filters {
             refuse_seconds: Some(rng.range(0, 3) as f64),
         };

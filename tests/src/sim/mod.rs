@@ -20,6 +20,7 @@
 mod agent;
 mod campaign;
 pub mod checkers;
+mod demand;
 mod features;
 mod framework;
 mod invalid_calls;
@@ -27,9 +28,7 @@ mod masters;
 mod operator;
 mod options;
 pub mod overload;
-mod queue;
 mod report;
-mod rng;
 mod state_client;
 mod trace;
 mod trace_text;
@@ -37,6 +36,8 @@ mod volumes;
 mod watcher;
 mod wire;
 mod world;
+
+use proffer_test_sharing::{queue, rng};
 
 pub use campaign::Campaign;
 pub use options::{Options, Planted};

@@ -45,6 +45,8 @@ pub struct Report {
     pub operations: u64,
     /// Gangs that were launched.
     pub gangs: u64,
+    /// Dedicated offers.
+    pub dedicated: u64,
     /// Tasks of task groups that were launched.
     pub grouped: u64,
     /// Tasks that were launched on custom executors.
@@ -92,6 +94,7 @@ impl Report {
             (&mut self.updates, other.updates),
             (&mut self.operations, other.operations),
             (&mut self.gangs, other.gangs),
+            (&mut self.dedicated, other.dedicated),
             (&mut self.grouped, other.grouped),
             (&mut self.entrusted, other.entrusted),
             (&mut self.damaged, other.damaged),
@@ -145,9 +148,10 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "also: {} gangs, {} tasks of groups, {} of executors, {} damaged journals, {} calls by a grant, \
-             {} quotas, {} calls without sense, {} times that a reader was behind",
+            "also: {} gangs, {} dedicated offers, {} tasks of groups, {} of executors, {} damaged journals, \
+             {} calls by a grant, {} quotas, {} calls without sense, {} times that a reader was behind",
             self.gangs,
+            self.dedicated,
             self.grouped,
             self.entrusted,
             self.damaged,

@@ -107,7 +107,7 @@ impl World {
         };
         let mut world = World {
             now: 0,
-            events: Queue::new(),
+            events: Queue::default(),
             rng: Rng::new(1),
             master: Master::new(config),
             inbox: VecDeque::new(),

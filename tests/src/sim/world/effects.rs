@@ -1,6 +1,7 @@
 //! Performs the effects of a master's core: sends its messages and routes its responses.
 
 use proffer_master_core::{Answer, ConnectionId, Effect, RequestId, StreamId};
+use proffer_proto::demand::offered_request;
 use proffer_proto::internal::link::{MasterMessage, master_message};
 use proffer_proto::v1::scheduler::Event as SchedulerEvent;
 
@@ -69,6 +70,7 @@ impl World {
         }
         for offer in event.offers.iter().flat_map(|offers| &offers.offers) {
             self.offers.offered(machine, stream, offer, AGENT_CPUS)?;
+            self.report.dedicated += u64::from(offered_request(offer).is_some());
         }
         if let Some(rescind) = &event.rescind {
             self.offers.rescinded(&rescind.offer_id)?;

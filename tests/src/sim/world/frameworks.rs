@@ -230,6 +230,10 @@ impl World {
         } else {
             Some(model.random_call(&mut self.rng))
         };
+        if self.features.demand {
+            let request = self.frameworks[framework].declare(&mut self.rng);
+            self.send_call(framework, Box::new(request));
+        }
         if self.features.invalid_calls && !self.healed {
             self.send_invalid_call(framework);
         }

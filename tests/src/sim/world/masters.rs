@@ -23,7 +23,7 @@ impl World {
         let Some(member) = host.member.filter(|_| host.in_service && host.process.is_none()) else {
             return Ok(());
         };
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         // The clock skew is fixed for the life of a process.
         host.clock_ahead = self.rng.range(0, 1_000) as i64 - 500;
         if self.rng.one_in(8) {

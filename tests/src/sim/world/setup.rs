@@ -45,7 +45,7 @@ impl World {
         let mut world = World {
             now: START,
             trace: Trace::new(options.print),
-            queue: Queue::new(),
+            queue: Queue::default(),
             report: Report::default(),
             state_bytes_max,
             healed: false,

@@ -3,26 +3,28 @@
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-pub(crate) struct Queue<E> {
+pub struct Queue<E> {
     events: BTreeMap<(u64, u64), E>,
     sequence: u64,
 }
 
-impl<E> Queue<E> {
-    pub(crate) fn new() -> Self {
+impl<E> Default for Queue<E> {
+    fn default() -> Self {
         Queue {
             events: BTreeMap::new(),
             sequence: 0,
         }
     }
+}
 
-    pub(crate) fn add(&mut self, at: u64, event: E) {
+impl<E> Queue<E> {
+    pub fn add(&mut self, at: u64, event: E) {
         self.sequence += 1;
         self.events.insert((at, self.sequence), event);
     }
 
     /// Removes the next event, and returns it with its time.
-    pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
+    pub fn pop(&mut self) -> Option<(u64, E)> {
         self.events.pop_first().map(|((at, _), event)| (at, event))
     }
 }

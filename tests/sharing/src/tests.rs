@@ -1,0 +1,200 @@
+//! The allocator's sharing quality and liveness, on fixed seeds.
+
+use std::ops::Range;
+
+use proffer_master_core::PlantedBug;
+
+use crate::arrival::{ARRIVALS, TASK_MS};
+use crate::reference::Policy;
+use crate::replay::Replay;
+use crate::scenario::Scenario;
+use crate::{checkers, generator, random_scenario, world};
+
+/// The seeds of the random scenarios. The search for planted bugs uses the same ones.
+const SEEDS: Range<u64> = 0..20;
+
+/// The seeds that `PROFFER_SHARING_SEEDS` names as `FROM..TO`, or the default.
+fn seeds(default: Range<u64>) -> Range<u64> {
+    std::env::var("PROFFER_SHARING_SEEDS").map_or(default, |text| {
+        let range = text.split_once("..");
+        let range = range.and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+        range.expect("PROFFER_SHARING_SEEDS is FROM..TO")
+    })
+}
+
+fn violations(scenario: &Scenario) -> Vec<String> {
+    match world::run(scenario) {
+        Ok(history) => checkers::check(scenario, &history)
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        Err(problem) => vec![problem],
+    }
+}
+
+/// Describes a scenario and its history, in the order of time.
+fn timeline(scenario: &Scenario) -> String {
+    let history = world::run(scenario).unwrap_or_default();
+    let describe = |index: usize| {
+        let job = &scenario.jobs[index];
+        let (framework, role, limit) = (job.framework, &job.role, job.limit_ms);
+        format!(
+            "job {index} {framework:?} {role} {}x{} limit {limit:?}",
+            job.members, job.cpus
+        )
+    };
+    let incidents = scenario.incidents.iter();
+    let mut lines: Vec<_> = incidents.map(|(at, incident)| (*at, format!("{incident:?}"))).collect();
+    for wait in &history.waits {
+        lines.push((wait.period.start, format!("waits {}", describe(wait.job))));
+    }
+    for run in &history.runs {
+        let task = format!("{} on agent {}", describe(run.job), run.agent);
+        lines.push((run.period.start, format!("start {task} until {}", run.period.end)));
+        lines.push((run.period.end, format!("stop  {task}")));
+    }
+    lines.sort_by_key(|(at, _)| *at);
+    let lines: String = lines.iter().map(|(at, line)| format!("{at:>7} {line}\n")).collect();
+    format!("agents {:?}\nroles {:?}\n{lines}", scenario.agents, scenario.roles)
+}
+
+#[test]
+fn random_scenarios_keep_the_invariants() {
+    let seeds = seeds(SEEDS);
+    if seeds.end == seeds.start + 1 {
+        eprintln!("{}", timeline(&random_scenario::generate(seeds.start)));
+    }
+    let found = seeds.flat_map(|seed| {
+        let found = violations(&random_scenario::generate(seed)).into_iter();
+        found.map(move |violation| format!("seed {seed}: {violation}\n"))
+    });
+    let found: String = found.collect();
+    assert!(found.is_empty(), "{found}");
+}
+
+#[test]
+fn each_checker_catches_its_planted_bug() {
+    for (bug, checker) in [
+        (PlantedBug::HeldForever, "never_idle"),
+        (PlantedBug::NothingHeld, "no_starvation"),
+    ] {
+        let is_caught = SEEDS.clone().any(|seed| {
+            let mut scenario = random_scenario::generate(seed);
+            (scenario.planted, scenario.checks_invariants) = (Some(bug), false);
+            violations(&scenario).iter().any(|found| found.starts_with(checker))
+        });
+        assert!(is_caught, "{checker} never sees {bug:?}");
+    }
+}
+
+#[test]
+fn a_new_role_reaches_its_share_within_two_task_lengths() {
+    for arrival in ARRIVALS {
+        let time = arrival.time_to_share_ms(1).unwrap();
+        assert!(
+            time.is_some_and(|time| time <= 2 * TASK_MS),
+            "{}: {time:?}",
+            arrival.name
+        );
+    }
+}
+
+/// Rare situations, such as demand that can never start beside demand that can.
+#[test]
+fn selected_scenarios_keep_the_invariants() {
+    for seed in [42, 113, 181, 216] {
+        assert_eq!(violations(&random_scenario::generate(seed)), [""; 0], "seed {seed}");
+    }
+}
+
+/// Returns the mean ratios to EASY of the utilisation, and of the longest wait of the widest jobs.
+fn ratios_to_easy(replay: Replay, jobs: usize, seeds: Range<u64>) -> (f64, f64) {
+    let (mut utilisation, mut widest_wait) = (0.0, 0.0);
+    let count = (seeds.end - seeds.start) as f64;
+    for seed in seeds {
+        let jobs = replay.jobs(&generator::generate(seed, jobs, replay.capacity()));
+        let easy = replay.reference(Policy::Easy, &jobs);
+        let ratios = replay.simulate(&jobs).unwrap().relative_to(&easy);
+        utilisation += ratios.utilisation / count;
+        widest_wait += ratios.widest_wait_max / count;
+    }
+    (utilisation, widest_wait)
+}
+
+/// With several roles, a wide job waits for its role's share and not for its turn, so it may wait longer.
+#[test]
+fn job_logs_run_as_well_as_with_easy_backfilling() {
+    for (roles, widest_wait_max) in [(1, 1.1), (3, 1.3)] {
+        let replay = Replay {
+            roles,
+            compression: 1200,
+            ..Replay::default()
+        };
+        let (utilisation, widest_wait) = ratios_to_easy(replay, 400, 1..4);
+        assert!(utilisation >= 0.98, "{roles} roles: {utilisation}");
+        assert!(widest_wait <= widest_wait_max, "{roles} roles: {widest_wait}");
+    }
+}
+
+#[test]
+fn skipping_idle_time_delays_no_job_noticeably() {
+    let (utilisation, widest_wait) = ratios_to_easy(Replay::default(), 40, 1..3);
+    assert!(
+        utilisation >= 0.98 && widest_wait <= 1.1,
+        "{utilisation}, {widest_wait}"
+    );
+}
+
+#[test]
+#[ignore = "prints a table"]
+fn table() {
+    let number = |name: &str, default: u32| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let (jobs, compression) = (number("JOBS", 400), number("COMPRESSION", 1200));
+    eprintln!("seed roles | util easy fcfs | ratios to EASY: util widest-wait mean-wait p95-wait | seconds");
+    for roles in [1, 3] {
+        let replay = Replay {
+            roles,
+            compression,
+            ..Replay::default()
+        };
+        let (mut utilisation, mut widest) = (0.0, 0.0);
+        for seed in seeds(1..7) {
+            let began = std::time::Instant::now();
+            let jobs = replay.jobs(&generator::generate(seed, jobs as usize, replay.capacity()));
+            let (easy, fcfs) = (
+                replay.reference(Policy::Easy, &jobs),
+                replay.reference(Policy::Fcfs, &jobs),
+            );
+            let own = match replay.simulate(&jobs) {
+                Ok(own) => own,
+                Err(problem) => {
+                    eprintln!("{seed:4} {roles:5} | {problem}");
+                    continue;
+                }
+            };
+            let ratio = own.relative_to(&easy);
+            (utilisation, widest) = (utilisation + ratio.utilisation, widest + ratio.widest_wait_max);
+            eprintln!(
+                "{seed:4} {roles:5} | {:.3} {:.3} {:.3} | {:.3} {:.2} {:.2} {:.2} | {:.1}",
+                own.utilisation,
+                easy.utilisation,
+                fcfs.utilisation,
+                ratio.utilisation,
+                ratio.widest_wait_max,
+                ratio.wait_mean,
+                ratio.wait_p95,
+                began.elapsed().as_secs_f64()
+            );
+        }
+        let count = seeds(1..7).count() as f64;
+        eprintln!(
+            "mean {roles:5} | util {:.3} widest {:.2}",
+            utilisation / count,
+            widest / count
+        );
+    }
+    for arrival in ARRIVALS {
+        let times: Vec<_> = (1..7).map(|seed| arrival.time_to_share_ms(seed)).collect();
+        eprintln!("{} (aim 40000 ms): {times:?}", arrival.name);
+    }
+}
