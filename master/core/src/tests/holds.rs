@@ -354,6 +354,57 @@ fn a_hold_behind_a_task_that_does_not_finish_expires() {
 }
 
 #[test]
+fn a_hold_beyond_its_share_yields_to_work_that_cannot_borrow_and_returns_later() {
+    let mut world = World::new(Config::default());
+    for line in [
+        "0ms f1 subscribes roles=a",
+        "0ms a1 registers cpus:4;mem:1024",
+        "0ms f1 accepts o1 launch=t1:cpus,1 max=9000000",
+        "0ms f1 requests cpus,2/x2/id:whole/gang",
+        "0ms f2 subscribes roles=b suppressed=b",
+        "0ms f2 requests cpus,1/x9/id:small",
+        "0ms f2 revives",
+    ] {
+        world.line(line);
+    }
+    let first_offer = (1..40).find(|second| {
+        world.line(&format!("{second}000ms tick"));
+        world.out.contains("for small")
+    });
+    assert!(
+        first_offer.is_some_and(|second| (20..25).contains(&second)),
+        "{}",
+        world.out
+    );
+    world.line("30000ms f2 tears-down");
+    world.line("30000ms a1 updates f1/t1 FINISHED #1");
+    assert!(world.out.contains("for whole"), "{}", world.out);
+}
+
+#[test]
+fn a_gang_keeps_its_place_while_agents_reregister() {
+    let mut world = World::new(Config::default());
+    for line in [
+        "0ms f1 subscribes roles=a suppressed=a timeout=60",
+        "0ms a1 registers cpus:4;mem:1024",
+        "0ms a2 registers cpus:4;mem:1024",
+        "1ms leads m2",
+        "2ms f1 subscribes roles=a suppressed=a timeout=60",
+        "2ms f1 requests cpus,4/x2/id:whole/gang cpus,1/x9/id:small",
+        "2ms f1 revives",
+        "3ms a1 registers",
+        "4ms a2 registers",
+    ] {
+        world.line(line);
+    }
+    assert!(
+        world.out.contains("for whole") && !world.out.contains("for small"),
+        "{}",
+        world.out
+    );
+}
+
+#[test]
 fn an_idle_cluster_with_unused_offers_is_reported_until_a_task_starts() {
     let mut world = World::new(Config {
         ping_interval: Duration::from_secs(600),

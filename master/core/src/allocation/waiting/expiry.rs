@@ -1,32 +1,80 @@
-//! The expiry of holds behind tasks that do not finish.
+//! The expiry of holds that have stopped growing.
 //!
-//! A task without a time limit may run for weeks, and nothing can be lent behind it. So a hold that stops growing may
-//! keep as much idle as the whole cluster for `gang_wait_max`. Then the tasks in its way count as long-running, and its
-//! resources are released. The allowance doubles each time, so the waiter starts in the end if all tasks finish.
+//! A task may run for weeks, and the resources that are held behind it are idle unless they can be lent. So the hold of
+//! a request expires in two cases:
+//!
+//! - It exceeds its role's fair share, and another role below its share has waiting work that cannot borrow from it.
+//! - Its start is unknown, and it has kept as much idle as the whole cluster for `gang_wait_max`.
+//!
+//! The request then holds nothing on each incomplete site until the most lasting task there has finished. Its next hold
+//! may last longer, so it starts in the end if all tasks finish.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::hold::Hold;
 use super::queues;
 use super::waiter::Waiter;
 use crate::allocation::Allocation;
-use crate::allocation::allocator::ResourceVector;
+use crate::allocation::allocator::{FairShare, ResourceVector};
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, TaskSlot};
 use crate::state::step::Step;
 use crate::state::task::Lifetime;
 use crate::state::time::Timestamp;
 
-/// The progress of a request's hold whose start is unknown.
+/// The first timeout of a hold that keeps another role from its share.
+const CONTENDED_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// The fair shares of the last pass.
+    pub(super) shares: BTreeMap<FrameworkRoleSlot, FairShare>,
+    /// The framework roles with waiting work in the last pass, each with a flag that is true if all of it has time limits.
+    pub(super) waiting: BTreeMap<FrameworkRoleSlot, bool>,
+    pub(super) progress: Vec<Progress>,
+}
+
+/// The progress of a request's hold.
 #[derive(Debug)]
 pub(super) struct Progress {
     pub(super) waiter: Waiter,
-    /// The dominant share that it holds, and since when.
+    /// The largest dominant share that it has held, and since when.
     held: u64,
     since: Timestamp,
     expiries: u32,
+    contended_timeout: Duration,
+    /// The task that must finish before it holds resources on an agent again, with its launch time.
+    blockers: BTreeMap<AgentSlot, (TaskSlot, Timestamp)>,
+}
+
+fn is_running(allocation: &Allocation, (slot, launched_at): (TaskSlot, Timestamp)) -> bool {
+    allocation
+        .tasks
+        .get(slot)
+        .is_some_and(|task| task.holds_resources && task.launched_at == launched_at)
+}
+
+/// Returns the agents on which the waiter's hold has expired.
+pub(super) fn expired_agents(allocation: &Allocation, waiter: &Waiter) -> BTreeSet<AgentSlot> {
+    let records = allocation.waiting.expiry.progress.iter();
+    let blockers = records
+        .filter(|record| record.waiter.is_same(waiter))
+        .flat_map(|record| &record.blockers);
+    blockers
+        .filter(|(_, task)| is_running(allocation, **task))
+        .map(|(agent, _)| *agent)
+        .collect()
 }
 
 pub(super) fn expire(allocation: &mut Allocation, step: &Step<'_>) {
-    let mut records = std::mem::take(&mut allocation.waiting.progress);
-    records.retain(|record| queues::remaining(allocation, &record.waiter, step.now) > 0);
-    let mut blocked = Vec::new();
+    let (now, mut records) = (step.now, std::mem::take(&mut allocation.waiting.expiry.progress));
+    records.retain(|record| queues::is_requested(allocation, &record.waiter));
+    for record in records.iter_mut().filter(|record| !record.blockers.is_empty()) {
+        record.blockers.retain(|_, task| is_running(allocation, *task));
+        // A timeout of this length would have sufficed.
+        record.contended_timeout = record.contended_timeout.max(now.since(record.since));
+    }
+    let mut has_expired = false;
     for hold in allocation
         .waiting
         .holds
@@ -37,41 +85,77 @@ pub(super) fn expire(allocation: &mut Allocation, step: &Step<'_>) {
             .iter()
             .position(|record| record.waiter.is_same(&hold.waiter))
             .unwrap_or(records.len());
-        let held = held_without_start(allocation, hold);
         if index == records.len() {
             records.push(Progress {
                 waiter: hold.waiter.clone(),
-                held,
-                since: step.now,
+                held: 0,
+                since: now,
                 expiries: 0,
+                contended_timeout: CONTENDED_TIMEOUT,
+                blockers: BTreeMap::new(),
             });
         }
         let record = &mut records[index];
+        let resources = hold.sites.values().filter_map(|site| site.held(allocation));
+        let amounts: Vec<ResourceVector> = resources.map(|held| allocation.allocator.amounts(held)).collect();
+        let held = allocation.allocator.dominant_share(&amounts.iter().sum());
         if held > record.held || held == 0 {
-            (record.held, record.since) = (held, step.now);
+            (record.held, record.since) = (held, now);
         }
-        let idle = step.now.since(record.since.max(hold.since)).as_millis() * u128::from(held);
-        if idle > step.config.gang_wait_max.as_millis() << (32 + record.expiries.min(16)) {
+        let stalled = now.since(record.since.max(hold.since));
+        let is_start_known = hold.sites.values().all(|site| site.start_by.is_some());
+        let allowance = step.config.gang_wait_max.as_millis() << (32 + record.expiries.min(16));
+        if (!is_start_known && stalled.as_millis() * u128::from(held) > allowance)
+            || (stalled >= record.contended_timeout && is_contended(allocation, hold, held, is_start_known))
+        {
             (record.held, record.expiries) = (0, record.expiries + 1);
+            record.contended_timeout = record.contended_timeout.saturating_mul(2);
             let sites = hold.sites.iter().filter(|(_, site)| site.placed < site.members.len());
-            blocked.extend(sites.flat_map(|(agent, _)| allocation.agents[*agent].tasks.iter().copied()));
+            record
+                .blockers
+                .extend(sites.filter_map(|(agent, _)| Some((*agent, most_lasting(allocation, *agent)?))));
+            has_expired = true;
         }
     }
-    for task in blocked {
-        if allocation.tasks[task].lifetime == Lifetime::Unknown {
-            allocation.tasks[task].lifetime = Lifetime::LongRunning;
-            allocation.waiting.mark_stale();
-        }
+    allocation.waiting.expiry.progress = records;
+    if has_expired {
+        allocation.waiting.mark_stale();
     }
-    allocation.waiting.progress = records;
 }
 
-/// Returns the dominant share of the resources that are held at sites without an expected start.
-fn held_without_start(allocation: &Allocation, hold: &Hold) -> u64 {
-    let sites = hold.sites.values().filter(|site| site.start_by.is_none());
-    let mut sum = ResourceVector::default();
-    for held in sites.filter_map(|site| site.held(allocation)) {
-        sum.add(&allocation.allocator.amounts(held));
-    }
-    allocation.allocator.dominant_share(&sum)
+/// Returns true if the hold exceeds its role's share, and another role below its share cannot borrow from it.
+fn is_contended(allocation: &Allocation, hold: &Hold, held: u64, is_start_known: bool) -> bool {
+    let (Expiry { shares, waiting, .. }, own) = (&allocation.waiting.expiry, hold.waiter.framework_role);
+    let role = |slot: FrameworkRoleSlot| {
+        allocation
+            .framework_roles
+            .get(slot)
+            .map(|framework_role| &framework_role.role)
+    };
+    let is_below = |slot| {
+        shares
+            .get(slot)
+            .is_some_and(|share: &FairShare| share.current < share.target)
+    };
+    let mut rivals = waiting
+        .iter()
+        .filter(|(slot, _)| role(**slot) != role(own) && is_below(slot));
+    shares
+        .get(&own)
+        .is_some_and(|share| share.current + held > share.target)
+        && rivals.any(|(_, has_time_limits)| !(is_start_known && *has_time_limits))
+}
+
+/// Returns the agent's oldest task without a time limit, or else the one whose limit ends last.
+fn most_lasting(allocation: &Allocation, agent: AgentSlot) -> Option<(TaskSlot, Timestamp)> {
+    let tasks = allocation.agents[agent]
+        .tasks
+        .iter()
+        .map(|slot| (*slot, &allocation.tasks[*slot]));
+    let finite = tasks.filter(|(_, task)| task.will_free_resources());
+    let (slot, task) = finite.max_by_key(|(_, task)| match task.lifetime {
+        Lifetime::Until(end) => end.0,
+        _ => u64::MAX - task.launched_at.0,
+    })?;
+    Some((slot, task.launched_at))
 }

@@ -62,7 +62,7 @@ pub(crate) struct Waiting {
     pub(crate) declines: dedicated_offers::Declines,
     pub(crate) elastic: elastic::ElasticTasks,
     pub(crate) stalls: stalls::Stalls,
-    progress: Vec<expiry::Progress>,
+    expiry: expiry::Expiry,
     pacing: schedule::Pacing,
     /// Agents whose free resources may have changed.
     changed: BTreeSet<AgentSlot>,
@@ -150,6 +150,7 @@ pub(crate) fn forget_framework(allocation: &mut Allocation, framework: Framework
     gangs::forget_framework(allocation, framework);
     allocation
         .waiting
+        .expiry
         .progress
         .retain(|progress| progress.waiter.framework != framework);
     allocation.waiting.set_declaring(framework, false);

@@ -8,6 +8,7 @@
 //! The holds of a pass have a total order, and an earlier one takes what a later one had. So they cannot deadlock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 
@@ -19,11 +20,14 @@ use super::timeline::Timelines;
 use super::waiter::Waiter;
 use crate::allocation::Allocation;
 use crate::allocation::allocator::{FairShare, ResourceVector};
+use crate::state::agent::Phase;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
 
 /// The maximum number of tasks of one request that a pass starts, or holds resources for.
 const TASKS_MAX: usize = 256;
+/// The longest time after an election for which holds count on agents that have not reregistered.
+const RECOVERY_MAX: Duration = Duration::from_secs(30);
 /// The work after which a pass serves no further requests, so that it cannot block the master for long.
 const WORK_MAX: usize = 1_000_000;
 /// The work of withholding and releasing resources, in visits of an agent.
@@ -46,6 +50,8 @@ pub(super) struct Pass<'a, 'b> {
     queued: Vec<FrameworkRoleSlot>,
     pub(super) surplus: Surplus,
     pub(super) agents: Vec<AgentSlot>,
+    /// True while agents are still reregistering after an election. The waiters may need them.
+    pub(super) is_recovering: bool,
     pub(super) searches: BTreeMap<FrameworkRoleSlot, usize>,
     /// The gangs that do not fit into the cluster, beside the holds before them.
     pub(super) oversized: Vec<Waiter>,
@@ -69,6 +75,7 @@ impl<'a, 'b> Pass<'a, 'b> {
             queued: Vec::new(),
             surplus: Surplus::default(),
             agents: Vec::new(),
+            is_recovering: false,
             searches: BTreeMap::new(),
             oversized: Vec::new(),
             finite: None,
@@ -95,9 +102,15 @@ impl<'a, 'b> Pass<'a, 'b> {
         }
         self.agents = self.allocation.agents.keys();
         self.agents.sort_unstable();
+        self.is_recovering = self.step.now < self.allocation.elected.plus(RECOVERY_MAX)
+            && self
+                .allocation
+                .agents
+                .values()
+                .any(|agent| matches!(agent.phase, Phase::Recovered));
         for waiter in queues.values_mut().flatten() {
             // Half of the work remains for the holds.
-            waiter.is_possible = self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
+            waiter.is_possible = self.is_recovering || self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
         }
         let has_requests = queues
             .values()
@@ -105,6 +118,20 @@ impl<'a, 'b> Pass<'a, 'b> {
             .any(|waiter| waiter.is_possible && waiter.request().is_some());
         let shares = queues::fair_shares(self.allocation, &queues);
         self.timelines.work += SITE_WORK * shares.len();
+        let waiting = queues.iter().filter_map(|(framework_role, waiters)| {
+            let possible = waiters.iter().filter(|waiter| waiter.is_possible);
+            Some((
+                *framework_role,
+                possible.map(|waiter| waiter.time_limit.is_some()).min()?,
+            ))
+        });
+        let undeclared = self
+            .allocation
+            .allocator
+            .undeclared()
+            .map(|framework_role| (framework_role, false));
+        self.allocation.waiting.expiry.waiting = waiting.chain(undeclared).collect();
+        self.allocation.waiting.expiry.shares.clone_from(&shares);
         self.surplus = Surplus::new(self.allocation, &shares);
         self.queued = self
             .allocation

@@ -76,6 +76,13 @@ fn requests(allocation: &Allocation, framework: FrameworkSlot, now: Option<Times
     demand.requests.iter().filter_map(waiter).collect()
 }
 
+/// Returns true if the framework's demand still has the waiter's request.
+pub(super) fn is_requested(allocation: &Allocation, waiter: &Waiter) -> bool {
+    let demand = allocation.framework_allocations[waiter.framework].demand.iter();
+    let mut requests = demand.flat_map(|demand| &demand.requests);
+    requests.any(|(request, count)| *count > 0 && waiter.request().is_some_and(|own| own.is_same(request)))
+}
+
 /// Returns the number of a waiter's members that still wait.
 pub(super) fn remaining(allocation: &Allocation, waiter: &Waiter, now: Timestamp) -> usize {
     if waiter.gang().is_some() {

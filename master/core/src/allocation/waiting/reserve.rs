@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backfill;
 use super::elastic::Surplus;
 use super::hold::Hold;
 use super::pass::{Pass, SITE_WORK};
 use super::sites::{Choice, Search};
 use super::waiter::Waiter;
+use super::{backfill, expiry};
 use crate::allocation::allocator::ResourceVector;
 use crate::state::config::PlantedBug;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
@@ -47,7 +47,10 @@ impl Pass<'_, '_> {
         if choice.assigned < needed && agents.len() < self.agents.len() && !has_started {
             choice = self.search_and_reclaim(&waiter, needed, &self.agents.clone(), is_entitled);
         }
-        if choice.assigned < needed {
+        if self.is_recovering && waiter.request().is_some() && choice.assigned > 0 {
+            // The missing agents may allow an earlier start, so nothing is lent.
+            choice.sites.values_mut().for_each(|site| site.start_by = None);
+        } else if choice.assigned < needed {
             self.oversized.extend(waiter.gang().map(|_| waiter));
             return false;
         }
@@ -73,13 +76,13 @@ impl Pass<'_, '_> {
         if !self.fits_quota(waiter, needed) {
             return false;
         }
-        let mut fitting = 0;
+        let (mut fitting, expired) = (0, expiry::expired_agents(self.allocation, waiter));
         for class in &waiter.classes {
             let wanted = needed.min(fitting + class.count);
             let pinned = class.shape.agent.as_slice();
             for agent in if pinned.is_empty() { &self.agents } else { pinned } {
                 self.timelines.work += 1;
-                if waiter.accepts(self.allocation, *agent, now) {
+                if !expired.contains(agent) && waiter.accepts(self.allocation, *agent, now) {
                     let count = self
                         .timelines
                         .get(self.allocation, waiter, *agent, now)
@@ -164,10 +167,11 @@ impl Pass<'_, '_> {
         may_have_spares: bool,
     ) -> Choice {
         let (allocation, now) = (&*self.allocation, self.step.now);
+        let expired = expiry::expired_agents(allocation, waiter);
         let agents: Vec<AgentSlot> = agents
             .iter()
             .copied()
-            .filter(|agent| waiter.accepts(allocation, *agent, now))
+            .filter(|agent| !expired.contains(agent) && waiter.accepts(allocation, *agent, now))
             .collect();
         let search = Search {
             allocation,

@@ -62,7 +62,7 @@ pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_off
     let changed = std::mem::take(&mut waiting.changed);
     if waiting.is_empty() {
         if waiting.pacing.next_scan.take().is_some() {
-            (waiting.seniority, waiting.stalls, waiting.progress) = Default::default();
+            (waiting.seniority, waiting.stalls, waiting.expiry) = Default::default();
             backfill::rescind_unbacked(allocation, step);
         }
         return set_timer(allocation, None);

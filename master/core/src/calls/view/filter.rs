@@ -221,10 +221,10 @@ impl<'a> VisibilityFilter<'a> {
 
     #[allow(deprecated)]
     pub(super) fn filter_quota(&self, quota: &mut response::GetQuota) {
-        let may_list = |role: &str| self.visibility.may_list(role);
-        quota.status.infos.retain(|info| may_list(info.role()));
-        quota.status.configs.retain(|config| may_list(&config.role));
-        quota.status.usage.retain(|usage| may_list(&usage.role));
+        let is_visible = |role: &str| self.visibility.may_list(role) || self.visibility.may_run(role);
+        quota.status.infos.retain(|info| is_visible(info.role()));
+        quota.status.configs.retain(|config| is_visible(&config.role));
+        quota.status.usage.retain(|usage| is_visible(&usage.role));
     }
 
     pub(super) fn filter_loans(&self, loans: &mut response::GetLoans) {

@@ -93,6 +93,10 @@ impl Visibility {
         self.grants.may(Right::List, role)
     }
 
+    pub(super) fn may_run(&self, role: &str) -> bool {
+        self.grants.may(Right::Run, role)
+    }
+
     /// Returns true if the caller is a framework's principal, and has the `run` permission for the role. A matching
     /// name is not enough, because the name of a removed principal can be reused.
     pub(super) fn owns(&self, principal: &str, role: &str) -> bool {
