@@ -377,6 +377,7 @@ fn a_hold_beyond_its_share_yields_to_work_that_cannot_borrow_and_returns_later()
         world.out
     );
     world.line("30000ms f2 tears-down");
+    world.line("30000ms f1 declines o3");
     world.line("30000ms a1 updates f1/t1 FINISHED #1");
     assert!(world.out.contains("for whole"), "{}", world.out);
 }
