@@ -254,6 +254,32 @@ tests:
           - exp_labels: {severity: info, instance: 'n1:5050', job: proffer-master, role: web}
             exp_annotations:
               summary: '2 frameworks of role web are waiting for offers'
+  - name: 'cluster-idle'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_allocation_stalls{finding="cluster-idle",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: cluster-idle, exp_alerts: []}
+      - eval_time: 35m
+        alertname: cluster-idle
+        exp_alerts:
+          - exp_labels: {severity: critical, finding: cluster-idle, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'The cluster is idle, although the waiting tasks of 2 framework roles fit'
+              description: '`proffer status` shows which ones, and `proffer why` what they wait for.'
+  - name: 'role-below-share'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_allocation_stalls{finding="role-below-share",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: role-below-share, exp_alerts: []}
+      - eval_time: 35m
+        alertname: role-below-share
+        exp_alerts:
+          - exp_labels: {severity: warning, finding: role-below-share, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 framework roles are below their fair share, and their tasks do not start'
+              description: '`proffer status` shows which ones, and `proffer why` what they wait for.'
   - name: 'offers-held'
     interval: 1m
     input_series:

@@ -194,6 +194,22 @@ groups:
         annotations:
           summary: '{{ $value }} frameworks of role {{ $labels.role }} are waiting for offers'
 
+      - alert: cluster-idle
+        expr: proffer_master_allocation_stalls{finding="cluster-idle"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The cluster is idle, although the waiting tasks of {{ $value }} framework roles fit'
+          description: '`proffer status` shows which ones, and `proffer why` what they wait for.'
+
+      - alert: role-below-share
+        expr: proffer_master_allocation_stalls{finding="role-below-share"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} framework roles are below their fair share, and their tasks do not start'
+          description: '`proffer status` shows which ones, and `proffer why` what they wait for.'
+
       - alert: offers-held
         expr: proffer_master_frameworks_held_back > 0
         for: 15s

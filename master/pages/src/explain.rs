@@ -6,6 +6,7 @@ use proffer_proto::v1::master::response::explain::reason::Kind;
 use proffer_proto::v1::master::response::explain::{Holder, Reason};
 
 use crate::model::Millis;
+use crate::text::{duration, pluralize};
 
 /// Returns the seconds until `time`, or 0 if it has passed.
 pub fn seconds_until(time: TimeInfo, now: Millis) -> f64 {
@@ -36,16 +37,18 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
             return format!("in the offers of {}", holders.join(", "));
         }
         Kind::Gang => {
+            // The holders may include the framework itself.
             let holder = |holder: &Holder| {
-                format!(
-                    "{} ({}, on {} agents)",
-                    holder.framework_name, holder.role, holder.offers
-                )
+                let agents = pluralize(holder.offers.into(), "agent");
+                format!("{} (role {}, on {agents})", holder.framework_name, holder.role)
             };
             let holders: Vec<String> = reason.holders.iter().map(holder).collect();
+            let start = seconds_left.map(|seconds| duration(seconds.ceil().max(1.0) as Millis * 1000));
+            let start = start.map(|start| format!("; expected to start within {start}"));
             return format!(
-                "held for gangs of {}, which wait for their last members",
-                holders.join(", ")
+                "held for waiting tasks or gangs of {}{}",
+                holders.join(", "),
+                start.unwrap_or_default()
             );
         }
         Kind::Lent => {
@@ -96,4 +99,29 @@ fn describe_holder(holder: &Holder, now: Millis) -> String {
     let until = until.map(|seconds| format!(", the first expires in {seconds:.1} s"));
     let (since, until) = (since.unwrap_or_default(), until.unwrap_or_default());
     format!("{name} ({role}, {offers} offers{since}{until})")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_resources_name_the_role_and_the_expected_start() {
+        let mut reason = Reason {
+            kind: Kind::Gang.into(),
+            holders: vec![Holder {
+                framework_name: "jobs".to_owned(),
+                role: "ads".to_owned(),
+                offers: 1,
+                ..Holder::default()
+            }],
+            ..Reason::default()
+        };
+        let held = "held for waiting tasks or gangs of jobs (role ads, on 1 agent";
+        assert_eq!(detail(&reason, 0), format!("{held})"));
+        reason.until = Some(TimeInfo {
+            nanoseconds: 20_000_000_000,
+        });
+        assert_eq!(detail(&reason, 0), format!("{held}); expected to start within 20 s"));
+    }
 }

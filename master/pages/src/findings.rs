@@ -10,6 +10,7 @@ mod agents;
 mod frameworks;
 mod masters;
 mod roles;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -33,7 +34,7 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 33] = [
+pub const KINDS: [(&str, Severity); 35] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
@@ -53,6 +54,8 @@ pub const KINDS: [(&str, Severity); 33] = [
     ("network-failed", Severity::Bad),
     ("drain-slow", Severity::Warn),
     ("framework-away", Severity::Bad),
+    ("cluster-idle", Severity::Bad),
+    ("role-below-share", Severity::Warn),
     ("role-starved", Severity::Warn),
     ("role-waits", Severity::Note),
     ("offers-held", Severity::Warn),
@@ -192,6 +195,7 @@ pub fn evaluate(model: &Model, now: Millis, rules: &[IgnoreRule]) -> Findings {
         list.extend(versions::check(model, &mut filter));
         frameworks::check(model, now, &mut filter, &mut list);
         roles::check(model, now, &mut filter, &mut list);
+        stalls::check(model, &mut filter, &mut list);
         workloads::check(model, now, &mut filter, &mut list);
     }
     list.sort_by_key(|finding| (finding.severity, finding.since.unwrap_or(Millis::MAX)));

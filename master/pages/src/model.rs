@@ -1,6 +1,7 @@
 //! The cluster model behind the pages: plain rows, built from the operator API's responses.
 
 mod masters;
+mod stall;
 mod statuses;
 mod task_list;
 mod workload;
@@ -11,6 +12,7 @@ use std::ops::{Add, AddAssign};
 use proffer_proto::v1::TaskState;
 
 pub use masters::Master;
+pub use stall::{Stall, StallKind};
 pub use statuses::Statuses;
 pub use task_list::TaskList;
 pub use workload::{BATCH_JOB, Instance, SERVICE, STREAMING_JOB, Workload, WorkloadMetric};
@@ -51,6 +53,7 @@ pub struct Model {
     pub state_bytes: Option<(u64, u64)>,
     /// The leader's request queues that are overloaded.
     pub queue_delays: Vec<QueueDelay>,
+    pub stalls: Vec<Stall>,
 }
 
 /// A standing delay in one of the leader's request queues: a waiting time that stays high, which shows overload.

@@ -22,7 +22,7 @@ use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler
 
 use crate::model::{
     Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model, Offer,
-    QueueDelay, Status, Task, TaskList, Workload, WorkloadMetric,
+    QueueDelay, Stall, Status, Task, TaskList, Workload, WorkloadMetric,
 };
 use crate::roles;
 use crate::task_source::{ActiveTaskCount, TaskSource, role_of};
@@ -56,6 +56,8 @@ pub struct Responses {
     pub metrics: Vec<Metric>,
     /// The problems of agents, with their ids. Only the leader has them.
     pub agent_problems: Vec<(String, Problem)>,
+    /// The stalls of allocation. Only the leader has them.
+    pub stalls: Vec<Stall>,
     /// True if the caller cannot list all roles, so that fair shares cannot be computed.
     pub hides_roles: bool,
 }
@@ -152,6 +154,7 @@ impl Model {
             workloads: responses.workloads.iter().map(workload).collect(),
             events: responses.events.iter().map(event).collect(),
             masters: Master::read_all(now, &responses.masters, &metrics),
+            stalls: responses.stalls.clone(),
             ..Self::from_masters(now, &responses.masters)
         };
         for metric in &responses.metrics {

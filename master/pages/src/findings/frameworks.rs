@@ -31,7 +31,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             FAILOVER_GRACE
         };
         if is_disconnected
-            && framework.tasks > 0
+            && (framework.tasks > 0 || framework.is_shared)
             && has_lasted(since, now, grace)
             && filter.should_report("framework-away", name)
         {
@@ -42,12 +42,20 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
                     duration(framework.failover_timeout)
                 ),
             };
-            let tasks = match framework.tasks {
-                1 => format!("Its task {}.", kill_notice.replacen("are", "is", 1)),
-                tasks => format!("Its {} tasks {kill_notice}.", count(tasks)),
+            let reason = match framework.tasks {
+                0 => format!(
+                    "It accepts no requests and starts no workloads. Restart its scheduler, or remove it with \
+                     `proffer frameworks rm {}`.",
+                    quoted(&framework.id)
+                ),
+                1 => format!(
+                    "Its task {}. Restart its scheduler.",
+                    kill_notice.replacen("are", "is", 1)
+                ),
+                tasks => format!("Its {} tasks {kill_notice}. Restart its scheduler.", count(tasks)),
             };
             findings.push(Finding {
-                reason: format!("{tasks} Restart its scheduler."),
+                reason,
                 names: vec![name.clone()],
                 since,
                 page: links::framework(&framework.id),

@@ -114,7 +114,9 @@ fn conditions_count_when_they_have_held() {
         found.reason,
         "Its 4,120 tasks are killed in 6 d 23 h. Restart its scheduler."
     );
-    model.frameworks[0].tasks = 0;
+    (model.frameworks[0].tasks, model.frameworks[0].is_shared) = (0, true);
+    assert!(findings(&model, NOW)[0].reason.starts_with("It accepts no requests"));
+    model.frameworks[0].is_shared = false;
     assert_eq!(kinds(&model), [""; 0], "nothing is lost");
     (model.frameworks[0].state, model.frameworks[0].since) = (FrameworkState::Throttled, Some(NOW - 10_000));
     assert_eq!(kinds(&model), ["offers-held"]);

@@ -5,7 +5,7 @@ use proffer_proto::internal::link::problem::Kind;
 
 use super::{NOW, healthy, troubled};
 use crate::Model;
-use crate::model::{AgentState, FrameworkState, QueueDelay};
+use crate::model::{AgentState, FrameworkState, QueueDelay, Stall, StallKind};
 
 const HOUR: i64 = 3_600_000;
 
@@ -49,6 +49,7 @@ pub fn with_every_finding() -> Vec<Model> {
             research.used.insert("gpus".to_owned(), 4000);
         }),
     ];
+    clusters.extend([StallKind::Idle, StallKind::Starved].map(stalled));
     for (kind, _) in crate::findings::AGENT_PROBLEMS {
         let mut model = healthy(40, 400);
         let is_about_volume = matches!(kind, Kind::VolumeLost | Kind::VolumeStranded);
@@ -82,6 +83,17 @@ pub fn with_every_finding() -> Vec<Model> {
         clusters.push(model);
     }
     clusters
+}
+
+fn stalled(kind: StallKind) -> Model {
+    let mut model = healthy(40, 400);
+    model.stalls.push(Stall {
+        kind,
+        role: "research".to_owned(),
+        framework_name: "jobs".to_owned(),
+        since: NOW - HOUR,
+    });
+    model
 }
 
 /// Returns a cluster in which a role waits at its limit.

@@ -7,7 +7,7 @@ use proffer_http::HttpError;
 use proffer_master_core::Timestamp;
 use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
-use proffer_pages::model::Millis;
+use proffer_pages::model::{Millis, Stall, StallKind};
 use proffer_pages::model_builder::Responses;
 use proffer_pages::task_source::{ActiveTaskCount, TaskSource};
 use proffer_proto::masters::MastersList;
@@ -63,6 +63,7 @@ impl ModelSource {
             events,
             metrics,
             agent_problems: view.agent_problems(Timestamp::from_millis_i64(now())),
+            stalls: view.stalls().iter().map(stall).collect(),
             hides_roles: !view.visibility().lists_all(),
         };
         let state = GetState {
@@ -71,6 +72,18 @@ impl ModelSource {
             ..GetState::default()
         };
         Model::read(now(), &state, ViewTasks(view), &responses)
+    }
+}
+
+pub(super) fn stall(stall: &proffer_master_core::Stall) -> Stall {
+    Stall {
+        kind: match stall.kind {
+            proffer_master_core::StallKind::Idle => StallKind::Idle,
+            proffer_master_core::StallKind::Starved => StallKind::Starved,
+        },
+        role: stall.role.clone(),
+        framework_name: stall.framework_name.clone(),
+        since: stall.since.as_millis_i64(),
     }
 }
 

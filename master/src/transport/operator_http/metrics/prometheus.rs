@@ -3,13 +3,14 @@
 use proffer_http::metrics::{Page, process};
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
+use proffer_pages::model::StallKind;
 use proffer_proto::masters::Master;
 use proffer_proto::masters::master::Role;
 use proffer_proto::v1::TaskState;
 
 use super::roles;
 use crate::driver::MasterMetrics;
-use crate::transport::operator_http::Context;
+use crate::transport::operator_http::{Context, model_source};
 
 /// The non-terminal task states.
 const ACTIVE_STATES: [TaskState; 5] = [
@@ -233,6 +234,15 @@ fn frameworks(page: &mut Page, cluster: &Cluster) {
         "Number of frameworks whose offers are throttled, because they hold contended offers or have a backlog",
     )
     .is(frameworks.throttled);
+    let mut stalls = page.gauge(
+        "proffer_master_allocation_stalls",
+        "Number of framework roles whose declared demand should have started, by the name of the finding",
+    );
+    for kind in [StallKind::Idle, StallKind::Starved] {
+        let all = cluster.stalls.iter().map(model_source::stall);
+        let count = all.filter(|stall| stall.kind == kind).count();
+        stalls.by([("finding", kind.finding())], count as u64);
+    }
     page.gauge("proffer_master_offers", "Number of outstanding offers")
         .is(cluster.offers);
     page.counter(
