@@ -35,7 +35,7 @@ async fn a_job_that_is_too_large_and_a_store_that_hangs_are_named() -> anyhow::R
     until("its end", async || Ok(!prints(&show, hangs).await?)).await?;
     ensure!(streams.job("frozen").await?.restarts == 0);
 
-    let lacks = "1 has less than 512 cpus free";
+    let lacks = "the only agent has less than 512 cpus free";
     until("the finding", async || prints(&["status"], lacks).await).await?;
     ensure!(prints(&["status"], "large is not running").await?);
     let (why, _) = succeed(&masters, &["why", "large"]).await?;
