@@ -40,7 +40,11 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
             // The holders may include the framework itself.
             let holder = |holder: &Holder| {
                 let agents = pluralize(holder.offers.into(), "agent");
-                format!("{} (role {}, on {agents})", holder.framework_name, holder.role)
+                match holder.framework_id.value.as_str() {
+                    // The caller may not list the role.
+                    "" => format!("another role (on {agents})"),
+                    _ => format!("{} (role {}, on {agents})", holder.framework_name, holder.role),
+                }
             };
             let holders: Vec<String> = reason.holders.iter().map(holder).collect();
             let start = seconds_left.map(|seconds| duration(seconds.ceil().max(1.0) as Millis * 1000));
@@ -110,6 +114,7 @@ mod tests {
         let mut reason = Reason {
             kind: Kind::Gang.into(),
             holders: vec![Holder {
+                framework_id: "f".into(),
                 framework_name: "jobs".to_owned(),
                 role: "ads".to_owned(),
                 offers: 1,
@@ -123,5 +128,7 @@ mod tests {
             nanoseconds: 20_000_000_000,
         });
         assert_eq!(detail(&reason, 0), format!("{held}); expected to start within 20 s"));
+        reason.holders[0].framework_id = "".into();
+        assert!(detail(&reason, 0).contains(" of another role (on 1 agent); "));
     }
 }

@@ -94,7 +94,7 @@ pub enum WaitReason {
     NotWaiting,
     /// It has reached its limit for this resource.
     Limit(String),
-    /// All of this resource is in use.
+    /// All of this resource is in use, offered, or held for waiting tasks.
     InUse(&'static str),
     /// The role wants more resources for another reason, which the master's EXPLAIN call reports.
     Other,

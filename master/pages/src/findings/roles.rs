@@ -52,7 +52,10 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
                 format!("{name} is at its limit for {}.", display_name(&resource)),
                 "Its frameworks want more than its quota allows.".to_owned(),
             ),
-            WaitReason::InUse(resource) => (format!("{name} waits for {resource}: all are in use."), String::new()),
+            WaitReason::InUse(resource) => (
+                format!("{name} waits for {resource}: none are free."),
+                "They are in use, offered, or held for other waiting tasks.".to_owned(),
+            ),
             WaitReason::NotWaiting | WaitReason::Other => continue,
         };
         if filter.should_report("role-waits", name) {

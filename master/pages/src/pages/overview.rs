@@ -176,7 +176,7 @@ pub(super) fn wait_cell(view: &View<'_>, name: &str) -> Cell {
     match subtree_wait_reason(view.model, &view.free, name) {
         WaitReason::NotWaiting => Cell::Muted("no".to_owned()),
         WaitReason::Limit(resource) => Cell::State(Icon::Warn, format!("at its limit for {}", display_name(&resource))),
-        WaitReason::InUse(resource) => Cell::Text(format!("{resource}, which are in use")),
+        WaitReason::InUse(resource) => Cell::Text(format!("{resource}, which are in use or held")),
         WaitReason::Other => Cell::Text("yes".to_owned()),
     }
 }

@@ -157,7 +157,10 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
             Icon::Warn,
             format!("{title_name} is at its limit for {}", display_name(&resource)),
         ),
-        WaitReason::InUse(resource) => (Icon::Busy, format!("{title_name} waits for {resource}: all are in use")),
+        WaitReason::InUse(resource) => (
+            Icon::Busy,
+            format!("{title_name} waits for {resource}: all are in use or held"),
+        ),
         WaitReason::Other => (Icon::Busy, format!("{title_name} is waiting for more resources")),
         WaitReason::NotWaiting => (Icon::Good, format!("{title_name} is not waiting for resources")),
     };
