@@ -144,7 +144,7 @@ async fn replay_all(replay: Replay, logs: &[Vec<Record>], is_real: bool) -> anyh
 }
 
 fn arrivals() -> anyhow::Result<()> {
-    let seeds = if bench::is_quick() { 1 } else { 6 };
+    let seeds = if bench::is_quick() { 1 } else { 3 };
     for arrival in ARRIVALS {
         let mut longest_ms = 0;
         for seed in 1..=seeds {

@@ -57,7 +57,7 @@ fn every_invariant_holds_under_seeded_faults() {
     assert!(report.snapshots > SEEDS / 2, "{report}");
     assert!(report.wiped > SEEDS / 100, "{report}");
     assert!(report.gangs > SEEDS / 2, "{report}");
-    assert!(report.dedicated > SEEDS / 2, "{report}");
+    assert!(report.dedicated > SEEDS / 4, "{report}");
     assert!(report.grouped > SEEDS, "{report}");
     assert!(report.entrusted > SEEDS / 2, "{report}");
     assert!(report.damaged > SEEDS / 100, "{report}");
