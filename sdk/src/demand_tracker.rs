@@ -341,6 +341,10 @@ impl DemandTracker {
         self.stated = Some(demand);
     }
 
+    pub(crate) fn is_stated(&self) -> bool {
+        self.stated.is_some()
+    }
+
     pub(crate) fn reads_options(&self) -> bool {
         self.master.reads_options
     }

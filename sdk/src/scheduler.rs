@@ -579,7 +579,13 @@ impl<M> Context<M> {
 
     /// Updates the framework's info.
     pub fn update_framework(&mut self, framework: impl Into<FrameworkInfo>) {
-        self.framework = framework.into();
+        let previous = std::mem::replace(&mut self.framework, framework.into());
+        if self.demand.is_stated() {
+            // A new role gets no offers until its demand is declared.
+            let added = self.framework.roles.iter();
+            let added = added.filter(|role| !previous.roles.contains(role));
+            self.suppressed.extend(added.cloned());
+        }
         self.framework.id = self.framework_id.clone();
         // The masters reject suppression or constraints for a role that the framework does not have.
         let roles = &self.framework.roles;

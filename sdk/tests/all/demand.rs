@@ -170,7 +170,7 @@ async fn the_demand_of_a_role_waits_for_its_subscription() {
     let mut test = Harness::start("0.1.3", framework(&["a"])).await;
     assert_eq!(test.set(wanting(&[("b", 1, 1.0)])).await, "suppress a");
     test.act(|context| context.update_framework(framework(&["b", "c"])));
-    assert_eq!(test.calls().await, "suppress c, update, request [b:1x1], revive b");
+    assert_eq!(test.calls().await, "update, request [b:1x1], revive b");
 }
 
 #[tokio::test]
