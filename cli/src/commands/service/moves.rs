@@ -132,6 +132,11 @@ async fn await_stop(
         }
         let reason = plain(instance["waits_for"].as_str().unwrap_or("it is stopping")).to_string();
         if started.elapsed() >= timeout {
+            // That stage's own reason advises a cancellation, which follows anyway.
+            let reason = match instance["move"]["stage"] == "reserving" {
+                true => "the target has not offered enough resources",
+                false => &reason,
+            };
             return Ok(Stop::TimedOut(format!(
                 "timed out after {} s: {reason}",
                 timeout.as_secs()

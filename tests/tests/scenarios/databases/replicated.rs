@@ -105,6 +105,8 @@ async fn fill_cluster(site: &Site) -> anyhow::Result<()> {
     for (id, cpus, instances, running) in BATCH {
         let spec = json!({
             "id": id, "cpus": cpus, "instances": instances, "ports": [{"name": "a"}], "argv": ["sleep", "1000"],
+            // The cluster has no room for replacements, so a drain would otherwise wait.
+            "update": {"minimum_healthy": 0},
         });
         std::fs::write(&file, spec.to_string())?;
         team.succeed(&["service", "run", &file.to_string_lossy()]).await?;
