@@ -151,7 +151,7 @@ pub(crate) fn sync_agent(allocation: &mut Allocation, slot: AgentSlot) {
 /// Stops offering an agent and rescinds its offers. Its tasks keep running.
 pub(crate) fn deactivate_agent(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     allocation.allocator.set_agent_active(slot, false);
-    waiting::leave_agent(allocation, slot);
+    waiting::deactivate_agent(allocation, slot, step.now);
     offers::rescind_agent(allocation, step, slot);
 }
 

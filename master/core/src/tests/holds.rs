@@ -379,6 +379,7 @@ fn a_hold_beyond_its_share_yields_to_work_that_cannot_borrow_and_returns_later()
     world.line("30000ms f2 tears-down");
     world.line("30000ms f1 declines o3");
     world.line("30000ms a1 updates f1/t1 FINISHED #1");
+    world.line("30000ms f1 declines o4");
     assert!(world.out.contains("for whole"), "{}", world.out);
 }
 
@@ -403,6 +404,46 @@ fn a_gang_keeps_its_place_while_agents_reregister() {
         "{}",
         world.out
     );
+}
+
+#[test]
+fn a_gang_keeps_its_hold_while_an_agent_restarts() {
+    let mut world = World::new(Config::default());
+    for line in [
+        "0ms f1 subscribes roles=a suppressed=a",
+        "0ms a1 registers cpus:4;mem:1024",
+        "0ms a2 registers cpus:4;mem:1024",
+        "1ms f1 gangs g1 t1:cpus,1@a1",
+        "2ms f1 requests cpus,4/x2/id:whole/gang cpus,1/x9/id:small",
+        "2ms f1 revives",
+        "3ms a2 disconnects",
+        "3000ms tick",
+    ] {
+        world.line(line);
+    }
+    assert!(!world.out.contains("for small"), "{}", world.out);
+    world.line("20000ms tick");
+    assert!(world.out.contains("for small"), "{}", world.out);
+}
+
+#[test]
+fn elastic_tasks_move_to_free_resources_that_a_gang_cannot_use() {
+    let mut world = World::new(Config::default());
+    for line in [
+        "0ms f1 subscribes roles=a",
+        "0ms a1 registers cpus:4;mem:1024",
+        "0ms f1 accepts o1 launch=elastic1:cpus,2+elastic2:cpus,2",
+        "0ms a2 registers cpus:4;mem:1024",
+        "0ms f1 accepts o2 launch=elastic3:cpus,2+elastic4:cpus,2 on=a2",
+        "0ms f1 suppresses",
+        "0ms a3 registers cpus:4;mem:1024",
+        "1ms f2 subscribes roles=b suppressed=b",
+        "1ms f2 requests cpus,2/x3/id:apart/gang/hosts",
+        "1ms f2 revives",
+    ] {
+        world.line(line);
+    }
+    assert_eq!(world.out.matches("the task must leave").count(), 2, "{}", world.out);
 }
 
 #[test]

@@ -59,6 +59,11 @@ impl HierarchicalAllocator {
         self.roles.has_quota()
     }
 
+    /// Returns the free amounts of all active agents, without reserved ones.
+    pub(crate) fn available(&self) -> &ResourceVector {
+        &self.available
+    }
+
     pub(crate) fn free_amounts(&self, agent: AgentSlot) -> Option<&ResourceVector> {
         Some(&self.agent(agent)?.free_amounts)
     }

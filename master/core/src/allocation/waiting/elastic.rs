@@ -20,7 +20,7 @@ use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
 /// Shares are rounded down, so their sums differ by this much at most.
-const ROUNDING: u64 = 1 << 12;
+pub(super) const ROUNDING: u64 = 1 << 12;
 
 #[derive(Debug, Default)]
 pub(crate) struct ElasticTasks {
@@ -58,7 +58,11 @@ impl ElasticTasks {
 
 /// The framework roles with elastic tasks that are above their fair share.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Surplus(BTreeMap<FrameworkRoleSlot, RoleSurplus>);
+pub(super) struct Surplus {
+    roles: BTreeMap<FrameworkRoleSlot, RoleSurplus>,
+    /// The free amounts that the victims can move to, because the waiter stays within its share.
+    pub(super) free: ResourceVector,
+}
 
 #[derive(Debug, Clone)]
 struct RoleSurplus {
@@ -78,7 +82,10 @@ impl Surplus {
             let (share, leaving) = (share.current - share.target, ResourceVector::default());
             Some((framework_role, RoleSurplus { share, leaving }))
         };
-        let mut surplus = Surplus(elastic.framework_roles().filter_map(above).collect());
+        let mut surplus = Surplus {
+            roles: elastic.framework_roles().filter_map(above).collect(),
+            free: ResourceVector::default(),
+        };
         for task in elastic.leaving.keys() {
             surplus.take(allocation, *task);
         }
@@ -86,23 +93,25 @@ impl Surplus {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.roles.is_empty()
     }
 
     /// Returns true if the task's role keeps its fair share and its guarantee without it.
     pub(super) fn covers(&self, allocation: &Allocation, task: TaskSlot) -> bool {
         let (task, allocator) = (&allocation.tasks[task], &allocation.allocator);
-        self.0.get(&task.framework_role).is_some_and(|surplus| {
+        self.roles.get(&task.framework_role).is_some_and(|surplus| {
             let mut leaving = allocator.amounts(&task.resources);
             leaving.add(&surplus.leaving);
-            allocator.dominant_share(&leaving) <= surplus.share + ROUNDING
+            let mut lost = leaving.clone();
+            lost.subtract(&self.free);
+            allocator.dominant_share(&lost) <= surplus.share + ROUNDING
                 && allocator.keeps_guarantees(task.framework_role, &leaving)
         })
     }
 
     fn take(&mut self, allocation: &Allocation, task: TaskSlot) {
         let task = &allocation.tasks[task];
-        if let Some(surplus) = self.0.get_mut(&task.framework_role) {
+        if let Some(surplus) = self.roles.get_mut(&task.framework_role) {
             surplus.leaving.add(&allocation.allocator.amounts(&task.resources));
         }
     }

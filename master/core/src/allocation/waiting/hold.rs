@@ -26,6 +26,8 @@ pub(super) struct Hold {
     pub(super) since: Timestamp,
     /// True if it has more sites than it needs, because tasks have overtaken it on other agents.
     pub(super) has_spares: bool,
+    /// The last agent with a site that has stopped being offered, and the time.
+    pub(super) lost_site: Option<(AgentSlot, Timestamp)>,
 }
 
 /// The members that are assigned to one agent.

@@ -127,6 +127,15 @@ pub(crate) fn holders(allocation: &Allocation, agent: AgentSlot) -> Vec<Holder> 
     allocation.waiting.holds.iter().filter_map(holder).collect()
 }
 
+/// Removes all sites from an agent that is no longer offered, but may be back soon.
+pub(crate) fn deactivate_agent(allocation: &mut Allocation, agent: AgentSlot, now: Timestamp) {
+    let holds = allocation.waiting.holds.iter_mut();
+    for hold in holds.filter(|hold| hold.sites.contains_key(&agent)) {
+        hold.lost_site = Some((agent, now));
+    }
+    leave_agent(allocation, agent);
+}
+
 /// Removes all sites from an agent that is no longer offered.
 pub(crate) fn leave_agent(allocation: &mut Allocation, agent: AgentSlot) {
     let holds = allocation.waiting.holds.iter_mut();

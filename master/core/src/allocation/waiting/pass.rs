@@ -23,11 +23,14 @@ use crate::allocation::allocator::{FairShare, ResourceVector};
 use crate::state::agent::Phase;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
+use crate::state::time::Timestamp;
 
 /// The maximum number of tasks of one request that a pass starts, or holds resources for.
 const TASKS_MAX: usize = 256;
 /// The longest time after an election for which holds count on agents that have not reregistered.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
+/// The longest time for which a hold counts on an agent that has disconnected.
+const RESTART_MAX: Duration = Duration::from_secs(10);
 /// The work after which a pass serves no further requests, so that it cannot block the master for long.
 const WORK_MAX: usize = 1_000_000;
 /// The work of withholding and releasing resources, in visits of an agent.
@@ -110,7 +113,8 @@ impl<'a, 'b> Pass<'a, 'b> {
                 .any(|agent| matches!(agent.phase, Phase::Recovered));
         for waiter in queues.values_mut().flatten() {
             // Half of the work remains for the holds.
-            waiter.is_possible = self.is_recovering || self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
+            waiter.is_possible =
+                self.awaits_agents(waiter) || self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
         }
         let has_requests = queues
             .values()
@@ -159,6 +163,19 @@ impl<'a, 'b> Pass<'a, 'b> {
     /// Returns true if a request must wait for a later pass. The most senior role is always served.
     fn is_exhausted(&self, waiter: &Waiter) -> bool {
         self.timelines.work > WORK_MAX && waiter.request().is_some() && !self.holds.is_empty()
+    }
+
+    /// Returns true if the waiter counts on agents that are likely to be back soon.
+    pub(super) fn awaits_agents(&self, waiter: &Waiter) -> bool {
+        let is_restarting = |(agent, since): &(AgentSlot, Timestamp)| {
+            let agent = self.allocation.agents.get(*agent);
+            self.step.now < since.plus(RESTART_MAX)
+                && agent.is_some_and(|agent| matches!(agent.phase, Phase::Disconnected))
+        };
+        self.is_recovering
+            || self
+                .previous_hold(waiter)
+                .is_some_and(|hold| hold.lost_site.as_ref().is_some_and(is_restarting))
     }
 
     fn serve_all(&mut self, queues: &mut Queues, shares: &BTreeMap<FrameworkRoleSlot, FairShare>) {

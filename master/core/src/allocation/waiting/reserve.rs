@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::elastic::Surplus;
+use super::elastic::{ROUNDING, Surplus};
 use super::hold::Hold;
 use super::pass::{Pass, SITE_WORK};
 use super::sites::{Choice, Search};
@@ -47,7 +47,11 @@ impl Pass<'_, '_> {
         if choice.assigned < needed && agents.len() < self.agents.len() && !has_started {
             choice = self.search_and_reclaim(&waiter, needed, &self.agents.clone(), is_entitled);
         }
-        if self.is_recovering && waiter.request().is_some() && choice.assigned > 0 {
+        if self.awaits_agents(&waiter)
+            && waiter.request().is_some()
+            && choice.assigned > 0
+            && (self.is_recovering || choice.assigned < needed)
+        {
             // The missing agents may allow an earlier start, so nothing is lent.
             choice.sites.values_mut().for_each(|site| site.start_by = None);
         } else if choice.assigned < needed {
@@ -136,7 +140,16 @@ impl Pass<'_, '_> {
         is_entitled: bool,
     ) -> Choice {
         if is_entitled && !self.surplus.is_empty() {
-            let surplus = std::mem::take(&mut self.surplus);
+            let mut surplus = std::mem::take(&mut self.surplus);
+            let (allocator, shares) = (&self.allocation.allocator, &self.allocation.waiting.expiry.shares);
+            let size = allocator.dominant_share(&waiter.amounts(wanted));
+            let share = shares.get(&waiter.framework_role);
+            let is_within_share = share.is_some_and(|share| share.current + size <= share.target + ROUNDING);
+            surplus.free = if is_within_share {
+                allocator.available().clone()
+            } else {
+                ResourceVector::default()
+            };
             let mut choice = self.search(waiter, wanted, agents, Some(&surplus), false);
             self.surplus = surplus;
             let victims = self.surplus.choose_victims(
@@ -188,7 +201,7 @@ impl Pass<'_, '_> {
 
     pub(super) fn add_hold(&mut self, waiter: Waiter, choice: Choice, is_entitled: bool) {
         let previous = self.previous.iter().position(|hold| hold.waiter.is_same(&waiter));
-        let since = previous.map_or(self.step.now, |index| self.previous.swap_remove(index).since);
+        let previous = previous.map(|index| self.previous.swap_remove(index));
         for (agent, site) in &choice.sites {
             self.committed.entry(*agent).or_default().add(&site.amounts(&waiter));
         }
@@ -197,7 +210,8 @@ impl Pass<'_, '_> {
             waiter,
             sites: choice.sites,
             is_entitled,
-            since,
+            since: previous.as_ref().map_or(self.step.now, |hold| hold.since),
+            lost_site: previous.and_then(|hold| hold.lost_site),
             has_spares: choice.has_spares,
         });
         for agent in agents {
