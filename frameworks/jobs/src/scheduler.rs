@@ -66,6 +66,7 @@ impl Jobs {
         let attempts = queue.attempts().into_iter();
         let known = attempts.map(|(task_id, agent_id)| KnownTask::new(task_id.into(), Some(agent_id.into())));
         options.framework = roles.reset(queue.roles()).into();
+        options.suppressed_roles.clone_from(&options.framework.roles);
         // Each attempt to run a task is stored before it is launched, so offers need not wait for the reconciliation.
         let options = options.known_tasks(known).reconcile_timeout(Duration::ZERO);
         let options = options.tick(TICK).batch_updates();
@@ -142,6 +143,8 @@ impl Jobs {
     }
 
     async fn subscribed(&mut self, context: &mut Context<Request>) {
+        // Once the SDK manages the demand, it keeps new roles suppressed until theirs is declared.
+        self.declare_demand(context);
         self.update_roles(context).await;
         self.sync(context).await;
     }
@@ -168,6 +171,8 @@ impl Scheduler for Jobs {
 
     async fn disconnected(&mut self, context: &mut Context<Request>) {
         self.roles.disconnected(context, &self.roles_in_use());
+        // As at the start, offers must not precede the demand: later steps would take what the first one waits for.
+        context.suppress();
     }
 
     async fn offers(&mut self, context: &mut Context<Request>, offers: Offers) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::request::Action;
+use crate::request::{Action, RequestError};
 use crate::spec::JobSpec;
 
 /// Starts a scheduler and submits jobs. It runs as long as the second result lives.
@@ -24,19 +24,24 @@ async fn start(specs: &[Value]) -> (FakeMaster, impl Sized + use<>) {
     };
     let config = program::Config::new(master.masters(), "jobs");
     let handle = program::listen(config, jobs).await.unwrap().lead().await.unwrap();
-    master.subscribe().await;
-    master.call(call::Type::Suppress).await;
+    assert_eq!(master.subscribe().await.suppressed_roles, ["*"]);
     for mut spec in specs.iter().cloned() {
         // With an image, the scheduler does not ask the masters for its Unix user.
         (spec["image"], spec["command"]) = ("busybox".into(), "true".into());
-        let (reply, response) = oneshot::channel();
-        let request = Request {
-            caller: Caller::unrestricted(),
-            action: Action::Submit(Box::new(JobSpec::from_value(spec).unwrap())),
-            reply,
-        };
-        handle.remote().send(request).unwrap();
-        response.await.unwrap().unwrap();
+        loop {
+            let (reply, response) = oneshot::channel();
+            let request = Request {
+                caller: Caller::unrestricted(),
+                action: Action::Submit(Box::new(JobSpec::from_value(spec.clone()).unwrap())),
+                reply,
+            };
+            handle.remote().send(request).unwrap();
+            match response.await.unwrap() {
+                // The scheduler has not received SUBSCRIBED yet.
+                Err(RequestError::Unavailable(_)) => {}
+                result => break drop(result.unwrap()),
+            }
+        }
     }
     (master, (handle, directory))
 }
@@ -122,6 +127,17 @@ async fn an_agent_that_violates_a_constraint_is_not_requested_again() {
     master.offers(vec![dedicated(offer("a", 1.0), &id)]);
     master.decline().await;
     requested(&mut master, |options| options[0].avoid == [AgentId::from("a")]).await;
+}
+
+#[tokio::test]
+async fn offers_are_suppressed_until_the_demand_is_declared_again() {
+    let (mut master, _scheduler) = start(&[json!({ "name": "waiting" })]).await;
+    master.call(call::Type::Request).await;
+    master.call(call::Type::Revive).await;
+    master.break_stream();
+    assert_eq!(master.subscribe().await.suppressed_roles, ["*"]);
+    master.call(call::Type::Request).await;
+    master.call(call::Type::Revive).await;
 }
 
 /// The master counts each launch against the demand. If a task finishes in the batch in which another is launched, the

@@ -64,5 +64,10 @@ fn reason(
             })
         });
     let reason = snapshot.explain(&tasks);
-    (reason.cause != WaitCause::Offer).then(|| reason.to_string())
+    let suffix = if reason.exceeds_every_agent {
+        "; no agent is that large"
+    } else {
+        ""
+    };
+    (reason.cause != WaitCause::Offer).then(|| format!("{reason}{suffix}"))
 }

@@ -96,7 +96,7 @@ async fn gangs_of_two_roles_take_turns_within_their_limits() -> anyhow::Result<(
     members.sort();
     assert_eq!(members, ["machine0 0/1 1", "machine1 0/1 1"]);
     for (caller, name) in [(&teams.a, "first"), (&teams.b, "second")] {
-        let command = "echo >> data/members";
+        let command = "true";
         submit(
             &teams,
             caller,
@@ -106,7 +106,8 @@ async fn gangs_of_two_roles_take_turns_within_their_limits() -> anyhow::Result<(
         .await?;
     }
     teams.file("go", "")?;
-    until_lines(&teams, "members", 4).await?;
+    teams.a.succeed(&["job", "wait", "first"]).await?;
+    teams.b.succeed(&["job", "wait", "second"]).await?;
     teams.stop().await
 }
 
