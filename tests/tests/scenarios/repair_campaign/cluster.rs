@@ -15,7 +15,7 @@ use crate::systemd::page::Shell;
 /// The machines with a master and an agent. The first two also have a scheduler of each kind.
 pub(super) const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 pub(super) const SCHEDULERS: [&str; 3] = ["services", "jobs", "streaming"];
-/// A machine that is powered off, except while it has a copy of another one's disk.
+/// A machine that is powered off, except while it has a copy of another one's disk, or a moved member.
 pub(super) const SPARE: &str = "n4";
 /// The machine of the operator and the clients. No fault affects it.
 pub(super) const CLIENT: &str = "client";

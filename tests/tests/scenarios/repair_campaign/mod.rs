@@ -37,7 +37,7 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("/usr/sbin/xfs_io", "xfsprogs"),
     ("/usr/bin/gcc", "gcc"),
 ];
-/// What the transcript of a failed campaign ends with.
+/// The last commands in the transcript of a failed campaign.
 const DIAGNOSTICS: &str =
     "set +e; proffer status; proffer masters ls; proffer agents; proffer volumes ls; proffer tasks
     proffer service show db; proffer service show etcd; proffer stream show numbers; proffer events | tail -n 40

@@ -95,7 +95,7 @@ pub(super) struct Workload {
     ledgers: [Mutex<Ledger>; Probe::ALL.len()],
     /// The last known addresses of each service. Clients use them while the scheduler is down.
     addresses: Mutex<BTreeMap<&'static str, Vec<SocketAddr>>>,
-    /// How often the streaming job has committed each row.
+    /// The number of times that the streaming job has committed each row.
     rows: Mutex<BTreeMap<u64, u32>>,
 }
 
@@ -236,7 +236,8 @@ impl Workload {
             Ok(numbers(reply.lines()))
         })?;
         for member in self.addresses("etcd")? {
-            self.verify_store(Probe::Etcd, || etcd_keys(member))?;
+            let verified = self.verify_store(Probe::Etcd, || etcd_keys(member));
+            verified.with_context(|| format!("on the member at {member}"))?;
         }
         // Jobs and rows may still be on their way.
         let jobs = self.expected(Probe::Launch);

@@ -77,7 +77,13 @@ fn destroy_volumes_again(campaign: &mut Campaign<'_>) -> anyhow::Result<()> {
     retry("the volumes of four instances", || {
         if let Ok(finding) = campaign.status()?.finding(cause) {
             let (_, advice) = finding.split_once("give the data up").context("no remedy")?;
-            campaign.cluster.operate(&campaign.remedy(advice, "proffer ", &[])?)?;
+            let remedy = campaign.remedy(advice, "proffer ", &[])?;
+            let printed = campaign.cluster.operate(&format!("{remedy} 2>&1"))?;
+            if remedy.starts_with("proffer volumes destroy") {
+                campaign
+                    .cluster
+                    .operate(&campaign.remedy(&printed, "proffer unreserve", &[])?)?;
+            }
         }
         let volumes = campaign.cluster.list("proffer volumes ls")?;
         let are_used = volumes.len() == 4 && volumes.iter().all(|volume| volume["state"] == "used");

@@ -58,6 +58,8 @@ pub(super) fn hung_disk(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
     ensure!(pause < SILENT_OUTAGE_MAX, "the masters accepted no write for {pause:?}");
     campaign.diagnose(cause)?;
     campaign.progress(&[Probe::Etcd])?;
+    let is_marked = format!("proffer agents | grep ' {host} .*(disk hangs)'");
+    retry("the mark of the agent", || campaign.cluster.query(&is_marked))?;
     Ok(format!(
         "{host}, while {leader} leads; a write succeeded after {pause:.1?}"
     ))

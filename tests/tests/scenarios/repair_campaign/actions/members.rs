@@ -1,11 +1,11 @@
-//! Members of etcd that get empty volumes, with the membership changes of `docs/run-a-database.md`.
+//! Members of etcd that move or get empty volumes, with etcd's own membership changes.
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::volumes::{IMAGES, only_volume};
 use crate::repair_campaign::campaign::Campaign;
-use crate::repair_campaign::cluster::{CLIENT, host_of, port, text};
+use crate::repair_campaign::cluster::{CLIENT, SPARE, host_of, port, text};
 use crate::repair_campaign::retry;
 use crate::repair_campaign::workload::Probe;
 use crate::systemd::page::Shell as _;
@@ -15,7 +15,7 @@ pub(super) fn replace_one(campaign: &mut Campaign<'_>) -> anyhow::Result<String>
     let (cluster, index) = (campaign.cluster, campaign.random.below(3));
     let (other, tries_second) = ((index + 1) % 3, campaign.random.pick(&[false, true]));
     let etcdctl = etcdctl(&prepare(campaign)?[other])?;
-    let ids = format!("{etcdctl} member list | awk -F ', ' '$3 == \"m{index}\" {{ print $1 }}'");
+    let ids = member_id(&etcdctl, index);
     let remove = format!("ids=$({ids}); for id in $ids; do {etcdctl} member remove $id; done");
     cluster.until(CLIENT, &remove)?;
     wait_for_readiness(campaign, index, false)?;
@@ -29,6 +29,37 @@ pub(super) fn replace_one(campaign: &mut Campaign<'_>) -> anyhow::Result<String>
     }
     add(campaign, &etcdctl, index, &url)?;
     Ok(format!("etcd.{index}; a second one is held: {tries_second}"))
+}
+
+/// Moves a member to a new machine and back. Each other machine has a member already.
+pub(super) fn move_one(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
+    let (cluster, index) = (campaign.cluster, campaign.random.below(3));
+    let members = prepare(campaign)?;
+    let (host, etcdctl) = (host_of(&members[index]["host"])?, etcdctl(&members[(index + 1) % 3])?);
+    cluster.machines.power_on(SPARE)?;
+    cluster.run(SPARE, "rm -rf /var/lib/proffer/agent")?;
+    cluster.start_units(SPARE)?;
+    let spare = retry("the new agent", || cluster.agent_id(SPARE))?;
+    for to in [SPARE, host] {
+        cluster.operate(&format!("proffer service move etcd.{index} --to {to}"))?;
+        let url = retry("the member's new address", || {
+            let members = cluster.instances("etcd")?;
+            let member = members.get(index).filter(|member| member["host"] == to);
+            Ok(format!(
+                "http://{to}:{}",
+                port(member.context("it is elsewhere")?, "peer")?
+            ))
+        })?;
+        let id = member_id(&etcdctl, index);
+        cluster.until(CLIENT, &format!("{etcdctl} member update $({id}) --peer-urls {url}"))?;
+        wait_for_readiness(campaign, index, true)?;
+        // The source is destroyed.
+        volume(campaign, index)?;
+    }
+    cluster.operate(&format!("proffer agents drain {spare} --mark-gone"))?;
+    campaign.removed_agents.push(spare);
+    cluster.machines.cut_power(&[SPARE])?;
+    Ok(format!("etcd.{index} from {host} to {SPARE} and back"))
 }
 
 /// Two members lose their volumes, and the service recovers from the third.
@@ -67,7 +98,8 @@ pub(super) fn lose_majority(campaign: &mut Campaign<'_>) -> anyhow::Result<Strin
     );
 
     let settings = format!("/srv/out/etcd-{survivor}.env");
-    let force = format!("echo ETCD_FORCE_NEW_CLUSTER=true > {settings}; pkill -KILL --exact etcd || true");
+    // With SIGKILL, its log could lack the commit of the last write, which etcd would then drop from the log.
+    let force = format!("echo ETCD_FORCE_NEW_CLUSTER=true > {settings}; pkill -TERM --exact etcd || true");
     cluster.run(survivor_host, &force)?;
     campaign.progress(&[Probe::Etcd])?;
     cluster.operate(&format!("rm {settings}"))?;
@@ -93,6 +125,11 @@ fn etcdctl(member: &Value) -> anyhow::Result<String> {
         text(&member["host"]),
         port(member, "client")?
     ))
+}
+
+/// A script that prints etcd's id of a member, if it has one.
+fn member_id(etcdctl: &str, index: usize) -> String {
+    format!("{etcdctl} member list | awk -F ', ' '$3 == \"m{index}\" {{ print $1 }}'")
 }
 
 fn volume(campaign: &Campaign<'_>, index: usize) -> anyhow::Result<Value> {

@@ -21,10 +21,11 @@ const fn action(name: &'static str, run: fn(&mut Campaign<'_>) -> anyhow::Result
     Action { name, run }
 }
 
-pub(super) const ACTIONS: [Action; 32] = [
+pub(super) const ACTIONS: [Action; 35] = [
     action("kill-master", processes::kill_master),
     action("kill-agent", processes::kill_agent),
     action("kill-scheduler", processes::kill_scheduler),
+    action("stopped-schedulers", processes::stop_schedulers),
     action("kill-supervisor", processes::kill_supervisor),
     action("rolling-upgrade", processes::rolling_upgrade),
     action("power-cut", machines::power_cut),
@@ -50,6 +51,8 @@ pub(super) const ACTIONS: [Action; 32] = [
     action("cloned-agent", agents::clone),
     action("missing-volume", volumes::missing),
     action("move", volumes::move_database),
+    action("interrupted-move", volumes::interrupt_move),
+    action("move-member", members::move_one),
     action("export-import", volumes::export_and_import),
     action("replace-database", volumes::replace_database),
     action("replace-member", members::replace_one),

@@ -22,6 +22,24 @@ pub(super) fn kill_scheduler(campaign: &mut Campaign<'_>) -> anyhow::Result<Stri
     without_restarts(campaign, |campaign| kill(campaign, host, kind))
 }
 
+/// Both schedulers of a kind are down. Status must report that even if the framework has no tasks.
+pub(super) fn stop_schedulers(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
+    let (cluster, kind) = (campaign.cluster, campaign.random.pick(&SCHEDULERS));
+    let on_both = |verb: &str| {
+        let script = format!("systemctl {verb} proffer-{kind}");
+        HOSTS[..2]
+            .iter()
+            .try_for_each(|host| cluster.run(host, &script).map(drop))
+    };
+    without_restarts(campaign, |campaign| {
+        on_both("stop")?;
+        let finding = campaign.diagnose(campaign.cause(&["framework-away"], kind))?;
+        campaign.instruction(&finding, "Restart its scheduler")?;
+        on_both("start")?;
+        Ok(kind.to_owned())
+    })
+}
+
 /// Kills a unit, and waits until it has been started again.
 fn kill(campaign: &Campaign<'_>, host: &str, unit: &str) -> anyhow::Result<String> {
     let script = format!("systemctl kill -s KILL proffer-{unit}");

@@ -68,6 +68,35 @@ pub(super) fn move_database(campaign: &mut Campaign<'_>) -> anyhow::Result<Strin
     Ok(format!("from {from} to {to}"))
 }
 
+/// The command of a move is killed early, and again during the copy. Either machine may then lose power.
+pub(super) fn interrupt_move(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
+    let (cluster, from) = (campaign.cluster, campaign.cluster.database_host()?);
+    let to = campaign.other_host(from);
+    let both = [from, to];
+    let rebooted = campaign.random.pick(&[&both[..0], &both[..1], &both[1..], &both]);
+    campaign.cause(&["service-short", "service-failing", "volume-lost"], "db");
+    campaign.cause(&["no-leader"], "");
+    let repeat = format!("proffer service move db.0 --to {to}");
+    let mut timeout_ms = 0;
+    retry("a stopped database", || {
+        timeout_ms += 30;
+        cluster.attempt(CLIENT, &format!("timeout -s KILL {timeout_ms}e-3 {repeat}"))?;
+        cluster.query(&format!("proffer service show db | grep -E 'are copied|yes .* {to} '"))
+    })?;
+
+    let seconds = 0.05 + campaign.random.below(50) as f64 / 100.0;
+    let killed = cluster.attempt(CLIENT, &format!("timeout -s KILL {seconds:.2} {repeat}"))?;
+    let progress = [("moved to", "after the commit"), ("verif", "after the copy")];
+    let output = killed.stdout + &killed.stderr;
+    let progress = progress.iter().find(|(sign, _)| output.contains(sign));
+    super::machines::reboot(campaign, rebooted)?;
+    cluster.until(CLIENT, &repeat)?;
+    database_task(campaign)?;
+    ensure!(cluster.database_host()? == to, "the database is not on {to}");
+    let point = progress.map_or("before the end of the copy", |(_, point)| point);
+    Ok(format!("from {from} to {to}; killed {point}; power cuts: {rebooted:?}"))
+}
+
 /// Exports the database, gives it a new volume, and imports the archive there.
 pub(super) fn export_and_import(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
     let (cluster, exported) = (campaign.cluster, stop_and_export(campaign)?);
