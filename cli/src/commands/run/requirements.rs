@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{Attribute, Offer};
+use proffer_sdk::agent_avoidance::is_maintenance_due;
 use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 use proffer_sdk::unschedulable::Obstacle;
 use proffer_sdk::wait_reason::{ClusterSnapshot, WaitingTasks};
@@ -11,6 +12,7 @@ use proffer_sdk::{Demand, RequestOptions};
 use proffer_task_spec::agent_metadata::AgentMetadata;
 use proffer_task_spec::constraints::{Constraint, first_violated};
 use proffer_task_spec::offer_constraints::role_constraints;
+use proffer_units::unix_time;
 
 use super::network::has_network;
 
@@ -46,11 +48,25 @@ impl Requirements {
     pub(super) fn place(&self, offers: &[Offer]) -> Option<Placement> {
         let obstacle = self.obstacle();
         let is_eligible = |offer: &&Offer| obstacle(&AgentMetadata::from_offer(offer), &offer.attributes).is_none();
-        let eligible = || offers.iter().filter(is_eligible);
-        // If possible, leave the CPUs and memory next to free GPUs to the tasks that need those.
-        let has_no_gpus = |offer: &&Offer| offer.resources.iter().all(|resource| resource.name != "gpus");
-        let preferred = Matcher::new(eligible().filter(has_no_gpus)).place_for(REQUEST, &self.shape);
-        preferred.or_else(|| Matcher::new(eligible()).place_for(REQUEST, &self.shape))
+        // If possible, avoid maintenance, and leave the CPUs and memory next to free GPUs to the tasks that need those.
+        let drawbacks = |offer: &Offer| {
+            let has_gpus = offer.resources.iter().any(|resource| resource.name == "gpus");
+            2 * u8::from(self.meets_maintenance(offer)) + u8::from(has_gpus)
+        };
+        (0..4).find_map(|allowed| {
+            let offers = offers
+                .iter()
+                .filter(is_eligible)
+                .filter(|offer| drawbacks(offer) <= allowed);
+            Matcher::new(offers).place_for(REQUEST, &self.shape)
+        })
+    }
+
+    /// Returns true if the agent's maintenance window has begun, or begins within the time limit.
+    pub(super) fn meets_maintenance(&self, offer: &Offer) -> bool {
+        let now = u64::try_from(unix_time::milliseconds(unix_time::now())).unwrap_or_default();
+        let is_due = |window| is_maintenance_due(window, now, self.time_limit.unwrap_or_default());
+        offer.unavailability.as_ref().is_some_and(is_due)
     }
 
     /// Returns a line that begins with "waiting for".
@@ -71,5 +87,31 @@ impl Requirements {
             let missing = missing.cloned().map(Obstacle::MissingNetwork);
             violated(agent).map(Obstacle::unmet).or(missing)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::Unavailability;
+    use proffer_sdk::testing::offer;
+
+    use super::*;
+
+    #[test]
+    fn an_agent_in_maintenance_is_the_last_resort() {
+        let requirements = Requirements {
+            role: "*".to_owned(),
+            shape: TaskShape {
+                scalars: [("cpus".to_owned(), 1.0)].into(),
+                ..TaskShape::default()
+            },
+            constraints: Vec::new(),
+            network: None,
+            time_limit: None,
+        };
+        let mut offers = ["a1", "a2"].map(|agent| offer(agent, agent, 4.0, 1024.0, 31000..=31000));
+        offers[0].unavailability = Some(Unavailability::default());
+        let agent = |offers| requirements.place(offers).expect("it fits").agent_id.value;
+        assert_eq!([agent(&offers), agent(&offers[..1])], ["a2", "a1"]);
     }
 }

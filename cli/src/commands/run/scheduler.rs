@@ -118,6 +118,12 @@ impl Scheduler for RunScheduler {
             return;
         };
         let offer = offers.iter().find(|offer| location.offer_ids.contains(&offer.id));
+        if offer.is_some_and(|offer| self.requirements.meets_maintenance(offer)) {
+            let host = &location.hostname;
+            self.emit(Event::Notice(format!(
+                "{host} is due for maintenance, but no other agent has room for the command"
+            )));
+        }
         let url = offer.and_then(|offer| offer.url.as_ref()).map(|url| &url.address);
         let address = url.map(|address| format!("{}:{}", address.hostname(), address.port));
         let mut task = self.task.clone().with_fresh_id().at(&location);
