@@ -12,8 +12,8 @@ pub mod backup_file;
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod compiled;
-mod deprecated;
 pub mod demand;
+mod deprecated;
 pub mod domain;
 pub mod exit;
 pub mod expansion;

@@ -15,8 +15,8 @@ use super::event_loop::{Message, Streaming};
 use super::placement::WorkerRequest;
 use super::record::Millis;
 
-/// How long offers are held while a job waits for more. It is below one second, because the masters penalize a
-/// framework that holds an offer that long while another framework wants it.
+/// The time for which offers are held while a job waits for more. It is below one second, because the masters
+/// penalize a framework that holds an offer that long while another framework wants it.
 const OFFER_HOLD: Duration = Duration::from_millis(600);
 /// The duration of the offer filter when offers are declined after [`OFFER_HOLD`]. It is shorter than the hold, so that
 /// declined resources are offered again while later offers are still held. Otherwise the offers of two agents could

@@ -20,7 +20,7 @@ use super::record::Millis;
 const SKIP_MS: Millis = 60_000;
 /// The shortest time for which an agent is skipped. The master pauses a request for a second after a decline.
 const SKIP_MIN_MS: Millis = 2_000;
-/// How long a job that has been offered its minimum of workers waits for offers for the others.
+/// The time for which a job that has been offered its minimum of workers waits for offers for the others.
 const MORE_OFFERS_MS: Millis = 200;
 
 /// Workers that must be placed at once.

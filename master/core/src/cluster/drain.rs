@@ -152,7 +152,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
         allocation::deactivate_agent(cluster, step, slot);
     } else if agent.connection().is_some() {
         allocation::reactivate_agent(cluster, slot);
-        cluster.gangs.mark_changed(slot);
+        cluster.waiting.mark_changed(slot);
     }
     resume(cluster, step, slot);
     agents::run_deferred(cluster, step, slot);
