@@ -78,6 +78,13 @@ impl Inventory {
         self.agents.is_some() && agents.all(|(_, state)| *state != AgentState::Recovered)
     }
 
+    /// Drops volumes that have been destroyed.
+    pub(crate) fn forget(&mut self, id: &str) {
+        for found in self.volume_sets.values_mut() {
+            found.retain(|found| found.id != id);
+        }
+    }
+
     pub fn state(&self, agent_id: &str) -> Option<AgentState> {
         Some(self.agents.as_ref()?.get(agent_id)?.1)
     }

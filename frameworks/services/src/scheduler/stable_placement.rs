@@ -8,6 +8,7 @@
 //! 3. Once all members are confirmed, they are launched.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_proto::v1::{Offer, OfferId, OperationState, OperationStatus};
@@ -460,7 +461,13 @@ impl Services {
             return;
         };
         match status.state() {
-            OperationState::OperationFinished => self.step(context, Input::Destroyed(volume_set.to_owned())),
+            OperationState::OperationFinished => {
+                // Until the next poll, the target of a cancelled move would look like a second copy of the data.
+                if let Some(inventory) = &mut self.inventory {
+                    Arc::make_mut(inventory).forget(volume_set);
+                }
+                self.step(context, Input::Destroyed(volume_set.to_owned()));
+            }
             state => tracing::warn!(
                 volume_set,
                 state = state.as_str_name(),
