@@ -58,7 +58,13 @@ pub(super) fn hung_disk(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
     ensure!(pause < SILENT_OUTAGE_MAX, "the masters accepted no write for {pause:?}");
     campaign.diagnose(cause)?;
     campaign.progress(&[Probe::Etcd])?;
-    let is_marked = format!("proffer agents | grep ' {host} .*(disk hangs)'");
+    // An agent whose disk hangs cannot reregister with a new leader.
+    let mark = if host == leader {
+        "(disk hangs|unreachable)"
+    } else {
+        "disk hangs"
+    };
+    let is_marked = format!("proffer agents | grep -E ' {host} .*{mark}'");
     retry("the mark of the agent", || campaign.cluster.query(&is_marked))?;
     Ok(format!(
         "{host}, while {leader} leads; a write succeeded after {pause:.1?}"
