@@ -112,6 +112,10 @@ pub struct Remote {
     pub(super) worker_options: OptionsByJob,
 }
 
+// The released type has these auto traits. A panic cannot leave the shared options half written.
+impl std::panic::UnwindSafe for Remote {}
+impl std::panic::RefUnwindSafe for Remote {}
+
 /// The scheduler has stopped.
 #[derive(Debug, thiserror::Error)]
 #[error("the scheduler has stopped")]
