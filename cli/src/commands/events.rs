@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_pages::model::is_about_workload;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::get_events::Event;
 use proffer_sdk::CallError;
@@ -24,6 +25,9 @@ pub(crate) struct EventsArgs {
     /// Show only events newer than this duration, such as 30m, 1h or 2d.
     #[arg(long, value_name = "DURATION", value_parser = proffer_settings::duration)]
     since: Option<Duration>,
+    /// Show only the events of this service or job, and of its tasks.
+    #[arg(long, value_name = "NAME")]
+    workload: Option<String>,
     /// Keep printing new events until Ctrl-C. JSON has one line per event, and YAML one document.
     #[arg(long, short)]
     follow: bool,
@@ -66,7 +70,11 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Event
         error => cluster.failure(error),
     };
     let history = operator.get_events(0, since, Duration::ZERO).await.map_err(failure)?;
-    let rows: Vec<EventRow> = history.events.iter().map(row).collect();
+    let is_selected = |event: &&Event| {
+        let is_about = |name| event.framework_id.is_some() && is_about_workload(&event.kind, &event.subject, name);
+        args.workload.as_deref().is_none_or(is_about)
+    };
+    let rows: Vec<EventRow> = history.events.iter().filter(is_selected).map(row).collect();
     if !args.follow {
         return Ok(output::print(output.output, &rows)?);
     }
@@ -75,7 +83,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Event
     let (mut rows, mut last) = (rows, history.last);
     while listing.print(output.output, &rows)? {
         let new = operator.get_events(last, None, POLL_TIMEOUT).await.map_err(failure)?;
-        rows = new.events.iter().map(row).collect();
+        rows = new.events.iter().filter(is_selected).map(row).collect();
         last = new.last;
     }
     Ok(())
