@@ -1,25 +1,34 @@
 //! Sampling of resource usage: the totals that the agent reports to the master in its reply to each ping, and 30
-//! minutes of history per container.
+//! minutes of history per container, and the totals of each workload.
 
 mod history;
+mod workloads;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use proffer_proto::internal::link::{RoleUsage, Usage};
-use proffer_proto::v1;
+use proffer_proto::{task_labels, v1};
 use proffer_units::unix_time;
 use serde::Serialize;
 
 use crate::container::cgroups::pressure;
+use crate::core::{Core, TaskName};
 use crate::launch::launcher::Launcher;
 use crate::launch::task_spec::allocation_role;
-use crate::spec::ContainerId;
+use crate::spec::{ContainerId, Exit};
 
 pub(crate) use history::History;
+use workloads::Workloads;
+pub(crate) use workloads::{Workload, WorkloadUsage};
+
+/// The number of finished tasks whose history is kept.
+const FINISHED_MAX: usize = 200;
+/// Any framework can set the labels that name a workload, so longer names are cut.
+const NAME_CHARS_MAX: usize = 128;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Sandbox {
@@ -46,6 +55,11 @@ struct State {
     previous: Option<(Instant, Counters)>,
     usage: Option<Usage>,
     history: UsageHistory,
+    workloads: Workloads,
+    /// The task of each running container.
+    tasks: HashMap<ContainerId, TaskName>,
+    /// The history of the tasks that finished last, oldest first.
+    finished: VecDeque<(TaskName, History<UsageSample>)>,
 }
 
 /// The history of the last 30 minutes.
@@ -86,6 +100,60 @@ struct Counter {
 }
 
 impl UsageSampler {
+    /// Creates a sampler for an agent that has recovered these containers.
+    pub(crate) fn recover<'a>(launcher: &Launcher, containers: impl Iterator<Item = &'a ContainerId>) -> Self {
+        let baseline = |id: &ContainerId| Some((id.clone(), launcher.containerizer.usage(id).ok()?.cpu_usec?));
+        Self(Arc::new(Mutex::new(State {
+            workloads: Workloads::with_baselines(containers.filter_map(baseline).collect()),
+            ..State::default()
+        })))
+    }
+
+    /// Records that the container of a task or a custom executor runs.
+    pub(crate) fn record_start(&self, core: &Core, container: &ContainerId) {
+        let (mut state, mut workload) = (self.0.lock(), Workload::default());
+        if let Some((name, task)) = core.task_in(container) {
+            let (kind, workload_name) =
+                task_labels::workload(&name.task, task.info.labels.as_ref()).unwrap_or_default();
+            workload.role = allocation_role(&task.info.resources).unwrap_or_default().to_owned();
+            (workload.kind, workload.name) = (kind, workload_name.chars().take(NAME_CHARS_MAX).collect());
+            state.tasks.insert(container.clone(), name.clone());
+        } else if let Some((_, _, shares)) = core.executor_of(container) {
+            let resources = shares.iter().flat_map(|share| &share.resources);
+            workload.role = allocation_role(resources).unwrap_or_default().to_owned();
+        }
+        state.workloads.record_start(Instant::now(), container, workload);
+    }
+
+    pub(crate) fn record_exit(&self, container: &ContainerId, exit: &Exit) {
+        let at_ms = unix_time::now().as_millis() as u64;
+        self.0.lock().record_exit(Instant::now(), at_ms, container, exit);
+    }
+
+    /// Reads all containers, and returns the usage of each workload. Blocks.
+    pub(crate) fn workloads(&self, launcher: &Launcher) -> Vec<(Workload, WorkloadUsage)> {
+        let read = |container: ContainerId| {
+            let usage = launcher.containerizer.usage(&container).unwrap_or_default();
+            let (cpu_usec, memory_bytes) = (usage.cpu_usec, usage.memory_bytes);
+            (
+                container,
+                cpu_usec.unwrap_or_default(),
+                memory_bytes.unwrap_or_default(),
+            )
+        };
+        let containers = self.0.lock().workloads.containers();
+        let readings: Vec<_> = containers.into_iter().map(read).collect();
+        self.0.lock().workloads.scrape(Instant::now(), &readings)
+    }
+
+    /// Returns the history of a task that has finished recently.
+    pub(crate) fn finished(&self, framework: &str, task: &str) -> Option<History<UsageSample>> {
+        let state = self.0.lock();
+        let mut finished = state.finished.iter();
+        let found = finished.rfind(|(name, _)| name.framework == framework && name.task == task);
+        found.map(|(_, history)| history.clone())
+    }
+
     /// Returns the last sample, and starts taking the next.
     pub(crate) fn poll(&self, launcher: &Arc<Launcher>, sandboxes: &HashMap<ContainerId, Sandbox>) -> Option<Usage> {
         let mut state = self.0.lock();
@@ -121,6 +189,23 @@ impl UsageSampler {
 }
 
 impl State {
+    fn record_exit(&mut self, now: Instant, at_ms: u64, container: &ContainerId, exit: &Exit) {
+        self.workloads.record_exit(now, container, exit);
+        let (task, history) = (self.tasks.remove(container), self.history.containers.remove(container));
+        let Some((task, mut history)) = task.zip(history) else {
+            return;
+        };
+        // Memory often reaches the limit between two samples.
+        if let Some((oom, last)) = exit.oom.zip(history.last()) {
+            let mem_bytes = oom.used_bytes;
+            history.push(at_ms, UsageSample { mem_bytes, ..last });
+        }
+        if self.finished.len() == FINISHED_MAX {
+            self.finished.pop_front();
+        }
+        self.finished.push_back((task, history));
+    }
+
     fn record_sample(&mut self, now: Instant, at_ms: u64, counters: Counters, host_pressure: Option<HostPressure>) {
         self.is_measuring = false;
         let history = &mut self.history;
@@ -246,5 +331,23 @@ mod tests {
             None,
         );
         assert_eq!(state.history.containers.len(), 1, "what has ended is forgotten");
+    }
+
+    #[test]
+    fn the_history_of_a_killed_task_is_kept_and_ends_at_its_peak() {
+        let (mut state, begin, container) = (State::default(), Instant::now(), ContainerId("a".to_owned()));
+        let (framework, task) = ("f".to_owned(), "t".to_owned());
+        state.tasks.insert(container.clone(), TaskName { framework, task });
+        for at_ms in [0, 10_000] {
+            state.record_sample(begin, at_ms, counters(&[("a", 0, 10)]), None);
+        }
+        let oom = Some(crate::spec::Oom {
+            limit_bytes: 64,
+            used_bytes: 64,
+        });
+        state.record_exit(begin, 12_000, &container, &Exit { oom, ..Exit::default() });
+        state.record_sample(begin, 20_000, counters(&[]), None);
+        let history = json!(UsageSampler(Arc::new(Mutex::new(state))).finished("f", "t"));
+        assert_eq!([&history[0]["mem_bytes"], &history[1]["mem_bytes"]], [10, 64]);
     }
 }

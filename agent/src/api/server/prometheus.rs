@@ -3,13 +3,14 @@
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
-use proffer_http::metrics::{CONTENT_TYPE, Page, process};
+use proffer_http::metrics::{CONTENT_TYPE, Metric, Page, process};
 use proffer_proto::v1::TaskState;
 use tonic::Status;
 
 use super::metrics::CoreMetrics;
 use super::{Api, Reply, blocking, error_response};
 use crate::launch::launcher::LaunchMetrics;
+use crate::monitor::usage::{Workload, WorkloadUsage};
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc::{self, DiskSpace};
 
@@ -31,6 +32,7 @@ struct MetricsSnapshot {
     /// The CPU time of all containers, in seconds.
     cpu_seconds: f64,
     work_dir: DiskSpace,
+    workloads: Vec<(Workload, WorkloadUsage)>,
 }
 
 impl Api {
@@ -38,13 +40,14 @@ impl Api {
         let core = self.inspect(CoreMetrics::collect).await?;
         let containers = self.containers().await?;
         let memory = containers.iter().filter_map(|(_, used)| used.mem_total_bytes);
-        let launcher = self.launcher.clone();
+        let (launcher, sampler) = (self.launcher.clone(), self.usage_sampler.clone());
         let measure = move || {
             let disk_space = gc::disk_space(launcher.layout.work_dir()).unwrap_or_default();
-            (disk_space, launcher.containerizer.cpu_time().unwrap_or_default())
+            let cpu_time = launcher.containerizer.cpu_time().unwrap_or_default();
+            (disk_space, cpu_time, sampler.workloads(&launcher))
         };
         let containers = (containers.len(), memory.sum());
-        let (work_dir, cpu_time) = blocking(measure).await?;
+        let (work_dir, cpu_time, workloads) = blocking(measure).await?;
         Ok(MetricsSnapshot {
             core,
             fetcher: self.launcher.fetcher.metrics(),
@@ -52,6 +55,7 @@ impl Api {
             containers,
             cpu_seconds: cpu_time.as_secs_f64(),
             work_dir,
+            workloads,
         })
     }
 }
@@ -106,6 +110,7 @@ impl MetricsSnapshot {
         page.gauge("proffer_agent_containers", "Number of containers")
             .is(self.containers.0);
         self.write_resources(page);
+        self.write_workloads(page);
         let help = "Container launch latency from request to process start, including artifact fetching";
         page.histogram("proffer_agent_launch_duration_seconds", help, &launches.durations);
         page.counter(
@@ -136,6 +141,24 @@ impl MetricsSnapshot {
         .is(self.fetcher.bytes);
         page.gauge("proffer_agent_fetch_cache_bytes", "Size of the fetcher cache")
             .is(self.fetcher.cache.bytes);
+    }
+
+    fn write_workloads(&self, page: &mut Page) {
+        let write = |mut metric: Metric<'_>, value: fn(&WorkloadUsage) -> f64| {
+            for (Workload { role, kind, name }, usage) in &self.workloads {
+                let labels = [("role", role.as_str()), ("kind", *kind), ("workload", name.as_str())];
+                metric.by(labels, value(usage));
+            }
+        };
+        let help = "CPU time used by the tasks of a workload, including terminated ones";
+        let cpu_time = page.counter("proffer_agent_workload_cpu_seconds_total", help);
+        write(cpu_time, |usage| usage.cpu_usec as f64 / 1e6);
+        let help = "Memory used by the tasks of a workload, including their page cache";
+        let memory = page.gauge("proffer_agent_workload_memory_bytes", help);
+        write(memory, |usage| usage.memory_bytes as f64);
+        let help = "Number of tasks of a workload that were killed at their memory limit";
+        let kills = page.counter("proffer_agent_workload_oom_kills_total", help);
+        write(kills, |usage| usage.oom_kills as f64);
     }
 
     fn write_resources(&self, page: &mut Page) {
@@ -195,7 +218,11 @@ mod tests {
     #[test]
     fn the_page_about_metrics_has_those_that_an_agent_serves() {
         let mut page = Page::default();
-        MetricsSnapshot::default().write(&mut page, &LaunchMetrics::default());
+        let snapshot = MetricsSnapshot {
+            workloads: vec![Default::default()],
+            ..MetricsSnapshot::default()
+        };
+        snapshot.write(&mut page, &LaunchMetrics::default());
         let rows = proffer_http::metrics::table(page.as_str());
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
         let text = std::fs::read_to_string(&path).unwrap();

@@ -10,7 +10,7 @@ use super::containers::ContainerSummary;
 use super::{Api, Reply, error_response};
 
 /// An optional filter by framework and task. With `task_id`, the response has the task's whole history; without it,
-/// only the latest sample of each container.
+/// only the latest sample of each container. Both together also find a task that has finished recently.
 #[derive(Debug, Default, serde::Deserialize)]
 pub(super) struct QueryParameters {
     framework_id: Option<String>,
@@ -43,7 +43,13 @@ pub(super) async fn get_usage(State(api): State<Api>, Query(parameters): Query<Q
             "in_use": points,
         }))
     });
-    let containers: Vec<Value> = containers.collect();
+    let mut containers: Vec<Value> = containers.collect();
+    if let (Some(framework), Some(task), true) = (&parameters.framework_id, &parameters.task_id, containers.is_empty())
+    {
+        let finished = api.usage_sampler.finished(framework, task);
+        containers
+            .extend(finished.map(|points| json!({ "framework_id": framework, "task_id": task, "in_use": points })));
+    }
     // The field `together` is the total usage of all containers.
     let body = json!({ "together": history.total, "pressure": history.pressure, "containers": containers });
     Ok(Json(body).into_response())

@@ -43,6 +43,10 @@ impl<T: Copy> History<T> {
         }
     }
 
+    pub(super) fn last(&self) -> Option<T> {
+        self.0.back().map(|point| point.value)
+    }
+
     pub(crate) fn latest(&self) -> Self {
         Self(self.0.back().copied().into_iter().collect())
     }
