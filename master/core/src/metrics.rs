@@ -243,6 +243,13 @@ fn roles(leader: &LeaderState) -> BTreeMap<String, RoleMetrics> {
         let entries = offer.resources.iter().map(|entry| (entry.name(), entry.thousandths()));
         add(offered.entry(offer.framework_role).or_default(), entries);
     }
+    let mut withheld: BTreeMap<FrameworkRoleSlot, Amounts> = BTreeMap::new();
+    for record in leader.withheld.values() {
+        if let Some((_, slot)) = record.owner {
+            let entries = record.resources.iter().map(|entry| (entry.name(), entry.thousandths()));
+            add(withheld.entry(slot).or_default(), entries);
+        }
+    }
     let mut roles: BTreeMap<String, RoleMetrics> = BTreeMap::new();
     for (slot, framework_role) in leader.framework_roles.iter() {
         let offered = offered.remove(&slot).unwrap_or_default();
@@ -255,8 +262,11 @@ fn roles(leader: &LeaderState) -> BTreeMap<String, RoleMetrics> {
         role.waiting += u64::from(wants_offers && offered.is_empty());
         let held = leader.allocator().held(slot);
         let allocated = held.iter().map(|(name, held)| {
-            let offered = offered.get(name).copied().unwrap_or_default();
-            (name, held.saturating_sub(offered))
+            let unused = [Some(&offered), withheld.get(&slot)].into_iter().flatten();
+            (
+                name,
+                held.saturating_sub(unused.filter_map(|unused| unused.get(name)).sum()),
+            )
         });
         add(&mut role.allocated, allocated);
         add(

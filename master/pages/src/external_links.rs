@@ -5,6 +5,7 @@ use std::str::FromStr;
 use crate::components::Link;
 use crate::links::is_web;
 use crate::model::{Millis, Model};
+use crate::pages::Extras;
 use crate::route::PageRoute;
 use crate::text::encoded;
 
@@ -78,7 +79,13 @@ impl PageLink {
 }
 
 /// Returns the links whose placeholders a page can fill in.
-pub(crate) fn for_page(links: &[PageLink], model: &Model, now: Millis, route: &PageRoute) -> Vec<Link> {
+pub(crate) fn for_page(
+    links: &[PageLink],
+    model: &Model,
+    now: Millis,
+    route: &PageRoute,
+    extras: &Extras,
+) -> Vec<Link> {
     let mut from = now - HOUR;
     let mut values: Vec<(&str, String)> = match route {
         PageRoute::Agent(id) => {
@@ -87,7 +94,7 @@ pub(crate) fn for_page(links: &[PageLink], model: &Model, now: Millis, route: &P
             host.into_iter().chain([("agent", id.clone())]).collect()
         }
         PageRoute::Task { framework, id } => {
-            let task = model.task(framework, id);
+            let task = extras.task(model, framework, id);
             from = task.and_then(|task| task.start_time()).unwrap_or(from);
             let agent = task.and_then(|task| task.agent).map(|index| &model.agents[index]);
             let agent = agent.map(|agent| [("agent", agent.id.clone()), ("host", agent.host.clone())]);
@@ -121,7 +128,7 @@ mod tests {
         let links: PageLinks = text.parse().unwrap();
         let model = healthy(3, 10);
         let shown = |route: &PageRoute| {
-            let links = for_page(&links.0, &model, NOW, route).into_iter();
+            let links = for_page(&links.0, &model, NOW, route, &Extras::default()).into_iter();
             links.map(|link| link.text).collect::<Vec<_>>()
         };
         assert_eq!(shown(&PageRoute::Agent(model.agents[0].id.clone())), ["Node"]);

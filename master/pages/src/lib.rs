@@ -16,6 +16,7 @@ pub mod dataflow;
 pub mod explain;
 pub mod external_links;
 pub mod findings;
+pub mod history;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;

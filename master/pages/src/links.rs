@@ -1,6 +1,7 @@
 //! URL builders for the pages.
 
 use crate::model::{BATCH_JOB, SERVICE, STREAMING_JOB, Workload};
+use crate::query::Query;
 use crate::text::encoded;
 
 /// Returns the URL of an agent.
@@ -22,6 +23,11 @@ pub fn task(framework_id: &str, id: &str) -> String {
 pub fn instance_tasks(framework_id: &str, instance: &str) -> String {
     let (framework, instance) = (encoded(framework_id, ""), encoded(instance, ""));
     format!("/ui/tasks?framework={framework}&instance={instance}")
+}
+
+/// Returns the URL of the list of finished tasks, with these filters. Empty ones are left out.
+pub fn history(filters: &[(&str, &str)]) -> String {
+    Query::read("/ui/history", "").with(filters)
 }
 
 /// Returns the URL of a file or directory in a task's sandbox.

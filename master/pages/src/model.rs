@@ -3,17 +3,20 @@
 mod masters;
 mod stall;
 mod statuses;
+mod stored_task;
 mod task_list;
 mod workload;
 
 use std::collections::BTreeMap;
 use std::ops::{Add, AddAssign};
 
+use proffer_proto::task_labels;
 use proffer_proto::v1::TaskState;
 
 pub use masters::Master;
 pub use stall::{Stall, StallKind};
 pub use statuses::Statuses;
+pub use stored_task::StoredTask;
 pub use task_list::TaskList;
 pub use workload::{BATCH_JOB, Instance, SERVICE, STREAMING_JOB, Workload, WorkloadMetric};
 
@@ -54,6 +57,8 @@ pub struct Model {
     /// The leader's request queues that are overloaded.
     pub queue_delays: Vec<QueueDelay>,
     pub stalls: Vec<Stall>,
+    /// The resources that are held for waiting tasks, by role. `None` stands for the roles that the viewer cannot see.
+    pub held: Vec<(Option<String>, Amounts)>,
 }
 
 /// A standing delay in one of the leader's request queues: a waiting time that stays high, which shows overload.
@@ -276,6 +281,10 @@ pub struct Status {
     pub exit: Option<i32>,
     /// The result of its health check.
     pub healthy: Option<bool>,
+    /// The task's CPU time, in a terminal status.
+    pub cpu_time: Option<Millis>,
+    /// The task's peak memory usage in bytes, in a terminal status.
+    pub memory_peak: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -303,17 +312,26 @@ pub struct Task {
     pub labels: Vec<(String, String)>,
     /// The agent's report of ports that the task was not allowed to bind.
     pub refused_binds: Option<String>,
+    /// Set if it was found by the search for finished tasks.
+    pub stored: Option<Box<StoredTask>>,
 }
 
 impl Task {
     /// Returns the time of its first status.
     pub fn start_time(&self) -> Option<Millis> {
-        self.statuses.iter().find_map(|status| status.at)
+        let stored = self.stored.as_ref().and_then(|stored| stored.started);
+        stored.or_else(|| self.statuses.iter().find_map(|status| status.at))
+    }
+
+    /// Returns true if it has finished. The sandbox of an older agent has, although its state is unknown.
+    pub fn has_finished(&self) -> bool {
+        self.stored.is_some() || self.state.is_terminal()
     }
 
     /// Returns the time of its latest status.
     pub fn update_time(&self) -> Option<Millis> {
-        self.statuses.update_time()
+        let stored = self.stored.as_ref().map(|stored| stored.ended);
+        stored.or(self.statuses.update_time())
     }
 
     /// Returns the value of a label.
@@ -324,13 +342,7 @@ impl Task {
 
     /// Returns the kind and name of its workload, from the labels that the bundled schedulers set.
     pub fn workload(&self) -> Option<(&'static str, &str)> {
-        let service = self.label("service").map(|name| (SERVICE, name));
-        let batch = || {
-            let run = self.label("job").filter(|run| self.id.starts_with(run))?;
-            Some((BATCH_JOB, run.split_once('.')?.0))
-        };
-        let streaming = || Some((STREAMING_JOB, self.label("streaming.job")?));
-        service.or_else(streaming).or_else(batch)
+        task_labels::workload_with(&self.id, |key| self.label(key))
     }
 
     /// Returns its instance or worker, such as `web.2` for the task `web.2.1f3a`. For a batch job, it returns the job's
@@ -347,6 +359,9 @@ impl Task {
 
     /// Returns the virtual path of its sandbox in the agent's file API.
     pub fn sandbox(&self) -> String {
+        if let Some(stored) = &self.stored {
+            return stored.sandbox_path.clone();
+        }
         let executor = self.executor.as_ref().unwrap_or(&self.id);
         let pod_suffix = match self.in_pod {
             true => format!("/tasks/{}", self.id),
@@ -449,6 +464,12 @@ pub struct Event {
     pub framework_id: Option<String>,
     /// That framework's name.
     pub framework: Option<String>,
+}
+
+/// Returns true if an event of a framework is about a workload, or about one of its runs or tasks.
+pub fn is_about_workload(kind: &str, subject: &str, workload: &str) -> bool {
+    let suffix = subject.strip_prefix(workload);
+    !kind.starts_with("framework-") && suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with('.'))
 }
 
 impl Model {

@@ -9,7 +9,6 @@ use std::net::Ipv4Addr;
 use proffer_proto::internal::link::Problem;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::masters::MastersList;
-use proffer_proto::permissions;
 use proffer_proto::v1::allocator::inverse_offer_status::Status as InverseOfferStatus;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::maintenance::{ClusterStatus, Schedule};
@@ -19,6 +18,7 @@ use proffer_proto::v1::quota::QuotaStatus;
 use proffer_proto::v1::task_status::{Reason, Source};
 use proffer_proto::v1::value::{Ranges, Scalar};
 use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler};
+use proffer_proto::{permissions, task_labels};
 
 use crate::model::{
     Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model, Offer,
@@ -58,6 +58,8 @@ pub struct Responses {
     pub agent_problems: Vec<(String, Problem)>,
     /// The stalls of allocation. Only the leader has them.
     pub stalls: Vec<Stall>,
+    /// The resources that are held for waiting tasks, by role. Only the leader has them.
+    pub held: Vec<(Option<String>, Amounts)>,
     /// True if the caller cannot list all roles, so that fair shares cannot be computed.
     pub hides_roles: bool,
 }
@@ -155,6 +157,7 @@ impl Model {
             events: responses.events.iter().map(event).collect(),
             masters: Master::read_all(now, &responses.masters, &metrics),
             stalls: responses.stalls.clone(),
+            held: responses.held.clone(),
             ..Self::from_masters(now, &responses.masters)
         };
         for metric in &responses.metrics {
@@ -226,7 +229,8 @@ impl Amounts {
     }
 }
 
-fn event(event: &get_events::Event) -> Event {
+/// Converts an event of GET_EVENTS.
+pub fn event(event: &get_events::Event) -> Event {
     Event {
         number: event.number,
         at: time_to_millis(&event.time),
@@ -477,7 +481,7 @@ fn agent_host<'a>(pid: Option<&'a str>, hostname: &'a str) -> &'a str {
     }
 }
 
-fn task(task: &v1::Task) -> Task {
+pub(crate) fn task(task: &v1::Task) -> Task {
     let ranges = task.resources.iter().filter(|resource| resource.name == "ports");
     let ranges = ranges
         .filter_map(|resource| resource.ranges.as_ref())
@@ -532,6 +536,8 @@ fn status(status: &v1::TaskStatus) -> Status {
         message: message(status),
         exit: status.exit_status,
         healthy: status.healthy,
+        cpu_time: task_labels::cpu_time(status).and_then(|time| time.as_millis().try_into().ok()),
+        memory_peak: task_labels::memory_peak_bytes(status),
     }
 }
 

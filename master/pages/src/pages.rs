@@ -6,6 +6,7 @@ mod batch;
 mod confirm;
 mod events;
 mod files;
+mod finished;
 mod frameworks;
 mod maintenance;
 mod masters;
@@ -27,7 +28,8 @@ use serde_json::Value;
 use crate::actions::Action;
 use crate::components::{Cell, Choice, Heading, Link, Log, Section, Table};
 use crate::findings::Findings;
-use crate::model::{Amounts, Millis, Model};
+use crate::history::FinishedTasks;
+use crate::model::{Amounts, Event, Millis, Model, Task};
 use crate::query::Query;
 use crate::route::PageRoute;
 use crate::text::{count, name, plain};
@@ -53,12 +55,34 @@ pub struct Extras {
     pub run: Option<Result<Value, String>>,
     /// A batch job's runs, newest first.
     pub runs: Option<Value>,
-    /// An agent's resource usage over the last 30 minutes.
+    /// The result of the page's search for finished tasks.
+    pub finished: Option<Result<FinishedTasks, String>>,
+    /// The latest events of a workload, oldest first.
+    pub events: Vec<Event>,
+    /// The resource usage that agents report: of an agent, a task or the tasks of a service.
     pub usage: Option<Result<Usage, String>>,
     /// The result of a dry run.
     pub consequences: Option<Result<Vec<String>, String>>,
     /// The reason why an action was rejected.
     pub error: String,
+}
+
+impl Extras {
+    /// Returns the finished tasks that were found.
+    pub fn finished_tasks(&self) -> &[Task] {
+        match &self.finished {
+            Some(Ok(finished)) => &finished.tasks,
+            _ => &[],
+        }
+    }
+
+    /// Returns the latest task with these ids. The record of a finished task has more details than the model.
+    pub fn task<'a>(&'a self, model: &'a Model, framework: &str, id: &str) -> Option<&'a Task> {
+        let known = model.task(framework, id);
+        let mut stored = self.finished_tasks().iter();
+        let stored = stored.find(|task| task.id == id && task.framework_id == framework);
+        known.filter(|task| !task.has_finished()).or(stored).or(known)
+    }
 }
 
 /// The inputs from which a page is built.
@@ -126,6 +150,7 @@ pub(crate) fn show(view: &View<'_>, route: &PageRoute) -> PageResult {
         PageRoute::Agents => agents::list(view).into(),
         PageRoute::Agent(id) => agents::detail(view, id),
         PageRoute::Tasks => tasks::list(view).into(),
+        PageRoute::History => finished::list(view).into(),
         PageRoute::Task { framework, id } => tasks::detail(view, framework, id),
         PageRoute::File { framework, id, path } => files::show(view, framework, id, path),
         PageRoute::Frameworks => frameworks::list(view).into(),

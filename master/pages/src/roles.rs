@@ -3,15 +3,20 @@
 //! Role names are paths such as `ads/web`. A role's fair share is the part of the cluster that its weight entitles it
 //! to, in thousandths.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use proffer_proto::roles::is_below;
 
 use crate::model::{AgentState, Amounts, Model, RESOURCE_KINDS, Role};
+use crate::text;
 
 /// The whole cluster, in thousandths.
 const WHOLE_CLUSTER: u64 = 1000;
+
+/// The number of holders of a resource that are named.
+const HOLDERS_MAX: usize = 3;
 
 /// Returns a role's parent.
 pub fn parent(name: &str) -> Option<&str> {
@@ -94,7 +99,7 @@ pub enum WaitReason {
     NotWaiting,
     /// It has reached its limit for this resource.
     Limit(String),
-    /// All of this resource is in use, offered, or held for waiting tasks.
+    /// All of this resource is in use, offered, or [held](holders) for waiting tasks.
     InUse(&'static str),
     /// The role wants more resources for another reason, which the master's EXPLAIN call reports.
     Other,
@@ -125,6 +130,24 @@ pub fn wait_reason(model: &Model, free: &Amounts, name: &str) -> WaitReason {
         .iter()
         .find(is_exhausted)
         .map_or(WaitReason::Other, |(_, label)| WaitReason::InUse(label))
+}
+
+/// Names the roles for which a resource is held, largest first, as in `3 held for waiting tasks of ads`. `label` is the
+/// resource's display name.
+pub(crate) fn holders(model: &Model, label: &str) -> Option<String> {
+    let (kind, _) = RESOURCE_KINDS.iter().find(|(_, other)| *other == label)?;
+    let held = model.held.iter().map(|(role, amounts)| (amounts.get(kind), role));
+    let mut held: Vec<_> = held.filter(|(amount, _)| *amount > 0).collect();
+    held.sort_by_key(|(amount, _)| Reverse(*amount));
+    let name = |(_, role): &(u64, &Option<String>)| role.as_deref().map_or("another role".to_owned(), text::name);
+    let mut names: Vec<String> = held.iter().take(HOLDERS_MAX).map(name).collect();
+    names.extend((held.len() > HOLDERS_MAX).then(|| "others".to_owned()));
+    let total = held.iter().map(|(amount, _)| amount).sum();
+    let total = match *kind {
+        "mem" | "disk" => text::mebibytes(total),
+        _ => text::amount(total),
+    };
+    (!names.is_empty()).then(|| format!("{total} held for waiting tasks of {}", names.join(", ")))
 }
 
 /// Returns the resources of active agents that are neither allocated nor offered.

@@ -10,6 +10,8 @@ pub enum PageRoute {
     /// One agent, by id or id prefix.
     Agent(String),
     Tasks,
+    /// The finished tasks that the agents have stored.
+    History,
     Task {
         framework: String,
         id: String,
@@ -64,6 +66,7 @@ impl PageRoute {
             self,
             Self::Overview
                 | Self::Agents
+                | Self::History
                 | Self::Frameworks
                 | Self::Roles
                 | Self::Role(_)
@@ -92,6 +95,7 @@ impl PageRoute {
             ("agents", _) => with_id(Self::Agent),
             ("tasks", "") => Self::Tasks,
             ("tasks", _) => task(rest),
+            ("history", "") => Self::History,
             ("frameworks", "") => Self::Frameworks,
             ("frameworks", _) => with_id(Self::Framework),
             ("roles", "") => Self::Roles,
@@ -125,7 +129,7 @@ impl PageRoute {
         match self {
             Self::Overview | Self::Events => "/ui/",
             Self::Agents | Self::Agent(_) => "/ui/agents",
-            Self::Tasks | Self::Task { .. } | Self::File { .. } => "/ui/tasks",
+            Self::Tasks | Self::History | Self::Task { .. } | Self::File { .. } => "/ui/tasks",
             Self::Frameworks | Self::Framework(_) => "/ui/frameworks",
             Self::Roles | Self::Role(_) => "/ui/roles",
             Self::Services | Self::Service { .. } => "/ui/services",

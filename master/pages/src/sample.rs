@@ -10,6 +10,7 @@ use serde_json::json;
 pub use variants::{full, named, with_every_finding};
 
 use crate::components::Log;
+use crate::history::{self, FinishedTasks};
 use crate::model::{
     Agent, AgentState, Amounts, BATCH_JOB, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model,
     Offer, Role, SERVICE, STREAMING_JOB, Status, Task, Workload, WorkloadMetric,
@@ -207,6 +208,22 @@ fn workloads(model: &Model) -> Vec<Workload> {
     ]
 }
 
+/// Answers a page's first search for finished tasks with those of the model.
+fn finished(model: &Model, route: &PageRoute, query: &Query) -> Option<Result<FinishedTasks, String>> {
+    let search = history::searches(model, route, query).into_iter().next()?;
+    let tasks = model.tasks.iter().filter(|task| {
+        search.states.contains(&task.state.into())
+            && search.id.as_ref().is_none_or(|id| *id == task.id)
+            && task.id.starts_with(search.id_prefix())
+            && search.framework_id.as_ref().is_none_or(|id| *id == task.framework_id)
+            && (search.workload.is_none() || search.workload.as_deref() == task.workload().unzip().1)
+    });
+    Some(Ok(FinishedTasks {
+        tasks: tasks.take(search.page_size()).cloned().collect(),
+        ..FinishedTasks::default()
+    }))
+}
+
 /// Returns the agent and scheduler data for the page at `address`.
 pub fn extras(model: &Model, address: &str) -> Extras {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));
@@ -225,6 +242,7 @@ pub fn extras(model: &Model, address: &str) -> Extras {
         };
         (0..60).map(point).collect()
     };
+    extras.finished = finished(model, &PageRoute::of(path), &Query::read(path, query));
     match PageRoute::of(path) {
         PageRoute::Agent(id) => {
             let Some(agent) = model.agents.iter().find(|agent| agent.id == id) else {
@@ -274,6 +292,16 @@ pub fn extras(model: &Model, address: &str) -> Extras {
             }));
         }
         PageRoute::Service { name, .. } => {
+            let tasks = model.tasks.iter().filter(|task| task.label("service") == Some(&name));
+            let containers = tasks.map(|task| Container {
+                framework_id: task.framework_id.clone(),
+                task_id: Some(task.id.clone()),
+                in_use: points(&task.resources).split_off(59),
+            });
+            extras.usage = Some(Ok(Usage {
+                containers: containers.collect(),
+                ..Usage::default()
+            }));
             let instance = |index: u64| json!({"index": index, "version": 40 + index % 2});
             extras.service =
                 Some(json!({"instance_version": 41, "instances": (0..4).map(instance).collect::<Vec<_>>()}));

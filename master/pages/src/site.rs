@@ -138,7 +138,7 @@ pub fn reply(model: &Model, now: Millis, request: RenderRequest<'_>, extras: &Ex
     } = content;
     heading
         .actions
-        .extend(external_links::for_page(request.links, model, now, &route));
+        .extend(external_links::for_page(request.links, model, now, &route, extras));
     let current_url = match request.query {
         "" => request.path.to_owned(),
         query => format!("{}?{query}", request.path),

@@ -29,9 +29,13 @@ impl Viewer {
     /// # Errors
     /// The missing permission, with the command that grants it.
     pub fn may_read(&self, model: &Model, task: &Task) -> Result<(), String> {
-        match self.owns(model.framework(&task.framework_id), &task.role) {
+        // The sandbox of an older agent has no role.
+        let role = if task.role.is_empty() { ALL } else { &task.role };
+        let principal = task.stored.as_ref().and_then(|stored| stored.principal.as_ref());
+        let has_owned = principal == Some(&self.name) && self.require(Right::Run, role).is_ok();
+        match has_owned || self.owns(model.framework(&task.framework_id), role) {
             true => Ok(()),
-            false => self.require(Right::Read, &task.role),
+            false => self.require(Right::Read, role),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;
 use crate::model::{Millis, Model};
-use crate::roles::{WaitReason, display_name, free, subtree, wait_reason};
+use crate::roles::{WaitReason, display_name, free, holders, subtree, wait_reason};
 use crate::text::{amount, mebibytes, quoted};
 
 /// Short waits are normal between offers. A longer one indicates a shortage.
@@ -54,7 +54,10 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             ),
             WaitReason::InUse(resource) => (
                 format!("{name} waits for {resource}: none are free."),
-                "They are in use, offered, or held for other waiting tasks.".to_owned(),
+                match holders(model, resource) {
+                    Some(held) => format!("{held}; any others are in use or offered."),
+                    None => "They are in use or offered.".to_owned(),
+                },
             ),
             WaitReason::NotWaiting | WaitReason::Other => continue,
         };

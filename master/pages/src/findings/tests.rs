@@ -70,6 +70,40 @@ fn mixed_versions_are_a_note_that_counts_each_version() {
 }
 
 #[test]
+fn a_waiting_role_learns_for_whom_resources_are_held() {
+    let mut model = troubled(400, 4000);
+    model.roles.values_mut().for_each(|role| role.limits.clear());
+    for agent in &mut model.agents {
+        agent.allocated = crate::model::Amounts {
+            gpus: agent.total.gpus,
+            ..Default::default()
+        };
+    }
+    let reason = |model: &Model| {
+        let mut findings = findings(model, NOW).into_iter();
+        findings.find(|finding| finding.kind == "role-waits").unwrap().reason
+    };
+    assert_eq!(reason(&model), "They are in use or offered.");
+    let held = |role: Option<&str>, cpus, gpus| {
+        let amounts = crate::model::Amounts {
+            cpus,
+            gpus,
+            ..Default::default()
+        };
+        (role.map(str::to_owned), amounts)
+    };
+    model.held = vec![
+        held(None, 0, 1000),
+        held(Some("ads"), 0, 2000),
+        held(Some("shop"), 1000, 0),
+    ];
+    assert_eq!(
+        reason(&model),
+        "3 held for waiting tasks of ads, another role; any others are in use or offered."
+    );
+}
+
+#[test]
 fn the_worst_comes_first_and_similar_things_share_a_line() {
     let model = troubled(400, 4000);
     assert_eq!(

@@ -1,18 +1,11 @@
 //! Workloads that schedulers publish: services, streaming jobs, batch jobs and other kinds. The API calls them subjects.
 
+pub use proffer_proto::task_labels::{BATCH_JOB, SERVICE, STREAMING_JOB};
 use proffer_proto::v1::scheduler::subject::Condition;
 use serde_json::Value;
 
-use super::{Millis, Model};
+use super::{Millis, Model, Task};
 use crate::text::quoted;
-
-/// The `kind` of a service.
-pub const SERVICE: &str = "service";
-/// The `kind` of a streaming job.
-pub const STREAMING_JOB: &str = "job";
-
-/// The `kind` of a batch job.
-pub const BATCH_JOB: &str = "batch";
 
 /// A workload that a framework has published.
 #[derive(Debug, Clone, Default)]
@@ -96,6 +89,16 @@ impl Model {
     /// Returns the workloads of a kind.
     pub fn workloads_of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Workload> + Clone {
         self.workloads.iter().filter(move |workload| workload.kind == kind)
+    }
+
+    /// Returns the unfinished tasks of a workload.
+    pub fn active_tasks_of(&self, workload: &Workload) -> Vec<&Task> {
+        let tasks = self.tasks.iter().filter(|task| {
+            !task.has_finished()
+                && task.framework_id == workload.framework_id
+                && task.workload() == Some((workload.kind.as_str(), workload.name.as_str()))
+        });
+        tasks.collect()
     }
 
     /// Finds a workload.

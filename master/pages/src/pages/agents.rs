@@ -1,8 +1,8 @@
 //! The agent list and the page of one agent.
 
 use super::{
-    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, not_found_among, removable_filter,
-    tasks, with_empty_text,
+    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, finished, not_found_among,
+    removable_filter, tasks, with_empty_text,
 };
 use crate::actions::Action;
 use crate::agent_map::Map;
@@ -174,7 +174,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
         }
     };
     let agent_tasks = view.model.tasks.iter().filter(|task| task.agent_id == agent.id);
-    let (running, completed): (Vec<_>, Vec<_>) = agent_tasks.partition(|task| !task.state.is_terminal());
+    let running: Vec<_> = agent_tasks.filter(|task| !task.state.is_terminal()).collect();
     let resources = components::resources(&agent.total, &agent.allocated, &agent.used, &agent.offered, |kind| {
         in_use(&agent.used, kind)
     });
@@ -184,10 +184,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
     let (note, empty_text) = (count(running.len() as u64), "No tasks are running on this agent.");
     let table = with_empty_text(tasks_of(running), 0, "tasks", empty_text, view.query);
     sections.push(Section::table("tasks", "Tasks", table).note(note));
-    if !completed.is_empty() {
-        let note = count(completed.len() as u64);
-        sections.push(Section::table("ended", "Recently completed", tasks_of(completed)).note(note));
-    }
+    sections.extend(finished::latest(view, &[("agent", &agent.id)]));
     sections.push(Section::new("about", "Details", Body::Pairs(details(view, agent))));
     PageContent::new(heading(view, agent), sections).into()
 }

@@ -6,18 +6,20 @@ use std::cmp::Reverse;
 
 use serde_json::Value;
 
-use super::{PageContent, PageResult, View, items, workloads};
+use super::{PageContent, PageResult, View, events, finished, items, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::components::{Bar, Body, Cell, Link, Section, Stat, Table};
 use crate::links;
 use crate::model::{BATCH_JOB, Task, Workload, is_failed};
 use crate::output::Span;
 use crate::pagination::Key;
-use crate::state_labels::{self, Icon};
-use crate::text::{count, duration, encoded, name, plain, pluralize};
+use crate::state_labels::Icon;
+use crate::text::{count, duration, name, plain, pluralize};
 
 /// The maximum number of tasks and of runs on a job's page.
 const ROWS_MAX: usize = 20;
+/// The maximum number of index ranges that are shown for a cause of failure.
+const RANGES_MAX: usize = 100;
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
     let columns = vec![
@@ -62,10 +64,14 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             sections.extend(tasks(view, job, run));
             sections.extend(schedule(view, &run["schedule"]));
         }
-        Some(Err(error)) => sections.push(Section::new("steps", "Steps", Body::note(error))),
+        Some(Err(error)) => {
+            sections.push(Section::new("steps", "Steps", Body::note(error)));
+            sections.extend(finished::of_workload(view, job));
+        }
         None => {}
     }
     sections.extend(runs(view, job));
+    sections.extend(events::of_workload(view));
     sections.push(workloads::details(view, job));
     PageContent::new(heading, sections).into()
 }
@@ -188,6 +194,10 @@ fn failures(run: &Value) -> Option<Section> {
         for group in items(&step["failures"]) {
             let [step, cause, indices] = [&step["name"], &group["description"], &group["indices"]].map(text);
             let tasks = pluralize(number(&group["count"]), "task");
+            let indices = match indices.match_indices(',').nth(RANGES_MAX - 1) {
+                Some((end, _)) => format!("{},...", &indices[..end]),
+                None => indices.to_owned(),
+            };
             let mut lines = vec![plain(&format!("{step}: {cause}: {tasks} ({indices})"))];
             if let example @ Value::Object(_) = &group["example"] {
                 let item = example["item"].as_str().map(|item| format!(" ({item})"));
@@ -201,38 +211,17 @@ fn failures(run: &Value) -> Option<Section> {
     (!spans.is_empty()).then(|| Section::new("failures", "Failures", Body::Code(spans)))
 }
 
-/// Builds the table of the run's tasks that the masters still know: failed ones first, then unfinished ones.
+/// Builds the table of the run's tasks: recently failed ones first, then unfinished ones.
 fn tasks(view: &View<'_>, job: &Workload, run: &Value) -> Option<Section> {
     let id = text(&run["id"]);
     let is_of_run = |task: &&Task| task.framework_id == job.framework_id && task.label("job") == Some(id);
-    let mut tasks: Vec<&Task> = view.model.tasks.iter().filter(is_of_run).collect();
-    tasks.sort_by_key(|task| {
-        (
-            !is_failed(task.state),
-            task.state.is_terminal(),
-            Reverse(task.start_time()),
-        )
-    });
-    let row = |task: &&Task| {
-        let (icon, state) = state_labels::task(task.state);
-        let agent = Cell::agent(task.agent.map(|index| &view.model.agents[index]));
-        let cells = [
-            Cell::State(icon, state.to_owned()),
-            Cell::named(&task.id, links::task(&task.framework_id, &task.id)),
-            agent,
-            Cell::time(task.start_time(), view.now),
-        ];
-        (task.id.clone(), cells)
-    };
-    let headers = [("State", ""), ("Task", ""), ("Agent", ""), ("Started", "num")];
-    let table = Table::new(headers, tasks.iter().take(ROWS_MAX).map(row), "");
-    let all = format!(
-        "/ui/tasks?framework={}&q={}.",
-        encoded(&job.framework_id, ""),
-        encoded(id, "")
-    );
-    let section = Section::table("tasks", "Recent tasks", table).more("All tasks", all);
-    (!tasks.is_empty()).then_some(section)
+    let stored = view.extras.finished_tasks();
+    let known = view.model.tasks.iter().filter(is_of_run);
+    let known = known.filter(|task| stored.iter().all(|stored| stored.id != task.id));
+    let mut tasks: Vec<&Task> = known.chain(stored).collect();
+    tasks.sort_by_key(|task| (!is_failed(task.state), task.has_finished(), Reverse(task.start_time())));
+    let all = links::history(&[("framework", &job.framework_id), ("run", id)]);
+    finished::section(view, ("tasks", "Recent tasks"), tasks.into_iter().take(ROWS_MAX), all)
 }
 
 fn schedule(view: &View<'_>, schedule: &Value) -> Option<Section> {
@@ -240,7 +229,10 @@ fn schedule(view: &View<'_>, schedule: &Value) -> Option<Section> {
     let pairs = [
         ("Cron", Cell::Mono(plain(schedule["cron"].as_str()?))),
         ("Time zone", Cell::Text(name(text(&schedule["time_zone"])))),
-        ("Next run", time(&schedule["next_ms"][0])),
+        match schedule["paused"] == true {
+            true => ("Next run", Cell::Text("none: the schedule is paused".to_owned())),
+            false => ("Next run", time(&schedule["next_ms"][0])),
+        },
         ("Last skipped", time(&schedule["skipped_ms"])),
     ];
     Some(Section::new("schedule", "Schedule", Body::pairs(pairs)))

@@ -30,7 +30,16 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
 
 /// Formats the latest events.
 pub(super) fn lines(view: &View<'_>, limit: usize) -> Vec<FeedEntry> {
-    let latest = view.model.events.iter().rev().take(limit);
+    feed(view, view.model.events.iter().rev().take(limit))
+}
+
+/// Builds the section with the events of the page's workload, if it has any.
+pub(super) fn of_workload(view: &View<'_>) -> Option<Section> {
+    let lines = feed(view, view.extras.events.iter().rev());
+    (!lines.is_empty()).then(|| Section::new("events", "Events", Body::Feed(lines)))
+}
+
+fn feed<'a>(view: &View<'_>, latest: impl Iterator<Item = &'a Event>) -> Vec<FeedEntry> {
     let line = |event: &Event| {
         let (icon, text) = describe(event);
         FeedEntry {
@@ -46,7 +55,7 @@ pub(super) fn lines(view: &View<'_>, limit: usize) -> Vec<FeedEntry> {
 /// Returns the URL of an event's object; empty if it has no page.
 fn object_url(event: &Event) -> String {
     match (event.kind.as_str(), &event.agent_id, &event.framework_id) {
-        ("task-killed", _, Some(framework)) => links::task(framework, &event.subject),
+        ("task-killed" | "task-out-of-memory", _, Some(framework)) => links::task(framework, &event.subject),
         (_, Some(agent), _) => links::agent(agent),
         (_, _, Some(framework)) => links::framework(framework),
         (kind, ..) if kind.starts_with("master-") => "/ui/masters".to_owned(),
@@ -84,6 +93,7 @@ fn describe(event: &Event) -> (Option<Icon>, String) {
         "framework-back" => (None, "reconnected"),
         "framework-removed" => (Some(Icon::Away), "was removed"),
         "task-killed" => (None, "was killed"),
+        "task-out-of-memory" => (Some(Icon::Bad), "was killed at its memory limit"),
         "quota-set" => (None, "has a new quota"),
         "weight-set" => (None, "has a new weight"),
         // Events that frameworks report are shown by their kind.

@@ -2,7 +2,7 @@
 
 use proffer_proto::v1::FileInfo;
 
-use super::{PageContent, PageResult, View, forbidden, not_found, removable_filter, tasks};
+use super::{PageContent, PageResult, View, finished, forbidden, not_found, removable_filter, tasks};
 use crate::components::{Body, Cell, Choice, Filter, Heading, Link, Log, Section, Table};
 use crate::links;
 use crate::query::Query;
@@ -19,7 +19,11 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Pa
     let task = match tasks::find_task(view, framework, id) {
         Ok(task) if task.id == id && task.framework_id == framework => task,
         Ok(task) => return PageResult::Redirect(links::file(&task.framework_id, &task.id, path)),
-        Err(_) => return not_found(format!("There is no task {}", name(id))).into(),
+        Err(_) => {
+            let mut content = not_found(format!("There is no task {}", name(id)));
+            content.heading.line = finished::gaps(view).unwrap_or(content.heading.line);
+            return content.into();
+        }
     };
     if let Err(error) = view.viewer.may_read(view.model, task) {
         return forbidden(&error).into();

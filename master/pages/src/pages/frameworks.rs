@@ -2,7 +2,9 @@
 
 use proffer_proto::v1::master::response::Explain;
 
-use super::{PageContent, PageResult, View, find, not_found_among, offers, tasks, with_empty_text, workloads};
+use super::{
+    PageContent, PageResult, View, find, finished, not_found_among, offers, tasks, with_empty_text, workloads,
+};
 use crate::actions::Action;
 
 use crate::components::{self, Bar, Body, Cell, Heading, Link, Section, Table};
@@ -93,7 +95,9 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
                 return PageResult::Redirect(links::framework(&only.id));
             }
             let title = format!("There is no framework {}", name(id));
-            return not_found_among(title, "Frameworks", similar, |rows| table(view, rows, view.query)).into();
+            let mut content = not_found_among(title, "Frameworks", similar, |rows| table(view, rows, view.query));
+            content.sections.extend(finished::latest(view, &[("framework", id)]));
+            return content.into();
         }
     };
     let mut sections = Vec::new();
@@ -111,10 +115,7 @@ pub(super) fn detail(view: &View<'_>, id: &str) -> PageResult {
         section = section.more(format!("All {}", pluralize(task_count as u64, "task")), total);
     }
     sections.push(section);
-    if !completed.is_empty() {
-        let note = count(completed.len() as u64);
-        sections.push(Section::table("ended", "Recently completed", table(completed)).note(note));
-    }
+    sections.extend(finished::latest(view, &[("framework", id)]));
     let outstanding: Vec<_> = view
         .model
         .offers

@@ -7,7 +7,7 @@ use crate::findings::{Severity, headline};
 use crate::model::{AgentState, Amounts, RESOURCE_KINDS, Role};
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
-use crate::roles::{WaitReason, depth, display_name, subtree_wait_reason};
+use crate::roles::{WaitReason, depth, display_name, holders, subtree_wait_reason};
 use crate::state_labels::Icon;
 use crate::text::{count, percent, pluralize};
 
@@ -176,7 +176,10 @@ pub(super) fn wait_cell(view: &View<'_>, name: &str) -> Cell {
     match subtree_wait_reason(view.model, &view.free, name) {
         WaitReason::NotWaiting => Cell::Muted("no".to_owned()),
         WaitReason::Limit(resource) => Cell::State(Icon::Warn, format!("at its limit for {}", display_name(&resource))),
-        WaitReason::InUse(resource) => Cell::Text(format!("{resource}, which are in use or held")),
+        WaitReason::InUse(resource) => Cell::Text(match holders(view.model, resource) {
+            Some(held) => format!("{resource}: {held}"),
+            None => format!("{resource}, which are in use or offered"),
+        }),
         WaitReason::Other => Cell::Text("yes".to_owned()),
     }
 }

@@ -159,7 +159,10 @@ pub(super) fn detail(view: &View<'_>, role: &str) -> PageContent {
         ),
         WaitReason::InUse(resource) => (
             Icon::Busy,
-            format!("{title_name} waits for {resource}: all are in use or held"),
+            match roles::holders(view.model, resource) {
+                Some(held) => format!("{title_name} waits for {resource}: {held}"),
+                None => format!("{title_name} waits for {resource}: all are in use or offered"),
+            },
         ),
         WaitReason::Other => (Icon::Busy, format!("{title_name} is waiting for more resources")),
         WaitReason::NotWaiting => (Icon::Good, format!("{title_name} is not waiting for resources")),

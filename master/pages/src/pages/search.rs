@@ -1,10 +1,10 @@
 //! The search page, and the list of keyboard shortcuts.
 
-use super::{PageContent, PageResult, View};
+use super::{PageContent, PageResult, View, finished};
 use crate::components::{Body, Cell, Heading, Link, Section, Table};
-use crate::links;
 use crate::state_labels::{self, Icon};
 use crate::text::{count, name, plain};
+use crate::{history, links};
 
 /// The maximum number of results of each kind.
 const RESULTS_PER_KIND: usize = 8;
@@ -145,16 +145,16 @@ pub(super) fn show(view: &View<'_>) -> PageResult {
         |role| vec![role],
         |role| Link::new(name(role), links::role(role)).into(),
     );
+    let stored = view.extras.finished_tasks().iter();
+    let stored = stored.filter(|task| model.task(&task.framework_id, &task.id).is_none());
     search.add(
         ("tasks", "Tasks"),
-        model.tasks.iter(),
+        model.tasks.iter().chain(stored),
         |task| vec![&task.id, &task.name],
         |task| SearchResult {
             link: Link::new(name(&task.id), links::task(&task.framework_id, &task.id)),
             state: Some(state_labels::task(task.state)),
-            details: task
-                .framework
-                .map_or_else(String::new, |at| name(&model.frameworks[at].name)),
+            details: name(history::framework_name(model, task)),
         },
     );
     search.add(
@@ -163,14 +163,19 @@ pub(super) fn show(view: &View<'_>) -> PageResult {
         |(text, _)| vec![text],
         |(text, href)| Link::new(*text, *href).into(),
     );
-    let heading = match (search.match_count, search.best_url) {
+    let gaps = finished::gaps(view);
+    let mut heading = match (search.match_count, search.best_url) {
         (_, None) => Heading::new(
             format!("No results for {}", name(requested)),
-            "Tasks that completed long ago are no longer listed.",
+            "Earlier tasks are found by the start of their id.",
         ),
         (1, Some(url)) => return PageResult::Redirect(url),
         (total, _) => Heading::new(format!("{} results for {}", count(total as u64), name(requested)), ""),
     };
+    heading.line = gaps.unwrap_or(heading.line);
+    if !view.extras.finished_tasks().is_empty() {
+        heading.actions = vec![Link::new("All finished tasks", links::history(&[("q", requested)]))];
+    }
     PageContent::new(heading, search.sections).into()
 }
 

@@ -8,14 +8,15 @@ use std::collections::{HashMap, HashSet};
 use proffer_proto::v1::scheduler::subject::Condition;
 use serde_json::Value;
 
-use super::{PageContent, PageResult, View, service_versions, workloads};
+use super::{PageContent, PageResult, View, events, finished, service_versions, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::components::{Bar, Body, Cell, Link, Section, Stat, Table};
 use crate::links;
-use crate::model::{Instance, SERVICE, Task, Workload, is_failed};
+use crate::model::{Amounts, Instance, SERVICE, Task, Workload, is_failed};
 use crate::pagination::Key;
 use crate::state_labels;
-use crate::text::{amount, clock, count, name, plain, pluralize};
+use crate::text::{amount, clock, count, mebibytes, name, plain, pluralize};
+use crate::usage::{Usage, UsageSample};
 
 pub(super) fn list(view: &View<'_>) -> PageContent {
     let columns = vec![
@@ -62,11 +63,12 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         (false, 0) => String::new(),
         (false, _) => format!("{} outdated", pluralize(outdated, "instance")),
     };
-    let stats = vec![
+    let mut stats = vec![
         Stat::new("Ready", count(ready), format!("of {}", count(desired))),
         Stat::new("Version", count(service.number("version")), version),
         Stat::new("Replaced", count(service.number("restarts")), "instances so far"),
     ];
+    stats.extend(usage_stats(view, service));
     let mut sections = vec![Section::new("figures", "", Body::Stats(stats))];
     let listed = service.instances.len() as u64;
     let note = match listed < desired {
@@ -77,6 +79,8 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     let scaling = view.extras.service.as_ref().and_then(|status| scaling(view, status));
     let has_fixed_count = scaling.is_none();
     sections.extend(scaling);
+    sections.extend(finished::of_workload(view, service));
+    sections.extend(events::of_workload(view));
     sections.extend(service_versions::sections(view));
     sections.push(workloads::details(view, service));
     let action = |text: &str, action| Link::new(text, Action::on_workload(action, service).page());
@@ -91,6 +95,40 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     }
     let heading = workloads::heading(view, service, Link::new("Services", "/ui/services"), actions);
     PageContent::new(heading, sections).into()
+}
+
+/// Returns the latest sample of each measured task, by framework id and task id.
+fn usage<'a>(view: &View<'a>) -> HashMap<(&'a str, &'a str), UsageSample> {
+    let usage = view.extras.usage.as_ref().and_then(|usage| usage.as_ref().ok());
+    usage.map(Usage::by_task).unwrap_or_default()
+}
+
+/// Sums the usage of the service's measured tasks, with their sidecars, and compares it with their allocation.
+fn usage_stats(view: &View<'_>, service: &Workload) -> Vec<Stat> {
+    let (usage, tasks) = (usage(view), view.model.active_tasks_of(service));
+    let measured = tasks.iter();
+    let measured =
+        measured.filter_map(|task| Some((*task, usage.get(&(task.framework_id.as_str(), task.id.as_str()))?)));
+    let measured: Vec<(&Task, &UsageSample)> = measured.collect();
+    let scope = match (measured.len() as u64, tasks.len() as u64) {
+        (0, _) => return Vec::new(),
+        (some, all) if some < all => format!(", in {} of {}", count(some), pluralize(all, "task")),
+        _ => String::new(),
+    };
+    let allocated: Amounts = measured.iter().map(|(task, _)| task.resources).sum();
+    let used = |of: fn(&UsageSample) -> u64| measured.iter().map(|(_, sample)| of(sample)).sum();
+    vec![
+        Stat::new(
+            "CPUs in use",
+            amount(used(UsageSample::cpus)),
+            format!("of {}{scope}", amount(allocated.cpus)),
+        ),
+        Stat::new(
+            "Memory in use",
+            mebibytes(used(UsageSample::mem)),
+            format!("of {}{scope}", mebibytes(allocated.mem)),
+        ),
+    ]
 }
 
 /// Builds the section on how the number of instances is chosen, unless it is fixed.
@@ -132,6 +170,7 @@ fn scaling(view: &View<'_>, status: &Value) -> Option<Section> {
 
 fn instances(view: &View<'_>, service: &Workload) -> Table {
     let (tasks, terminated) = (instance_tasks(view, service), last_terminated(view, service));
+    let usage = usage(view);
     let status = view.extras.service.as_ref().unwrap_or(&Value::Null);
     let reported = status["instances"].as_array().into_iter().flatten();
     let reported: HashMap<String, &Value> = reported.map(|status| (status["index"].to_string(), status)).collect();
@@ -163,8 +202,13 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
         };
         let [index, state, task_link, agent] = instance_cells(view, service, instance, task);
         let since = Cell::time(task.and_then(|task| task.update_time()), view.now);
+        let sample = usage.get(&(service.framework_id.as_str(), instance.task.as_str()));
+        let cpus = sample.map_or_else(Cell::none, |sample| Cell::Text(amount(sample.cpus())));
+        let memory = sample.map_or_else(Cell::none, |sample| Cell::Text(mebibytes(sample.mem())));
         // The last exit is next to the state, where a narrow screen shows it.
-        let cells = [index, state, previous, task_link, agent, version, ports, since, message];
+        let cells = [
+            index, state, previous, task_link, agent, version, cpus, memory, ports, since, message,
+        ];
         (instance.name.clone(), cells)
     });
     let headers = [
@@ -174,6 +218,8 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
         ("Task", ""),
         ("Agent", ""),
         ("Version", ""),
+        ("cpus", "num"),
+        ("memory", "num"),
         ("Endpoints", ""),
         ("Since", "num"),
         ("Message", "message"),
@@ -183,7 +229,8 @@ fn instances(view: &View<'_>, service: &Workload) -> Table {
 
 /// Returns the most recently terminated task of each instance, such as `web.2`. Sidecars are left out.
 fn last_terminated<'a>(view: &View<'a>, service: &Workload) -> HashMap<&'a str, &'a Task> {
-    let tasks = view.model.tasks.iter().filter(|task| {
+    let tasks = view.model.tasks.iter().chain(view.extras.finished_tasks());
+    let tasks = tasks.filter(|task| {
         task.state.is_terminal()
             && task.framework_id == service.framework_id
             && task.workload() == Some((SERVICE, service.name.as_str()))

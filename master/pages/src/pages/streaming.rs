@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use super::services::{instance_cells, instance_tasks};
-use super::{PageContent, PageResult, View, items, workloads};
+use super::{PageContent, PageResult, View, events, finished, items, workloads};
 use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
 use crate::components::{Body, Cell, Link, Section, Stat, Table};
@@ -69,6 +69,8 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         let pairs = savepoints.iter().rev().map(pair).collect();
         sections.push(Section::new("savepoints", "Savepoints", Body::Pairs(pairs)));
     }
+    sections.extend(finished::of_workload(view, job));
+    sections.extend(events::of_workload(view));
     sections.extend(script(job));
     sections.push(workloads::details(view, job));
     let action = |text: &str, action| Link::new(text, Action::on_workload(action, job).page());

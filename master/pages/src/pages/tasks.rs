@@ -3,23 +3,24 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
+use proffer_proto::internal::tasks::record::Sandbox;
 use proffer_proto::v1::TaskState;
 
 use super::task_groups::{self, EarlierByTask, EarlierTasks};
 use super::{
-    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, frameworks, not_found_among,
+    PageContent, PageResult, View, contains_ignoring_case, filter_chips, find, finished, frameworks, not_found_among,
     removable_filter, with_empty_text, workloads,
 };
 use crate::actions::Action;
 use crate::components::{self, Body, Cell, FeedEntry, Filter, Heading, Link, Section, Stat, Table};
-use crate::links;
-use crate::model::{BATCH_JOB, Millis, SERVICE, STREAMING_JOB, Status, Task, is_failed};
+use crate::model::{BATCH_JOB, Millis, SERVICE, STREAMING_JOB, Status, StoredTask, Task, is_failed};
 use crate::output::Span;
 use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::state_labels::{self, Icon};
 use crate::text::{self, clock, count, duration, name, plain, pluralize, quoted, short_clock, timestamp};
 use crate::usage::{self, Usage, UsageSample};
+use crate::{history, links};
 
 /// A state filter: URL value, label and predicate.
 type StateFilter = (&'static str, &'static str, fn(TaskState) -> bool);
@@ -76,7 +77,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         choices: chips,
         ..table(view, rows, query, OmittedColumn::Nothing)
     };
-    let empty_text = "No task has run yet. Run one with `proffer run -- echo hello`.";
+    let empty_text = "No task has run since the last election. Run one with `proffer run -- echo hello`.";
     let table = with_empty_text(table, total, "tasks", empty_text, query);
     let title = match (model.running(), failed) {
         (0, 0) => "No tasks are running".to_owned(),
@@ -88,7 +89,20 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
             count(running)
         ),
     };
-    PageContent::table(Heading::new(title, ""), table)
+    let prefix = instance.map(|instance| format!("{instance}."));
+    let filters = [
+        ("framework", framework),
+        ("agent", agent),
+        ("role", role),
+        ("q", prefix.as_deref().or(search_text)),
+        ("state", state.map(|(key, ..)| *key).filter(|key| *key == "failed")),
+    ];
+    let filters = filters.map(|(parameter, value)| (parameter, value.unwrap_or_default()));
+    let heading = Heading {
+        actions: vec![Link::new("All finished tasks", links::history(&filters))],
+        ..Heading::new(title, "")
+    };
+    PageContent::table(heading, table)
 }
 
 /// The column that a task table omits, because its page is about that one agent or framework.
@@ -221,11 +235,15 @@ fn rank(task: &Task) -> i64 {
 /// Finds a task by its id or a prefix. Its framework may be given by id, id prefix or name.
 pub(super) fn find_task<'a>(view: &View<'a>, framework: &str, id: &str) -> Result<&'a Task, Vec<&'a Task>> {
     let model = view.model;
-    let is_named = |task: &Task| task.framework.is_some_and(|at| model.frameworks[at].name == framework);
-    let tasks = model.tasks.iter();
-    let candidates = tasks.filter(|task| task.framework_id.starts_with(framework) || is_named(task));
-    let exact = model.task(framework, id);
-    exact.map_or_else(|| find(candidates, id, |task| &task.id), Ok)
+    if let Some(exact) = view.extras.task(model, framework, id) {
+        return Ok(exact);
+    }
+    let stored = view.extras.finished_tasks().iter();
+    let stored = stored.filter(|task| model.task(&task.framework_id, &task.id).is_none());
+    let candidates = model.tasks.iter().chain(stored);
+    let is_of_framework =
+        |task: &&Task| task.framework_id.starts_with(framework) || history::framework_name(model, task) == framework;
+    find(candidates.filter(is_of_framework), id, |task| &task.id)
 }
 
 pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
@@ -238,13 +256,16 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             let mut content = not_found_among(format!("There is no task {}", name(id)), "Tasks", similar, table);
             if let Some(owner_info) = model.framework(framework) {
                 let owner = name(&owner_info.name);
-                content.heading.line = format!("It completed long ago, or {owner} has not launched it yet.");
+                content.heading.line = format!("Its record has expired, or {owner} has not launched it yet.");
                 content.heading.breadcrumbs = vec![
                     Link::new("Tasks", "/ui/tasks"),
                     Link::new(owner, links::framework(framework)),
                 ];
                 // The task may be waiting for an offer to its framework.
                 content.sections.extend(frameworks::explanation(view));
+            }
+            if let Some(gaps) = finished::gaps(view) {
+                content.heading.line = format!("{gaps} {}", content.heading.line);
             }
             return content.into();
         }
@@ -266,13 +287,15 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         Some(Err(error)) => sections.push(Section::new("output", "Output", Body::note(error))),
         None => {}
     }
-    let history = task.statuses.iter().map(|status| status_line(view, status)).collect();
-    sections.push(Section::new("life", "Status history", Body::Feed(history)).width("c5"));
+    // An agent's record has only the last status.
+    let statuses = model.task(framework, id).unwrap_or(task).statuses.iter();
+    let statuses = statuses.map(|status| status_line(view, status)).collect();
+    sections.push(Section::new("life", "Status history", Body::Feed(statuses)).width("c5"));
     sections.push(Section::new("about", "Details", Body::Pairs(details(view, task))).width("c7"));
     PageContent::new(heading(view, task), sections).into()
 }
 
-/// Builds the usage charts of a running task.
+/// Builds the usage charts of a task that runs or has just finished.
 fn history_charts(view: &View<'_>, task: &Task) -> Vec<Section> {
     let Some(Ok(usage)) = &view.extras.usage else {
         return Vec::new();
@@ -300,6 +323,7 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
         state if state.is_terminal() && !reason.is_empty() && is_failed(state) => {
             format!("{display_name} {label}{at}: {reason}")
         }
+        TaskState::TaskUnknown if task.has_finished() => format!("{display_name} ended{at}; its outcome is unknown"),
         _ => format!("{display_name} {label}{at}"),
     };
     let file = |path: &str| links::file(&task.framework_id, &task.id, path);
@@ -307,19 +331,16 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
     if view.viewer.may_read(view.model, task).is_ok() {
         actions.extend([Link::new("Output", file("stdout")), Link::new("Files", file(""))]);
     }
-    if !task.state.is_terminal() {
+    if !task.has_finished() {
         let action = Action::Kill {
             framework: task.framework_id.clone(),
             task: task.id.clone(),
         };
         actions.extend(view.button("Kill…", &action));
     }
-    let framework = task
-        .framework
-        .map_or(&task.framework_id, |at| &view.model.frameworks[at].name);
     let owner = match workloads::of_task(view, task) {
         Some(workload) => Link::new(name(&workload.name), links::workload(workload)),
-        None => Link::new(name(framework), links::framework(&task.framework_id)),
+        None => framework_link(view, task),
     };
     Heading {
         breadcrumbs: vec![Link::new("Tasks", "/ui/tasks"), owner],
@@ -330,9 +351,18 @@ fn heading(view: &View<'_>, task: &Task) -> Heading {
     }
 }
 
+/// Links to a task's framework, or to its finished tasks once it is gone.
+fn framework_link(view: &View<'_>, task: &Task) -> Link {
+    let href = match task.framework {
+        Some(_) => links::framework(&task.framework_id),
+        None => links::history(&[("framework", &task.framework_id)]),
+    };
+    Link::new(name(history::framework_name(view.model, task)), href)
+}
+
 fn stats(view: &View<'_>, task: &Task) -> Vec<Stat> {
     let usage = view.extras.usage.as_ref().and_then(|usage| usage.as_ref().ok());
-    let latest = usage.and_then(|usage| usage.of(task).last());
+    let latest = usage.and_then(|usage| usage.of(task).last().filter(|_| !task.has_finished()));
     let in_use = |amount: Option<String>| amount.map_or_else(String::new, |amount| format!("{amount} in use"));
     let mut stats = vec![
         Stat::new(
@@ -365,12 +395,21 @@ fn stats(view: &View<'_>, task: &Task) -> Vec<Stat> {
         .iter()
         .find(|status| status.state == TaskState::TaskRunning)
         .and_then(|status| status.at);
-    if let Some(started) = running_since {
-        let (label, end) = match task.state.is_terminal() {
+    let has_run = |stored: &&StoredTask| stored.sandbox != Sandbox::NeverCreated;
+    let stored_start = task.stored.as_deref().filter(has_run).and_then(|stored| stored.started);
+    if let Some(started) = running_since.or(stored_start) {
+        let (label, end) = match task.has_finished() {
             true => ("Ran for", task.update_time().unwrap_or(view.now)),
             false => ("Running for", view.now),
         };
         stats.push(Stat::new(label, duration(end - started), ""));
+    }
+    if let Some(last) = task.statuses.last() {
+        stats.extend(last.cpu_time.map(|time| Stat::new("CPU time", duration(time), "")));
+        stats.extend(
+            last.memory_peak
+                .map(|peak| Stat::new("Peak memory", text::bytes(peak), "")),
+        );
     }
     if let Some(healthy) = task.statuses.iter().rev().find_map(|status| status.healthy) {
         let result = if healthy { "succeeds" } else { "fails" };
@@ -416,26 +455,29 @@ fn details(view: &View<'_>, task: &Task) -> Vec<(String, Cell)> {
         pair(title, Cell::named(&workload.name, links::workload(workload)));
     }
     if let Some(instance) = task.instance() {
-        let href = links::instance_tasks(&task.framework_id, instance);
+        let href = match view.model.task(&task.framework_id, &task.id) {
+            Some(_) => links::instance_tasks(&task.framework_id, instance),
+            None => links::history(&[("framework", &task.framework_id), ("q", &format!("{instance}."))]),
+        };
         pair("Instance", Cell::named(&format!("all tasks of {instance}"), href));
     }
     if task.state == TaskState::TaskRunning && view.viewer.may_exec(view.model, task) {
         let command = format!("proffer exec -it {} -- sh", quoted(&task.id));
         pair("Shell", Cell::Mono(command));
     }
-    if let Some(at) = task.framework {
-        let framework = &view.model.frameworks[at].name;
-        pair(
-            "Framework",
-            Cell::named(framework, links::framework(&task.framework_id)),
-        );
-    }
-    match task.agent {
-        Some(at) => pair("Agent", Cell::agent(Some(&view.model.agents[at]))),
-        None => pair("Agent", Cell::Mono(plain(&task.agent_id))),
-    }
-    if !task.role.is_empty() {
+    pair("Framework", Cell::Link(framework_link(view, task)));
+    pair("Agent", finished::host(view, task));
+    if view.model.roles.contains_key(&task.role) {
         pair("Role", Cell::named(&task.role, links::role(&task.role)));
+    } else if !task.role.is_empty() {
+        pair("Role", Cell::Text(name(&task.role)));
+    }
+    pair("Started", Cell::time(task.start_time(), view.now));
+    if task.has_finished() {
+        pair("Ended", Cell::time(task.update_time(), view.now));
+        if let Err(problem) = history::sandbox_address(view.model, task) {
+            pair("Files", Cell::Text(problem));
+        }
     }
     pair("Resources", Cell::Text(components::format_amounts(&task.resources)));
     if !task.ports.is_empty() {

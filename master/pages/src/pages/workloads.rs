@@ -1,7 +1,7 @@
 //! Helpers shared by the pages of workloads. A workload is a service, a job or another object whose status a
 //! scheduler publishes to the master.
 
-use super::{PageContent, PageResult, View, not_found, with_empty_text};
+use super::{PageContent, PageResult, View, finished, not_found, with_empty_text};
 use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
 use crate::model::{FrameworkState, SERVICE, Task, Workload, WorkloadMetric};
@@ -133,7 +133,10 @@ pub(super) fn find<'a>(
         Some(workload) => Err(Box::new(PageResult::Redirect(links::workload(workload)))),
         None => {
             let noun = if kind == SERVICE { "service" } else { "job" };
-            Err(Box::new(not_found(format!("There is no {noun} {}", name(id))).into()))
+            let mut content = not_found(format!("There is no {noun} {}", name(id)));
+            let filters = [("kind", kind), ("workload", id)];
+            content.sections.extend(finished::latest(view, &filters));
+            Err(Box::new(content.into()))
         }
     }
 }

@@ -47,6 +47,7 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ("agent", links::agent(&model.agents[5].id)),
         ("tasks", "/ui/tasks".to_owned()),
         ("task", links::task(&failed.framework_id, &failed.id)),
+        ("history", "/ui/history".to_owned()),
         ("frameworks", "/ui/frameworks".to_owned()),
         ("framework", links::framework(&model.frameworks[0].id)),
         ("roles", "/ui/roles".to_owned()),
@@ -86,7 +87,7 @@ fn pages_without_tasks_read_none() {
         };
         let whole = pages(&model);
         model.tasks = TaskList::lazy(model.running(), || panic!("the tasks are read"));
-        assert_eq!((addresses.len(), pages(&model)), (11, whole));
+        assert_eq!((addresses.len(), pages(&model)), (12, whole));
     }
 }
 

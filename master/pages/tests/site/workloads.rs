@@ -18,7 +18,7 @@ fn section(model: &Model, address: &str, id: &str) -> String {
 }
 
 #[track_caller]
-fn assert_contains(html: &str, parts: &[&str]) {
+pub(crate) fn assert_contains(html: &str, parts: &[&str]) {
     for part in parts {
         assert!(html.contains(part), "no {part} in {html}");
     }

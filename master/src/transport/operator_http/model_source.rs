@@ -7,10 +7,11 @@ use proffer_http::HttpError;
 use proffer_master_core::Timestamp;
 use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
-use proffer_pages::model::{Millis, Stall, StallKind};
+use proffer_pages::model::{Amounts, Millis, Stall, StallKind};
 use proffer_pages::model_builder::Responses;
 use proffer_pages::task_source::{ActiveTaskCount, TaskSource};
 use proffer_proto::masters::MastersList;
+use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::{GetState, get_events};
 use proffer_proto::v1::{Metric, Task};
@@ -46,6 +47,7 @@ impl ModelSource {
     pub(in crate::transport) fn build(self, events: Vec<get_events::Event>) -> Model {
         let Self { view, metrics, masters } = self;
         let read = |kind| view.read(kind).unwrap_or_default();
+        let held = |(role, held): (Option<&str>, Resources)| (role.map(str::to_owned), Amounts::of(&held.to_wire()));
         let responses = Responses {
             masters,
             master: read(Type::GetMaster).get_master.unwrap_or_default(),
@@ -64,6 +66,7 @@ impl ModelSource {
             metrics,
             agent_problems: view.agent_problems(Timestamp::from_millis_i64(now())),
             stalls: view.stalls().iter().map(stall).collect(),
+            held: view.held_resources().into_iter().map(held).collect(),
             hides_roles: !view.visibility().lists_all(),
         };
         let state = GetState {

@@ -9,9 +9,9 @@ use futures_util::stream::unfold;
 use http::{HeaderValue, StatusCode, header};
 use proffer_http::client::{Request, Stream};
 use proffer_pages::components::Log;
-use proffer_pages::model::{AgentState, Task};
+use proffer_pages::model::Task;
 use proffer_pages::output::{self, Decoder, Span};
-use proffer_pages::{Extras, Model, links, text};
+use proffer_pages::{Extras, Model, history, links, text};
 use proffer_proto::access::{PassRequest, Right};
 use proffer_proto::v1::{FileInfo, TimeInfo};
 use serde::Deserialize;
@@ -65,27 +65,10 @@ struct Entry {
 }
 
 impl<'a> Sandbox<'a> {
-    fn of(site: &'a UiState, model: &'a Model, framework: &str, id: &str) -> Result<Self, String> {
-        let task = model.task(framework, id);
-        let task = task.ok_or_else(|| "The task is no longer known.".to_owned())?;
+    fn of(site: &'a UiState, model: &'a Model, task: &'a Task) -> Result<Self, String> {
         site.viewer().may_read(model, task)?;
-        let agent = task.agent.map(|index| &model.agents[index]);
-        let agent = agent.ok_or_else(|| "The task's agent was removed, so its files are gone.".to_owned())?;
-        if agent.state == AgentState::Unreachable || agent.address.is_empty() {
-            let since = agent
-                .since
-                .map(|since| format!(" since {}", text::short_clock(since, model.at)));
-            return Err(format!(
-                "{} has been unresponsive{}. Its files are available again when it reconnects.",
-                agent.host,
-                since.unwrap_or_default()
-            ));
-        }
-        Ok(Self {
-            site,
-            task,
-            address: &agent.address,
-        })
+        let address = history::sandbox_address(model, task)?;
+        Ok(Self { site, task, address })
     }
 
     async fn request(&self, operation: &str, path: &str, extra_query: &str) -> Request {
@@ -159,7 +142,7 @@ impl<'a> Sandbox<'a> {
             } else {
                 String::new()
             },
-            may_grow: !self.task.state.is_terminal(),
+            may_grow: !self.task.has_finished(),
             ..self.log_of(path)
         })
     }
@@ -230,21 +213,15 @@ impl<'a> Sandbox<'a> {
     }
 }
 
-/// Returns true if the task is visible and the caller may read its files.
-pub(super) fn is_readable(site: &UiState, model: &Model, framework: &str, id: &str) -> bool {
-    let task = model.task(framework, id);
-    task.is_some_and(|task| site.viewer().may_read(model, task).is_ok())
-}
-
 /// Returns a task's last lines of output: standard error if it has terminated and wrote any, or else standard output.
-pub(super) async fn last_lines(site: &UiState, model: &Model, framework: &str, id: &str) -> Result<Log, String> {
-    let sandbox = Sandbox::of(site, model, framework, id)?;
+pub(super) async fn last_lines(site: &UiState, model: &Model, task: &Task) -> Result<Log, String> {
+    let sandbox = Sandbox::of(site, model, task)?;
     let last_lines_of = |mut log: Log| {
         log.spans = output::last_lines(&log.spans, OUTPUT_LINES);
         (log.before, log.may_grow) = (String::new(), false);
         log
     };
-    if sandbox.task.state.is_terminal()
+    if task.has_finished()
         && let Ok(log) = sandbox.read_tail("stderr", OUTPUT_BYTES).await.map(last_lines_of)
         && !log.spans.is_empty()
     {
@@ -254,26 +231,19 @@ pub(super) async fn last_lines(site: &UiState, model: &Model, framework: &str, i
 }
 
 /// Returns a task's command line, if the caller may read it and its agent has recorded it.
-pub(super) async fn command(site: &UiState, model: &Model, framework: &str, id: &str) -> Option<String> {
-    let sandbox = Sandbox::of(site, model, framework, id).ok()?;
+pub(super) async fn command(site: &UiState, model: &Model, task: &Task) -> Option<String> {
+    let sandbox = Sandbox::of(site, model, task).ok()?;
     let response: serde_json::Value = sandbox.get_json("command", "", "").await.ok()?;
     response["command"].as_str().map(str::to_owned)
 }
 
 /// Loads a directory listing, the tail of a file, or the lines of a file that contain `needle`.
-pub(super) async fn load(
-    site: &UiState,
-    model: &Model,
-    framework: &str,
-    id: &str,
-    path: &str,
-    needle: Option<&str>,
-) -> Extras {
+pub(super) async fn load(site: &UiState, model: &Model, task: &Task, path: &str, needle: Option<&str>) -> Extras {
     let listing = |files| Extras {
         files: Some(files),
         ..Extras::default()
     };
-    let sandbox = match Sandbox::of(site, model, framework, id) {
+    let sandbox = match Sandbox::of(site, model, task) {
         Ok(sandbox) => sandbox,
         Err(problem) => return listing(Err(problem)),
     };
@@ -296,8 +266,8 @@ pub(super) async fn load(
 }
 
 /// Streams a whole file as an attachment, so that browsers never render it.
-pub(super) async fn download(site: &UiState, model: &Model, framework: &str, id: &str, path: &str) -> Response {
-    let sandbox = match Sandbox::of(site, model, framework, id) {
+pub(super) async fn download(site: &UiState, model: &Model, task: &Task, path: &str) -> Response {
+    let sandbox = match Sandbox::of(site, model, task) {
         Ok(sandbox) => sandbox,
         Err(problem) => return (StatusCode::NOT_FOUND, problem).into_response(),
     };
@@ -349,15 +319,14 @@ pub(super) struct FileFollower {
 pub(super) async fn follow(
     site: &UiState,
     model: &Model,
-    framework: &str,
-    id: &str,
+    task: &Task,
     path: &str,
     from: u64,
 ) -> Result<FileFollower, StatusCode> {
-    if model.task(framework, id).is_some() && !is_readable(site, model, framework, id) {
+    if site.viewer().may_read(model, task).is_err() {
         return Err(StatusCode::FORBIDDEN);
     }
-    let sandbox = Sandbox::of(site, model, framework, id).map_err(|_| StatusCode::NOT_FOUND)?;
+    let sandbox = Sandbox::of(site, model, task).map_err(|_| StatusCode::NOT_FOUND)?;
     let permit = STREAMS.clone().try_acquire_owned();
     let permit = permit.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     let request = sandbox.request("follow", path, &format!("&offset={from}")).await;

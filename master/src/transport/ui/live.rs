@@ -19,18 +19,18 @@ use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt as _};
 use http::{Extensions, HeaderName, HeaderValue, StatusCode, header};
 use proffer_http::HttpError;
-use proffer_pages::assets;
 use proffer_pages::live::{Fragment, SentFragments, event, parts};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
 use proffer_pages::site::Reply;
 use proffer_pages::text::clock;
 use proffer_pages::viewer::Viewer;
+use proffer_pages::{Extras, assets};
 use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::page::{PageRequest, extras};
 use super::tick::Tick;
-use super::{UiState, files, model};
+use super::{UiState, files, history, model};
 use crate::transport::authentication;
 use crate::view;
 
@@ -70,12 +70,20 @@ pub(super) async fn stream(site: UiState, request: Request) -> Response {
     let (path, page_query) = page.split_once('?').unwrap_or((page, ""));
     let page_request = PageRequest::at(path, page_query, request.headers());
     let authorization = StreamAuthorization::of(&site, request.extensions());
-    if let PageRoute::File { framework, id, path } = PageRoute::of(&page_request.path) {
+    let route = PageRoute::of(&page_request.path);
+    if let PageRoute::File { framework, id, path } = &route {
         let from = query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
         let Ok(model) = site.model().await else {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         };
-        return match files::follow(&site, &model, &framework, &id, &path, from).await {
+        let found = Extras {
+            finished: history::finished_tasks(&site, &model, &route, "").await,
+            ..Extras::default()
+        };
+        let Some(task) = found.task(&model, framework, id) else {
+            return StatusCode::NOT_FOUND.into_response();
+        };
+        return match files::follow(&site, &model, task, path, from).await {
             Ok(events) => authorization.stream(unfold((events, permit), |(mut events, permit)| async {
                 let event = events.next().await?;
                 Some((event, (events, permit)))

@@ -5,8 +5,10 @@
 //! permissions.
 
 mod actions;
+mod cache;
 mod files;
 mod headers;
+mod history;
 mod live;
 pub(super) mod login;
 mod model;
@@ -42,6 +44,8 @@ pub(super) struct UiState {
     agents: AgentTokens,
     cache: Arc<model::ModelCache>,
     live: Arc<live::Streams>,
+    history: Arc<history::Caches>,
+    usage: Arc<usage::UsageCache>,
 }
 
 /// Gives a handler a copy of the shared state that acts with the permissions of the request's caller.
@@ -64,6 +68,8 @@ pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentToke
         agents,
         cache: Arc::default(),
         live: Arc::default(),
+        history: Arc::default(),
+        usage: Arc::default(),
     };
     let forwarded = Router::new()
         .route("/ui/", get(page::page))

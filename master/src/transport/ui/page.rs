@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
 use proffer_http::HttpError;
 use proffer_pages::actions::Action;
-use proffer_pages::model::{BATCH_JOB, SERVICE, Workload};
+use proffer_pages::model::{BATCH_JOB, SERVICE, Task, Workload};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
 use proffer_pages::site::{self, RenderRequest, Reply, Theme};
@@ -15,7 +15,7 @@ use proffer_pages::usage::Usage;
 use proffer_pages::{Extras, Model};
 use serde_json::Value;
 
-use super::{UiState, files, headers, model, usage};
+use super::{UiState, files, headers, history, model, usage};
 use crate::transport::operator_http::forward::FORWARDED_BY;
 use crate::view;
 
@@ -100,10 +100,16 @@ pub(super) async fn page(site: UiState, request: Request) -> Response {
     };
     if let PageRoute::File { framework, id, path } = &route
         && page_request.query.split('&').any(|parameter| parameter == "download")
-        // If the file is not readable, the normal page is shown, which reports the missing task or permission.
-        && files::is_readable(&site, &model, framework, id)
     {
-        return files::download(&site, &model, framework, id, path).await;
+        let found = Extras {
+            finished: history::finished_tasks(&site, &model, &route, "").await,
+            ..Extras::default()
+        };
+        // If the file is not readable, the normal page is shown, which reports the missing task or permission.
+        let task = found.task(&model, framework, id);
+        if let Some(task) = task.filter(|task| site.viewer().may_read(&model, task).is_ok()) {
+            return files::download(&site, &model, task, path).await;
+        }
     }
     let extras = extras(&site, &model, &route, &page_request.query).await;
     render(&site, page_request, model, extras).await
@@ -127,7 +133,15 @@ pub(super) async fn render(
 
 /// Fetches the data that a page needs besides the model.
 pub(super) async fn extras(site: &UiState, model: &Model, route: &PageRoute, query: &str) -> Extras {
-    let mut extras = Extras::default();
+    let (finished, events) = tokio::join!(
+        history::finished_tasks(site, model, route, query),
+        history::events(site, route)
+    );
+    let mut extras = Extras {
+        finished,
+        events,
+        ..Extras::default()
+    };
     match route {
         PageRoute::Framework(id) if model.framework(id).is_some() => {
             extras.explanation = Some(site.explain(Some(id), None).await)
@@ -136,10 +150,11 @@ pub(super) async fn extras(site: &UiState, model: &Model, route: &PageRoute, que
             extras.explanation = Some(site.explain(None, Some(name)).await);
         }
         PageRoute::Service { framework, name } => {
-            if let Some(service) = model
-                .workload(SERVICE, framework, name)
-                .filter(|service| !service.path.is_empty())
-            {
+            let service = model.workload(SERVICE, framework, name);
+            if let Some(service) = service {
+                extras.usage = Some(Ok(usage::of_workload(site, model, service).await));
+            }
+            if let Some(service) = service.filter(|service| !service.path.is_empty()) {
                 let version = Query::read("", query)
                     .get("version")
                     .and_then(|version| version.parse().ok());
@@ -168,18 +183,18 @@ pub(super) async fn extras(site: &UiState, model: &Model, route: &PageRoute, que
                 extras.usage = usage::fetch(&site.agents, agent, None).await;
             }
         }
-        // An unknown task may be waiting for an offer.
-        PageRoute::Task { framework, id }
-            if model.framework(framework).is_some() && model.task(framework, id).is_none() =>
-        {
-            extras.explanation = Some(site.explain(Some(framework), None).await);
-        }
-        PageRoute::Task { framework, id } => {
-            let lines = files::last_lines(site, model, framework, id);
-            let command = files::command(site, model, framework, id);
-            let (lines, command, usage) = tokio::join!(lines, command, usage_of(site, model, framework, id));
-            (extras.log, extras.command, extras.usage) = (Some(lines), command, usage);
-        }
+        PageRoute::Task { framework, id } => match extras.task(model, framework, id) {
+            Some(task) => {
+                let (lines, command) = (files::last_lines(site, model, task), files::command(site, model, task));
+                let (lines, command, usage) = tokio::join!(lines, command, usage_of(site, model, task));
+                (extras.log, extras.command, extras.usage) = (Some(lines), command, usage);
+            }
+            // An unknown task may be waiting for an offer.
+            None if model.framework(framework).is_some() => {
+                extras.explanation = Some(site.explain(Some(framework), None).await);
+            }
+            None => {}
+        },
         PageRoute::Confirm(verb) => {
             let query = Query::read("", query);
             if let Some(action) = Action::read(verb, &query)
@@ -189,7 +204,10 @@ pub(super) async fn extras(site: &UiState, model: &Model, route: &PageRoute, que
             }
         }
         PageRoute::File { framework, id, path } => {
-            extras = files::load(site, model, framework, id, path, Query::read("", query).get("q")).await;
+            if let Some(task) = extras.task(model, framework, id) {
+                let loaded = files::load(site, model, task, path, Query::read("", query).get("q")).await;
+                (extras.files, extras.log) = (loaded.files, loaded.log);
+            }
         }
         _ => {}
     }
@@ -204,11 +222,9 @@ async fn status_of(site: &UiState, service: &Workload) -> Option<Value> {
     site.get_from_scheduler(service, "").await.ok()
 }
 
-/// Fetches the resource usage of a running task.
-async fn usage_of(site: &UiState, model: &Model, framework: &str, id: &str) -> Option<Result<Usage, String>> {
-    let task = model.task(framework, id)?;
-    let agent = task.agent.filter(|_| !task.state.is_terminal())?;
-    usage::fetch(&site.agents, &model.agents[agent], Some(task)).await
+/// Fetches the usage history of a task. Its agent keeps that for a while after the task has finished.
+async fn usage_of(site: &UiState, model: &Model, task: &Task) -> Option<Result<Usage, String>> {
+    usage::fetch(&site.agents, &model.agents[task.agent?], Some(task)).await
 }
 
 /// Renders the page for a cluster without a leader, which shows only the masters.

@@ -3,16 +3,53 @@
 //! The request to the agent carries a scoped token: a short-lived token for that one agent, which the protocol calls a
 //! pass.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use http::StatusCode;
 use proffer_http::client::Request;
 use proffer_master_core::Caller;
-use proffer_pages::model::{Agent, AgentState, Task};
+use proffer_pages::Model;
+use proffer_pages::model::{Agent, AgentState, Task, Workload};
 use proffer_pages::text::encoded;
 use proffer_pages::usage::Usage;
 use proffer_proto::access::{PassRequest, Right};
 
+use super::UiState;
+use super::cache::Cache;
 use super::files::AGENT_TIMEOUT;
 use crate::transport::agent_tokens::AgentTokens;
+
+/// The number of agents that are asked for the usage of a workload.
+const AGENTS_MAX: usize = 50;
+/// A slower agent is left out of the usage of a workload.
+const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The usage of each agent's containers, by agent id.
+pub(super) type UsageCache = Cache<Option<Usage>>;
+
+/// Fetches the latest usage of the containers on the agents of a workload's tasks.
+pub(super) async fn of_workload(site: &UiState, model: &Model, workload: &Workload) -> Usage {
+    let agents: BTreeSet<usize> = model
+        .active_tasks_of(workload)
+        .iter()
+        .filter_map(|task| task.agent)
+        .collect();
+    let requests = agents.into_iter().take(AGENTS_MAX).map(|index| {
+        let (tokens, agent) = (site.agents.clone(), model.agents[index].clone());
+        site.usage.get(agent.id.clone(), async move {
+            let usage = tokio::time::timeout(WORKLOAD_TIMEOUT, fetch(&tokens, &agent, None));
+            usage.await.ok()??.ok()
+        })
+    });
+    let requests: Vec<_> = requests.collect();
+    let answers = join_all(requests).await.into_iter().flatten().flatten();
+    Usage {
+        containers: answers.flat_map(|usage| usage.containers).collect(),
+        ..Usage::default()
+    }
+}
 
 /// Fetches the usage of an agent's containers, or the full history of one task. Returns `None` if the agent is
 /// unreachable or too old to report it.
@@ -33,7 +70,7 @@ pub(super) async fn fetch(agents: &AgentTokens, agent: &Agent, task: Option<&Tas
         ..PassRequest::default()
     };
     // The request is made as the administrator. That leaks nothing to the viewer: pages show only the agent's totals,
-    // and the container of a task that the viewer may see.
+    // and the containers of tasks that the viewer may see.
     let response = match agents
         .authorize(&Caller::Administrator, request, pass_request)
         .await

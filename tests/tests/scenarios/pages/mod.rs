@@ -6,6 +6,7 @@ mod accessibility;
 mod axe;
 mod batch;
 mod confirmations;
+mod finished;
 mod injection;
 mod jobs;
 mod lists;
