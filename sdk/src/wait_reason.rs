@@ -95,14 +95,18 @@ pub struct WaitReason {
 }
 
 impl WaitReason {
-    /// Returns the reason as a line for a log, which begins with "waiting for".
-    pub fn to_message(&self) -> String {
-        match self.cause {
-            WaitCause::Agents if self.exceeds_every_agent => {
-                format!("waiting for resources: {self}; no agent is that large")
-            }
-            _ => format!("waiting for resources: {self}"),
+    /// Returns the reason, and adds whether no agent is large enough. Unlike the plain reason, this describes the whole
+    /// cluster, so it does not suit a snapshot with only some of the agents.
+    pub fn describe(&self) -> String {
+        match self.exceeds_every_agent {
+            true => format!("{self}; no agent is that large"),
+            false => self.to_string(),
         }
+    }
+
+    /// Returns the [description](Self::describe) as a line for a log, which begins with "waiting for".
+    pub fn to_message(&self) -> String {
+        format!("waiting for resources: {}", self.describe())
     }
 }
 

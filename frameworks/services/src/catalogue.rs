@@ -12,7 +12,8 @@ use crate::plan::agent_outage::Outage;
 use crate::plan::min_ready::MinReady;
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{
-    InstanceId, Launch, Millis, ObservedState, Phase, Plan, PortAssignment, RolloutState, Service, Slot, StopCause,
+    Failure, InstanceId, Launch, Millis, ObservedState, Phase, Plan, PortAssignment, RolloutState, Service, Slot,
+    StopCause,
 };
 use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
@@ -82,6 +83,9 @@ pub struct ServiceStatus {
     pub ready: u32,
     /// The number of instances replaced since creation because they terminated, were lost or became unreachable.
     pub restarts: u64,
+    /// The latest exits that the scheduler did not request, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recent_failures: Vec<Failure>,
     /// The instances by index.
     pub instances: Vec<Instance>,
     /// The current outage, if it affects instances of this service.
@@ -358,6 +362,7 @@ impl Catalogue {
                 removed: service.removed,
                 running: u32::try_from(running).unwrap_or(u32::MAX),
                 restarts: service.restarts,
+                recent_failures: service.recent_failures.iter().cloned().collect(),
                 instances,
                 retained_volumes: unused_sets.map(volume_location).collect(),
                 pending: Vec::new(),

@@ -36,6 +36,7 @@ pub mod rollout;
 mod service;
 mod slot;
 mod stop_request;
+mod suspect_agent;
 mod task_group;
 pub mod volume_sets;
 
@@ -43,7 +44,7 @@ pub use blue_green::SECOND_SIDE_START;
 pub use generation::Generation;
 pub use instance::{CheckResults, InstanceId, Launch, LaunchedSidecar, Millis, ReadinessGates};
 pub use rollout::{Rollout, RolloutState};
-pub use service::{Gate, READINESS_TIMEOUT, Service, StartHold, StopBlocker, StopCause, Voters};
+pub use service::{Failure, Gate, READINESS_TIMEOUT, Service, StartHold, StopBlocker, StopCause, Voters};
 pub use slot::{Phase, Slot};
 pub use stop_request::{InstanceAction, StopRequest};
 pub use task_group::TaskGroup;

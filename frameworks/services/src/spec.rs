@@ -280,7 +280,6 @@ impl ServiceSpec {
         let mut fields = FieldReader::new(value)?;
         let instead = "`command` with `sidecars`; Marathon pods are not supported";
         let has_unsupported = fields.reject_unsupported("containers", instead);
-        let texts = "a map of strings; quote numbers";
         let image = fields.optional("image", "the name of an image");
         let autoscale = fields.nested("autoscale", Autoscale::read);
         let initial = autoscale.as_ref().map_or(1, |bounds| bounds.min);
@@ -312,9 +311,9 @@ impl ServiceSpec {
             ports: fields.list("ports", PortSpec::read),
             network: fields.optional("network", "the name of a network"),
             port_mappings: fields.list("port_mappings", PortMapping::read),
-            env: fields.optional("env", texts).unwrap_or_default(),
-            labels: fields.optional("labels", texts).unwrap_or_default(),
-            annotations: fields.optional("annotations", texts).unwrap_or_default(),
+            env: fields.string_map("env"),
+            labels: fields.string_map("labels"),
+            annotations: fields.string_map("annotations"),
             artifacts: fields.list("artifacts", Artifact::read),
             files: fields.list("files", FileSpec::read),
             generated: fields.optional("generated", generated::ACCEPTED).unwrap_or_default(),

@@ -26,6 +26,7 @@ use crate::spec::ServiceSpec;
 
 use super::Millis;
 use super::min_ready::MinReady;
+use super::suspect_agent::SuspectAgent;
 
 /// The progress of an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +40,7 @@ pub struct Rollout {
     pub min_ready: Option<MinReady>,
     /// The reason why the version failed its observation period. [`Rollout::evaluate`] takes it and fails the update.
     failure: Option<String>,
+    suspect: SuspectAgent,
 }
 
 /// The canary instances of a new version.
@@ -173,6 +175,7 @@ impl Rollout {
             canary: None,
             min_ready: None,
             failure: None,
+            suspect: SuspectAgent::None,
         }
     }
 
@@ -199,10 +202,24 @@ impl Rollout {
         self.min_ready.as_ref().is_some_and(MinReady::is_pending)
     }
 
-    /// Records that an instance of the new version ended by itself. During the observation the update fails if the instance had been
-    /// ready or is in a crash loop, unless a canary decides that.
-    pub(super) fn record_crash(&mut self, has_been_ready: bool, is_crash_looping: bool) {
-        let is_decisive = self.is_observing() && self.is_rolling() && self.pending_canary().is_none();
+    /// Records that an instance of the new version ended by itself. During the observation the update fails if the
+    /// instance had been ready or is in a crash loop, unless a canary decides that. `suspect` is the agent, if that
+    /// [may be at fault](super::suspect_agent).
+    pub(super) fn record_crash(
+        &mut self,
+        index: u32,
+        suspect: Option<&str>,
+        has_been_ready: bool,
+        is_crash_looping: bool,
+    ) {
+        let failures = self.suspect.record_exit(index, suspect);
+        match &mut self.canary {
+            // The watch period starts again with the retry.
+            Some(canary) if failures == 0 && !canary.passed => canary.since = None,
+            Some(canary) => canary.failures = canary.failures.saturating_add(failures),
+            None => {}
+        }
+        let is_decisive = failures > 0 && self.is_observing() && self.is_rolling() && self.pending_canary().is_none();
         let Some(min_ready) = &mut self.min_ready else { return };
         if has_been_ready {
             min_ready.record_crash();
@@ -235,7 +252,7 @@ impl Rollout {
         self.canary.as_ref().filter(|canary| !canary.passed)
     }
 
-    /// Records an exit or readiness loss of a new instance.
+    /// Records a readiness loss of a new instance.
     pub fn record_failure(&mut self) {
         if let Some(canary) = &mut self.canary {
             canary.failures = canary.failures.saturating_add(1);

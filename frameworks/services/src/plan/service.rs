@@ -12,10 +12,11 @@ mod rolling_update;
 mod serial_start;
 mod start_holds;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use proffer_sdk::restart_backoff::Jitter;
+use serde::Serialize;
 
 use crate::agent_metadata::AgentsById;
 use crate::spec::{Partition, ServiceSpec, Strategy};
@@ -26,11 +27,25 @@ use super::counters::{SlotCounters, SlotSummary};
 use super::min_ready::MinReady;
 use super::rollout::{Canary, Rollout, RolloutState, UpdateBounds};
 use super::slot::AbandonedTask;
+use super::suspect_agent::EARLY_EXIT;
 use super::{CheckResults, DesiredService, Effect, Launch, Millis, ObservedState, Phase, Slot, TaskUpdate, millis};
 
 pub use ordered_stops::{Gate, READINESS_TIMEOUT, StopBlocker, StopCause};
 pub use quorum::Voters;
 pub use start_holds::StartHold;
+
+const RECENT_FAILURES_MAX: usize = 5;
+
+/// An exit that the scheduler did not request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Failure {
+    pub index: u32,
+    pub task_id: String,
+    pub host: String,
+    /// The Unix time in milliseconds at which the scheduler learned of it.
+    pub at_ms: Millis,
+    pub message: String,
+}
 
 /// The desired and actual state of one service.
 #[derive(Clone, Debug)]
@@ -46,6 +61,8 @@ pub struct Service {
     pub slots: BTreeMap<u32, Slot>,
     /// The number of instances that were replaced after an unrequested termination. Persists across schedulers.
     pub restarts: u64,
+    /// The latest failures, newest first. They outlast their slots, which a drain or an update may remove.
+    pub recent_failures: VecDeque<Failure>,
     /// The progress of the update to this version.
     pub rollout: Rollout,
     /// The agents that are being drained. Their instances are replaced like those of an old version.
@@ -90,6 +107,7 @@ impl Service {
             removed: false,
             slots: BTreeMap::new(),
             restarts: 0,
+            recent_failures: VecDeque::new(),
             rollout,
             draining: BTreeSet::new(),
             unresponsive: Arc::default(),
@@ -433,17 +451,31 @@ impl Service {
             // An unreachable agent does not count against the version.
             let is_unreachable = update.state == ObservedState::Unreachable;
             let (is_terminating, version) = (slot.is_terminating(), slot.version());
+            if let Some(task) = slot.task.as_ref().filter(|_| ended) {
+                self.recent_failures.truncate(RECENT_FAILURES_MAX - 1);
+                self.recent_failures.push_front(Failure {
+                    index,
+                    task_id: task.task_id.clone(),
+                    host: task.agent.hostname.clone(),
+                    at_ms: now,
+                    message: update.message.clone(),
+                });
+            }
+            let may_blame_agent = ended && self.spec.is_movable() && slot.is_younger_than(now, EARLY_EXIT);
+            let suspect = slot.agent_id().filter(|_| may_blame_agent).map(str::to_owned);
             slot.apply_update(now, update, &self.spec.backoff, jitter);
             outcome.has_failed_early = ended && slot.failures > 0;
             let unready =
                 was_ready && !outcome.has_terminated && !is_unreachable && !is_terminating && !slot.is_ready();
             match version == Some(self.instance_version) {
                 _ if !ended && !unready => {}
+                true if ended => {
+                    let (was_ready, is_looping) = (slot.has_been_ready, slot.is_crash_looping());
+                    self.rollout
+                        .record_crash(index, suspect.as_deref(), was_ready, is_looping);
+                }
                 true => self.rollout.record_failure(),
                 false => self.rollout.record_old_failure(),
-            }
-            if ended && version == Some(self.instance_version) {
-                self.rollout.record_crash(slot.has_been_ready, slot.is_crash_looping());
             }
             self.update_counters(index);
         }

@@ -163,6 +163,12 @@ impl Slot {
         self.task.as_ref().and_then(Launch::agent_id)
     }
 
+    /// Returns true if its task has been running for less than `period`, or has not started.
+    pub(super) fn is_younger_than(&self, now: Millis, period: Millis) -> bool {
+        let since = self.phase.running_since();
+        since.is_none_or(|since| now.saturating_sub(since) < period)
+    }
+
     /// Returns true after [`CRASH_LOOP_FAILURES`] consecutive failures, unless its task is the first to become ready.
     pub fn is_crash_looping(&self) -> bool {
         self.failures >= CRASH_LOOP_FAILURES && (self.fails_after_ready || !self.is_ready())

@@ -251,7 +251,11 @@ pub(super) fn explain_placement<'a>(
             };
             format!("{obstacle}; add the port to `ports` in an agent's `--resources`, or choose another")
         }
-        _ => reason.to_string(),
+        // The snapshot has only the agent to which the instance is bound.
+        _ if reason.exceeds_every_agent && (has_volumes || spec.per_agent) => {
+            format!("{reason}; that agent is too small for the instance")
+        }
+        _ => reason.describe(),
     }
 }
 
@@ -422,7 +426,7 @@ mod tests {
             ),
             (
                 ServiceSpec { mem: 2048.0, ..spec() },
-                "5 agents: 4 have less than 2048 MiB of memory free (largest 1024), 1 is disconnected",
+                "5 agents: 4 have less than 2048 MiB of memory free (largest 1024), 1 is disconnected; no agent is that large",
             ),
             (
                 spec(),

@@ -140,7 +140,7 @@ mod tests {
         let starts: Vec<_> = plan.starts.iter().map(|start| (start.index, &*start.host)).collect();
         assert_eq!((starts, plan.removed_indices), (vec![(3, "a3")], vec![0]));
         assert_eq!((plan.replaced, plan.unplaceable), (1, 1));
-        let reason = "its agent a2 has less than 1 cpus free (largest 0.5)";
+        let reason = "its agent a2 has less than 1 cpus free (largest 0.5); that agent is too small for the instance";
         assert_eq!(plan.unplaceable_reason.as_deref(), Some(reason));
 
         let spec = ServiceSpec::from_yaml(&text.replace("a0]", "'a.*']")).unwrap();

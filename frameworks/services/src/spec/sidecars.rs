@@ -70,9 +70,7 @@ impl Sidecar {
             cpus: fields.optional("cpus", "a number").unwrap_or(DEFAULT_CPUS),
             mem: fields.nested("mem", read_size).unwrap_or(DEFAULT_MEM_MIB),
             disk: fields.nested("disk", read_size),
-            env: fields
-                .optional("env", "a map of strings; quote numbers")
-                .unwrap_or_default(),
+            env: fields.string_map("env"),
             artifacts: fields.list("artifacts", Artifact::read),
             health: fields.nested("health", HealthCheck::read),
             optional: fields.optional("optional", "true or false").unwrap_or_default(),

@@ -113,7 +113,7 @@ fn every_rejection_names_its_field() {
             "ports[0].host",
             "name, port",
         ),
-        ("{id: a, command: x, env: {A: 1}}", "env", "quote numbers"),
+        ("{id: a, command: x, env: {A: 1}}", "env.A", "quote numbers"),
         ("{id: a, command: x, env: {PORT0: '1'}}", "env.PORT0", "other than"),
         (
             "{id: a, command: x, env: {PORT_HTTP: '1'}}",

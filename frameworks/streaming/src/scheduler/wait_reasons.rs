@@ -76,7 +76,7 @@ fn explain(cluster: &ClusterSnapshot, request: &WorkerRequest, search: Option<&S
         .rule(rule)
         // A caller who may list the job may not see the quota of its role's ancestors.
         .hide_quota(|role| role != request.role);
-    cluster.explain(&workers).to_string()
+    cluster.explain(&workers).describe()
 }
 
 async fn poll(masters: Masters, framework_id: Option<FrameworkId>, sender: Sender<Message>) {

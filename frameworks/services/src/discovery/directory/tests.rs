@@ -66,6 +66,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         running: 0,
         ready: 0,
         restarts: 0,
+        recent_failures: Vec::new(),
         instances,
         outage: None,
         retained_volumes: Vec::new(),

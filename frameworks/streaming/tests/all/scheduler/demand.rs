@@ -212,4 +212,20 @@ async fn a_waiting_job_reports_its_obstacles_without_any_offer() {
     ] {
         assert!(reason.contains(part), "{reason}");
     }
+    assert!(!reason.contains("that large"), "{reason}");
+
+    let answer = master::Response {
+        get_agents: Some(GetAgents {
+            agents: vec![agent("a", small, false)],
+            ..GetAgents::default()
+        }),
+        ..master::Response::default()
+    };
+    cluster.master.answer_operator(master::call::Type::GetAgents, answer);
+    let is_too_large = |reason: &str| reason.ends_with("; no agent is that large");
+    cluster
+        .wait("the remark on its size", |job| {
+            job.shortfall.as_deref().is_some_and(is_too_large)
+        })
+        .await;
 }

@@ -35,10 +35,28 @@ impl World {
 
     /// Crashes the last ready instance of a version.
     fn crash(&mut self, version: u64) {
-        let task = self.tasks.iter().rfind(|(_, task)| **task == (version, Life::Ready));
-        let task_id = task.unwrap().0.clone();
+        let task_id = self.last_ready(version);
         self.tasks.remove(&task_id);
         self.tell(&task_id, ObservedState::Ended, None);
+    }
+
+    fn last_ready(&self, version: u64) -> String {
+        let task = self.tasks.iter().rfind(|(_, task)| **task == (version, Life::Ready));
+        task.unwrap().0.clone()
+    }
+
+    /// Like [`Self::crash`], for an instance that turns out to be on this agent.
+    fn crash_on(&mut self, version: u64, agent: &str) {
+        self.step(Input::Task(TaskUpdate {
+            task_id: self.last_ready(version),
+            agent_id: Some(agent.to_owned()),
+            state: ObservedState::Running,
+            checks: CheckResults::default(),
+            message: String::new(),
+            image: None,
+            addresses: Vec::new(),
+        }));
+        self.crash(version);
     }
 
     fn web(&self) -> &Service {
@@ -79,6 +97,59 @@ fn a_crash_during_the_observation_reverts_at_once() {
         world.go_on();
         assert_eq!((world.versions(), world.stable), (vec![1; 3], Some(1)));
     }
+}
+
+#[test]
+fn early_exits_on_one_agent_do_not_pause_a_new_service() {
+    let mut world = World::new(spec(3, observed(policy(None, None))));
+    world.go_on();
+    world.crash_on(1, "faulty");
+    world.crash_on(1, "faulty");
+    world.go_on();
+    assert!(world.web().rollout.is_rolling());
+    world.pass(10_000);
+    assert_eq!(world.stable, Some(1));
+}
+
+#[test]
+fn an_update_survives_an_early_exit_but_not_a_second_or_a_late_one() {
+    for policy in [policy(None, None), canary(1, 20.0, 0)] {
+        for (delay, agents, is_reverted) in [
+            (0, &["faulty"][..], false),
+            (0, &["faulty", "faulty"], true),
+            (0, &["faulty", "other"], true),
+            (6_000, &["faulty"], true),
+        ] {
+            let mut world = World::deployed(policy);
+            let new = world.change(Kind::Good);
+            world.pass(delay);
+            for agent in agents {
+                world.crash_on(new, agent);
+                world.go_on();
+            }
+            (0..8).for_each(|_| world.pass(10_000));
+            let expected = if is_reverted { 1 } else { new };
+            assert_eq!(world.versions(), [expected; 3], "{policy:?} {delay} {agents:?}");
+        }
+    }
+}
+
+#[test]
+fn the_latest_failures_outlast_their_instances() {
+    let mut world = World::deployed(policy(None, None));
+    let mut crashed = Vec::new();
+    for _ in 0..7 {
+        crashed.insert(0, world.last_ready(1));
+        world.crash(1);
+        world.go_on();
+    }
+    world.apply(&Event::Scale(1));
+    world.go_on();
+    let failures = world.web().recent_failures.iter();
+    assert_eq!(
+        Vec::from_iter(failures.map(|failure| failure.task_id.clone())),
+        crashed[..5]
+    );
 }
 
 #[test]
