@@ -222,6 +222,15 @@ pub fn leave_by(status: &v1::TaskStatus) -> Option<u64> {
     value(status.labels.as_ref(), LEAVE_BY)?.parse().ok()
 }
 
+/// Returns true if a maintenance window has begun or begins within `run_time`, and has not ended. `now` is in
+/// milliseconds since the Unix epoch.
+pub fn is_maintenance_due(window: &v1::Unavailability, now: u64, run_time: Duration) -> bool {
+    let millis = |nanoseconds: i64| u64::try_from(nanoseconds / 1_000_000).unwrap_or_default();
+    let start = millis(window.start.nanoseconds);
+    let end = window.duration.map(|duration| start + millis(duration.nanoseconds));
+    u128::from(start) <= u128::from(now) + run_time.as_millis() && end.is_none_or(|end| now < end)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

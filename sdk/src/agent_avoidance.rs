@@ -20,7 +20,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_proto::v1::{Offer, Unavailability};
+pub use proffer_proto::demand::is_maintenance_due;
+use proffer_proto::v1::Offer;
 
 use crate::restart_backoff::delay_ms;
 
@@ -219,12 +220,4 @@ impl AgentAvoidance {
     fn history(&self, workload: &str, agent_id: &str) -> Option<&History> {
         self.workloads.get(workload)?.get(agent_id)
     }
-}
-
-/// Returns true if a maintenance window has begun or begins within `run_time`, and has not ended.
-pub fn is_maintenance_due(window: &Unavailability, now: u64, run_time: Duration) -> bool {
-    let millis = |nanoseconds: i64| u64::try_from(nanoseconds / 1_000_000).unwrap_or_default();
-    let start = millis(window.start.nanoseconds);
-    let end = window.duration.map(|duration| start + millis(duration.nanoseconds));
-    u128::from(start) <= u128::from(now) + run_time.as_millis() && end.is_none_or(|end| now < end)
 }

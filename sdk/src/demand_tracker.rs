@@ -6,6 +6,8 @@
 //! The master lowers its counts for each launch, by rules that depend on its version. The tracker does not imitate
 //! them: it sends the whole demand again behind the launches.
 
+mod queue_limit;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
@@ -139,31 +141,28 @@ impl Demand {
         requested.chain(&self.any_offers).collect()
     }
 
-    /// Returns the part for these roles that fits into one REQUEST. Equal requests are merged into the first. Beyond
-    /// the limit, each role keeps the head of its queue, and takes any offers for the rest.
+    /// Returns the part for these roles that fits into one REQUEST. Equal requests are merged into the first. A role
+    /// whose queue is cut takes any offers for the rest.
     fn for_master(&self, roles: &BTreeSet<String>) -> Demand {
         let mut any_offers: BTreeSet<String> = self.any_offers.intersection(roles).cloned().collect();
         let mut requests: Vec<TaskRequest> = Vec::new();
         let mut positions: HashMap<(&Size, &Option<String>), Vec<usize>> = HashMap::new();
-        let mut lengths: HashMap<&str, usize> = HashMap::new();
-        let length_max = (REQUESTS_MAX / self.roles().len().max(1)).saturating_sub(1);
-        let is_too_long = self.requests.len() + any_offers.len() > REQUESTS_MAX;
         for request in self
             .requests
             .iter()
             .filter(|request| roles.contains(&request.size.role))
         {
             let similar = positions.entry((&request.size, &request.options.id)).or_default();
-            let length = lengths.entry(&request.size.role).or_default();
             match similar.iter().find(|at| requests[**at].options == request.options) {
                 Some(at) => requests[*at].count = requests[*at].count.saturating_add(request.count),
-                None if is_too_long && *length >= length_max => drop(any_offers.insert(request.size.role.clone())),
                 None => {
-                    *length += 1;
                     similar.push(requests.len());
                     requests.push(request.clone());
                 }
             }
+        }
+        if requests.len() + any_offers.len() > REQUESTS_MAX {
+            queue_limit::cut(&mut requests, &mut any_offers);
         }
         Demand { requests, any_offers }
     }

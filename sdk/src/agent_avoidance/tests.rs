@@ -1,4 +1,4 @@
-use proffer_proto::v1::{DurationInfo, TimeInfo};
+use proffer_proto::v1::{DurationInfo, TimeInfo, Unavailability};
 
 use super::*;
 use crate::testing::offer;

@@ -1,0 +1,82 @@
+//! The choice of requests, if a demand has more than one REQUEST can carry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proffer_proto::demand::REQUESTS_MAX;
+
+use super::TaskRequest;
+
+/// Shortens the longest queues, and adds their roles to `any_offers`. Each keeps its order: one half is its head, and
+/// the other half is the likeliest to backfill.
+pub(super) fn cut(requests: &mut Vec<TaskRequest>, any_offers: &mut BTreeSet<String>) {
+    let mut queues: BTreeMap<&String, Vec<usize>> = any_offers.iter().map(|role| (role, Vec::new())).collect();
+    for (position, request) in requests.iter().enumerate() {
+        queues.entry(&request.size.role).or_default().push(position);
+    }
+    let length = length_max(queues.values().map(Vec::len).collect());
+    let mut dropped = BTreeSet::new();
+    for queue in queues.values_mut().filter(|queue| queue.len() > length) {
+        let tail = &mut queue[length.div_ceil(2)..];
+        tail.sort_by_cached_key(|position| cpu_time(&requests[*position]));
+        dropped.extend(tail[length / 2..].iter().copied());
+    }
+    for (position, request) in std::mem::take(requests).into_iter().enumerate() {
+        if dropped.contains(&position) {
+            any_offers.insert(request.size.role);
+        } else {
+            requests.push(request);
+        }
+    }
+}
+
+/// Returns the longest queue with which all fit. Each role may need one more request to ask for any offers.
+fn length_max(mut lengths: Vec<usize>) -> usize {
+    lengths.sort_unstable();
+    let mut remaining = REQUESTS_MAX.saturating_sub(lengths.len());
+    for (position, length) in lengths.iter().enumerate() {
+        let share = remaining / (lengths.len() - position);
+        if *length > share {
+            return share;
+        }
+        remaining -= length;
+    }
+    usize::MAX
+}
+
+/// Returns a measure of the most CPU time that one start of the request can take.
+fn cpu_time(request: &TaskRequest) -> u128 {
+    let cpus = request.size.scalars.iter().find(|(name, _)| name == "cpus");
+    let members = if request.options.gang { request.count } else { 1 };
+    let width = u128::from(cpus.map_or(1, |(_, amount)| *amount)) * u128::from(members);
+    width.saturating_mul(request.options.time_limit.unwrap_or(Duration::MAX).as_millis())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::offers::TaskShape;
+    use crate::{Demand, RequestOptions};
+
+    #[test]
+    fn short_queues_leave_their_share_of_the_requests_to_long_ones() {
+        assert_eq!(length_max(vec![500, 10]), usize::MAX);
+        assert_eq!(length_max(vec![1000, 9, 1000]), 250);
+    }
+
+    #[test]
+    fn a_long_queue_keeps_its_head_and_the_requests_that_can_backfill() {
+        let mut demand = Demand::new();
+        for number in 0..1000 {
+            let mut options = RequestOptions::default();
+            options.id = Some(number.to_string());
+            options.time_limit = (number == 900).then_some(Duration::from_secs(5));
+            demand.add_with("a", &TaskShape::default().cpus(1.0), 1, options);
+        }
+        let kept = demand.for_master(&["a".to_owned()].into());
+        let ids = kept.requests.iter().filter_map(|request| request.options.id.clone());
+        let expected = (0..REQUESTS_MAX - 2).chain([900]).map(|number| number.to_string());
+        assert_eq!(Vec::from_iter(ids), Vec::from_iter(expected));
+        assert!(kept.any_offers.contains("a"));
+    }
+}
