@@ -384,6 +384,40 @@ fn a_hold_beyond_its_share_yields_to_work_that_cannot_borrow_and_returns_later()
 }
 
 #[test]
+fn a_hold_that_yields_to_another_role_keeps_back_the_later_tasks_of_its_own() {
+    let mut world = World::new(Config::default());
+    for line in [
+        "0ms f1 subscribes roles=a",
+        "0ms a1 registers cpus:4;mem:1024",
+        "0ms f1 accepts o1 launch=t1:cpus,1 max=9000000",
+        "0ms f1 requests cpus,2/x2/id:whole/gang cpus,1/x9/id:late/limit:36000000",
+        "0ms f2 subscribes roles=b suppressed=b",
+        "0ms f2 requests cpus,1/x2/id:other",
+        "0ms f2 revives",
+    ] {
+        world.line(line);
+    }
+    let offers_to = |world: &World, framework: &str| world.out.matches(&format!("{framework} <- offers")).count();
+    let before = offers_to(&world, "f1");
+    for second in 1..25 {
+        world.line(&format!("{second}000ms tick"));
+    }
+    assert!(world.out.contains("for other"), "{}", world.out);
+    world.line("25000ms f2 tears-down");
+    world.line("26000ms tick");
+    assert_eq!(offers_to(&world, "f1"), before, "{}", world.out);
+
+    world.line(
+        "27000ms f1 requests cpus,2/x2/id:whole/gang cpus,1/x9/id:late/limit:36000000 cpus,1/id:short/limit:1000",
+    );
+    assert!(
+        world.out.contains("for short") && !world.out.contains("for late"),
+        "{}",
+        world.out
+    );
+}
+
+#[test]
 fn a_gang_keeps_its_place_while_agents_reregister() {
     let mut world = World::new(Config::default());
     for line in [

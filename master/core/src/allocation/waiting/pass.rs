@@ -4,6 +4,8 @@
 //!    room for, and for at least one.
 //! 2. All roles are served in allocation order. Each that has no hold yet gets one for its first waiter that does not
 //!    fit. Its later waiters start if they fit beside the holds, or finish before them (EASY backfilling).
+//! 3. The waiters whose holds have [expired](super::expiry) in favour of another role are served in the same way, each
+//!    with the waiters that must not pass it.
 //!
 //! The holds of a pass have a total order, and an earlier one takes what a later one had. So they cannot deadlock.
 
@@ -14,6 +16,7 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 
 use super::dedicated_offers::DedicatedOffers;
 use super::elastic::Surplus;
+use super::expiry;
 use super::hold::Hold;
 use super::queues::{self, Queues};
 use super::timeline::Timelines;
@@ -112,10 +115,13 @@ impl<'a, 'b> Pass<'a, 'b> {
                 .values()
                 .any(|agent| matches!(agent.phase, Phase::Recovered));
         for waiter in queues.values_mut().flatten() {
+            waiter.expired = expiry::expired_agents(self.allocation, waiter);
             // Half of the work remains for the holds.
             waiter.is_possible =
                 self.awaits_agents(waiter) || self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
         }
+        let mut demoted: Vec<_> = queues.values_mut().map(|queue| self.demote(queue)).collect();
+        demoted.retain(|queue| !queue.is_empty());
         let has_requests = queues
             .values()
             .flatten()
@@ -143,6 +149,11 @@ impl<'a, 'b> Pass<'a, 'b> {
             .in_allocation_order(queues.keys().copied().collect());
         self.allocation.waiting.seniority.update(&self.queued, &shares);
         self.serve_all(&mut queues, &shares);
+        for queue in demoted {
+            // A demoted waiter may need the whole cluster, and holds only what the earlier holds leave.
+            self.committed.clear();
+            self.serve_rest(queue);
+        }
         // Such a gang may be waiting for more agents. It must not keep resources from work that could run.
         for waiter in std::mem::take(&mut self.oversized) {
             if has_requests || self.has_undeclared_rival(&waiter) {
@@ -151,6 +162,34 @@ impl<'a, 'b> Pass<'a, 'b> {
             let choice = self.search(&waiter, waiter.count(), &self.agents.clone(), None, false);
             self.add_hold(waiter, choice, false);
         }
+    }
+
+    /// Takes out the first waiter that has yielded its only possible sites to another role, and the later ones that could
+    /// delay it. A framework without declared demand is served only after the pass, so nothing can come after it.
+    fn demote(&mut self, queue: &mut VecDeque<Waiter>) -> VecDeque<Waiter> {
+        let now = self.step.now;
+        for index in 0..queue.len() {
+            let yielded = (!queue[index].is_possible).then(|| expiry::yielded(self.allocation, &queue[index]));
+            let Some(yielded) = yielded.flatten() else { continue };
+            let mut waiter = queue[index].clone();
+            waiter.expired.retain(|agent| !yielded.agents.contains(agent));
+            if self.allocation.allocator.undeclared().next().is_some() || !self.is_possible(&waiter) {
+                continue;
+            }
+            (waiter.is_possible, waiter.is_demoted) = (true, true);
+            let is_in_time = |later: &Waiter| {
+                let times = later.time_limit.zip(yielded.until);
+                times.is_some_and(|(limit, until)| now.plus(limit) <= until)
+            };
+            let previous = self.previous.iter_mut().filter(|hold| hold.waiter.is_same(&waiter));
+            previous.for_each(|hold| hold.is_entitled = false);
+            let later = queue.split_off(index).into_iter().skip(1);
+            let (in_time, mut demoted): (VecDeque<_>, VecDeque<_>) = later.partition(is_in_time);
+            queue.extend(in_time);
+            demoted.push_front(waiter);
+            return demoted;
+        }
+        VecDeque::new()
     }
 
     /// Returns true if another framework may want resources that it has not declared, and cannot borrow held ones.
@@ -206,12 +245,7 @@ impl<'a, 'b> Pass<'a, 'b> {
             let wanted = waiter
                 .minimum
                 .map_or(fitting.min(TASKS_MAX).min(waiter.count()), |_| waiter.count());
-            // Only a role's first gang takes what a junior role has accumulated.
-            let claimed = if is_first && waiter.minimum.is_some() {
-                BTreeSet::new()
-            } else {
-                self.claimed(&waiter)
-            };
+            let claimed = self.claimed(&waiter, is_first && waiter.minimum.is_some());
             let started = self.try_start(&waiter, wanted, &claimed, true);
             if started > 0 && is_first {
                 self.allocation.waiting.seniority.forget(waiter.framework_role);
@@ -242,7 +276,7 @@ impl<'a, 'b> Pass<'a, 'b> {
                 let is_own = |hold: &Hold| {
                     hold.waiter.framework_role == waiter.framework_role && hold.waiter.request().is_some()
                 };
-                if waiter.gang().is_some() || !self.holds.iter().any(is_own) {
+                if waiter.gang().is_some() || waiter.is_demoted || !self.holds.iter().any(is_own) {
                     let wanted = waiter.minimum.unwrap_or(1);
                     self.reserve(waiter, wanted, None, started > 0);
                 }
@@ -258,11 +292,16 @@ impl<'a, 'b> Pass<'a, 'b> {
     }
 
     /// Returns the agents on which only other roles below their share, which come later, have accumulated resources.
-    fn claimed(&self, waiter: &Waiter) -> BTreeSet<AgentSlot> {
-        let others = self
-            .previous
-            .iter()
-            .filter(|hold| hold.is_entitled && hold.waiter.framework_role != waiter.framework_role);
+    ///
+    /// A role's first gang takes those too, except from the single tasks of a role that uses less. A stream of gangs
+    /// would otherwise take each agent that such a role has half emptied.
+    fn claimed(&self, waiter: &Waiter, is_first_gang: bool) -> BTreeSet<AgentSlot> {
+        let shares = &self.allocation.waiting.expiry.shares;
+        let used = |waiter: &Waiter| shares.get(&waiter.framework_role).map_or(0, |share| share.current);
+        let is_protected = |other: &Waiter| !is_first_gang || (other.minimum.is_none() && used(other) < used(waiter));
+        let others = self.previous.iter().filter(|hold| {
+            hold.is_entitled && hold.waiter.framework_role != waiter.framework_role && is_protected(&hold.waiter)
+        });
         let sites = others
             .flat_map(|hold| &hold.sites)
             .filter(|(_, site)| site.has_progress);

@@ -71,6 +71,8 @@ fn requests(allocation: &Allocation, framework: FrameworkSlot, now: Option<Times
                     .avoided_agents(framework_role, request, now)?,
                 None => Default::default(),
             },
+            expired: Default::default(),
+            is_demoted: false,
         })
     };
     demand.requests.iter().filter_map(waiter).collect()

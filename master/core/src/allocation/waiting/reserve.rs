@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::backfill;
 use super::elastic::{ROUNDING, Surplus};
 use super::hold::Hold;
 use super::pass::{Pass, SITE_WORK};
 use super::sites::{Choice, Search};
 use super::waiter::Waiter;
-use super::{backfill, expiry};
 use crate::allocation::allocator::ResourceVector;
 use crate::state::config::PlantedBug;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
@@ -80,13 +80,13 @@ impl Pass<'_, '_> {
         if !self.fits_quota(waiter, needed) {
             return false;
         }
-        let (mut fitting, expired) = (0, expiry::expired_agents(self.allocation, waiter));
+        let mut fitting = 0;
         for class in &waiter.classes {
             let wanted = needed.min(fitting + class.count);
             let pinned = class.shape.agent.as_slice();
             for agent in if pinned.is_empty() { &self.agents } else { pinned } {
                 self.timelines.work += 1;
-                if !expired.contains(agent) && waiter.accepts(self.allocation, *agent, now) {
+                if !waiter.expired.contains(agent) && waiter.accepts(self.allocation, *agent, now) {
                     let count = self
                         .timelines
                         .get(self.allocation, waiter, *agent, now)
@@ -180,11 +180,10 @@ impl Pass<'_, '_> {
         may_have_spares: bool,
     ) -> Choice {
         let (allocation, now) = (&*self.allocation, self.step.now);
-        let expired = expiry::expired_agents(allocation, waiter);
         let agents: Vec<AgentSlot> = agents
             .iter()
             .copied()
-            .filter(|agent| !expired.contains(agent) && waiter.accepts(allocation, *agent, now))
+            .filter(|agent| !waiter.expired.contains(agent) && waiter.accepts(allocation, *agent, now))
             .collect();
         let search = Search {
             allocation,

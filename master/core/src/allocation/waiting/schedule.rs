@@ -56,7 +56,11 @@ pub(crate) fn request_scan(allocation: &mut Allocation) {
 /// Gives freed resources to the waiters, and starts those that are ready.
 pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mut NewOffers) {
     elastic::kill_overdue(allocation, step);
-    gangs::finishing::update(allocation, step.now);
+    // A wall clock that steps back must not stop the passes.
+    let pacing = &mut allocation.waiting.pacing;
+    pacing.paid_at = pacing.paid_at.min(step.now.plus(10 * SCAN_INTERVAL));
+    let next_pass = pacing.next_pass();
+    gangs::finishing::update(allocation, step.now, next_pass);
     let waiting = &mut allocation.waiting;
     waiting.declines.record_unused(step.now);
     let changed = std::mem::take(&mut waiting.changed);
@@ -67,8 +71,6 @@ pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_off
         }
         return set_timer(allocation, None);
     }
-    // A wall clock that steps back must not stop the passes.
-    waiting.pacing.paid_at = waiting.pacing.paid_at.min(step.now.plus(10 * SCAN_INTERVAL));
     let next_scan = waiting
         .pacing
         .next_scan
@@ -81,7 +83,7 @@ pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_off
         next_scan
     });
     waiting.pacing.is_stale |= is_scan || !changed.is_empty();
-    if waiting.pacing.is_stale && waiting.pacing.next_pass() <= step.now {
+    if waiting.pacing.is_stale && next_pass <= step.now {
         run(allocation, step, None, new_offers);
     } else if !changed.is_empty() && !waiting.holds.is_empty() {
         run(allocation, step, Some(changed), new_offers);
@@ -108,7 +110,7 @@ fn set_timer(allocation: &mut Allocation, at: Option<Timestamp>) {
     let deadlines = [
         at,
         waiting.elastic.next_deadline(),
-        waiting.gangs.finishing.next_deadline(),
+        waiting.gangs.finishing.next_deadline(waiting.pacing.next_pass()),
     ];
     match deadlines.into_iter().flatten().min() {
         at if at == allocation.timers.at(Timer::WaitingScan) => {}
@@ -166,7 +168,8 @@ fn update_agent(pass: &mut Pass<'_, '_>, agent: AgentSlot) {
     }
 }
 
-/// Moves an unplaced member of a gang to the agent if it fits there, and returns its former agent.
+/// Moves an unplaced member of a gang to the agent, and returns its former agent. The member must fit there, and no role
+/// with a lower share may want the resources.
 fn move_member(pass: &mut Pass<'_, '_>, index: usize, agent: AgentSlot) -> Option<AgentSlot> {
     let (hold, allocation) = (&mut pass.holds[index], &mut *pass.allocation);
     let ([class], Some(_)) = (hold.waiter.classes.as_slice(), hold.waiter.minimum) else {
@@ -177,7 +180,10 @@ fn move_member(pass: &mut Pass<'_, '_>, index: usize, agent: AgentSlot) -> Optio
         && class.may_run_on(agent)
         && !hold.waiter.is_one_per_host()
         && hold.sites.get(&agent).is_none_or(is_complete)
-        && hold.waiter.accepts(allocation, agent, pass.step.now);
+        && hold.waiter.accepts(allocation, agent, pass.step.now)
+        && !allocation
+            .allocator
+            .prefers_another(hold.waiter.framework_role, agent, &[]);
     let mut unplaced = hold
         .sites
         .iter_mut()

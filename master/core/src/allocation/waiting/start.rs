@@ -25,10 +25,8 @@ impl Pass<'_, '_> {
         }
         let now = self.step.now;
         let lendable = backfill::lendable(self.allocation, &self.holds, waiter.time_limit, now);
-        let has_site = |agent: &AgentSlot| {
-            self.previous_hold(waiter)
-                .is_some_and(|hold| hold.sites.contains_key(agent))
-        };
+        let previous = self.previous_hold(waiter);
+        let has_site = |agent: &AgentSlot| previous.is_some_and(|hold| hold.sites.contains_key(agent));
         let mut candidates = Vec::new();
         for agent in self.agents.iter().copied().filter(|agent| !claimed.contains(agent)) {
             let Some(mut amounts) = self.allocation.allocator.free_amounts(agent).cloned() else {
@@ -57,12 +55,9 @@ impl Pass<'_, '_> {
             return 0;
         }
         candidates.sort_unstable();
-        candidates.retain(|(.., agent, _)| {
-            waiter.is_plain() || !self.must_yield(waiter, *agent, self.holds.len(), is_entitled)
-        });
         let (direct, ordinary) = candidates.split_at(candidates.partition_point(|(is_ordinary, ..)| !is_ordinary));
         let mut direct: Vec<AgentSlot> = direct.iter().map(|(.., agent, _)| *agent).collect();
-        direct.retain(|agent| !waiter.is_plain() || !self.must_yield(waiter, *agent, self.holds.len(), is_entitled));
+        direct.retain(|agent| !self.must_yield(waiter, *agent, self.holds.len(), is_entitled));
         let lenders = self.borrow(waiter, &direct, &lendable);
         let mut started = self.start(waiter, &direct, wanted, &lendable);
         for agent in lenders {

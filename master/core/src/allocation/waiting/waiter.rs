@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_proto::demand::is_maintenance_due;
+
 use crate::allocation::Allocation;
 use crate::allocation::allocator::ResourceVector;
 use crate::allocation::demand::Request;
@@ -32,6 +34,10 @@ pub(super) struct Waiter {
     pub(super) is_possible: bool,
     /// The agents on which the framework has not used the resources that were held for this waiter.
     pub(super) declined: BTreeSet<AgentSlot>,
+    /// The agents on which its hold has expired.
+    pub(super) expired: BTreeSet<AgentSlot>,
+    /// True if it comes after the waiters of all other roles.
+    pub(super) is_demoted: bool,
 }
 
 /// The members that have one shape.
@@ -121,13 +127,7 @@ impl Waiter {
 
     /// Returns true if the agent's maintenance window has begun, or begins within the time limit.
     fn meets_maintenance(&self, allocation: &Allocation, agent: AgentSlot, now: Timestamp) -> bool {
-        allocation.evacuations.window(agent).is_some_and(|window| {
-            let start = window.start.nanoseconds;
-            let end = window
-                .duration
-                .map(|duration| start.saturating_add(duration.nanoseconds));
-            start <= now.plus(self.time_limit.unwrap_or_default()).to_wire().nanoseconds
-                && end.is_none_or(|end| end > now.to_wire().nanoseconds)
-        })
+        let window = allocation.evacuations.window(agent);
+        window.is_some_and(|window| is_maintenance_due(&window, now.0, self.time_limit.unwrap_or_default()))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The members of a gang finish together, but their agents report one after the other. A small task from the back of a
 //! queue would take the first resources, although an earlier gang fits a moment later. So they are withheld briefly.
+//! Only a pass can give them to a gang, so they also wait for the next one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,26 +33,25 @@ impl Finishing {
     /// Records that a member has freed its resources.
     pub(crate) fn on_released(&mut self, gang: GangNumber, agent: AgentSlot, resources: &Resources) {
         match self.running.get_mut(&gang) {
-            Some(count) if *count > 1 => {
-                *count -= 1;
-                self.freed.push((gang, agent, resources.clone()));
-            }
+            Some(count) if *count > 1 => *count -= 1,
             _ => drop(self.running.remove(&gang)),
         }
+        self.freed.push((gang, agent, resources.clone()));
     }
 
     pub(in super::super) fn len(&self) -> usize {
         self.withheld.len()
     }
 
-    pub(in super::super) fn next_deadline(&self) -> Option<Timestamp> {
-        self.withheld.iter().map(|(.., since)| since.plus(DELAY_MAX)).min()
+    pub(in super::super) fn next_deadline(&self, next_pass: Timestamp) -> Option<Timestamp> {
+        let deadline = self.withheld.iter().map(|(.., since)| since.plus(DELAY_MAX)).min();
+        deadline.map(|deadline| deadline.max(next_pass))
     }
 }
 
-/// Withholds the resources of members that have finished before the others, if requests wait for resources, and
-/// releases those that have waited enough.
-pub(in super::super) fn update(allocation: &mut Allocation, now: Timestamp) {
+/// Withholds the resources of finished members, if requests wait for resources, and releases those that have waited
+/// enough.
+pub(in super::super) fn update(allocation: &mut Allocation, now: Timestamp, next_pass: Timestamp) {
     let has_queue = allocation
         .waiting
         .holds
@@ -76,6 +76,9 @@ pub(in super::super) fn update(allocation: &mut Allocation, now: Timestamp) {
             .finishing
             .withheld
             .push((gang, agent, number, now));
+    }
+    if now < next_pass {
+        return;
     }
     let Finishing { running, withheld, .. } = &mut allocation.waiting.gangs.finishing;
     let is_over = |since: &Timestamp| now < *since || now >= since.plus(DELAY_MAX);

@@ -158,6 +158,8 @@ impl Gang {
             time_limit: self.time_limit,
             is_possible: true,
             declined: Default::default(),
+            expired: Default::default(),
+            is_demoted: false,
         }
     }
 }
