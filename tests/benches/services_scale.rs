@@ -138,7 +138,7 @@ impl Bench {
     async fn burden(&self, agent: &str) -> anyhow::Result<()> {
         let spec = json!({
             "id": "ballast", "argv": ["/bin/sleep", "1000000"], "cpus": 1, "mem": 32, "kill_grace_seconds": 1,
-            "constraints": [["@agent", "CLUSTER", agent]],
+            "constraints": [["@agent", "CLUSTER", agent]], "update": {"min_ready_seconds": 0},
         });
         self.ask("PUT", "/v1/services/ballast", &spec.to_string()).await?;
         let begun = Instant::now();

@@ -1,7 +1,7 @@
 //! Benchmark of fair sharing: replays a job log, compares the result with simulated EASY backfilling and FCFS, and
-//! measures how soon a new role gets its share.
+//! measures how soon a new role gets its share, and what mixed demand costs the master of a large cluster.
 //!
-//! `cargo bench -p proffer-tests --bench sharing [-- --quick | --swf=FILE | --cluster | --only=replay | --only=arrival]`
+//! `cargo bench -p proffer-tests --bench sharing [-- --quick | --swf=FILE | --cluster | --only=replay|arrival|scale]`
 //!
 //! By default the master's core runs in virtual time. With `--cluster`, the log is replayed through `proffer job` on a
 //! local cluster with default settings, and the tasks sleep. That needs root.
@@ -11,7 +11,7 @@
 //! | `--swf=FILE` | a generated log | a log in the Standard Workload Format |
 //! | `--seed=N`, `--seeds=N` | 1; 6, or 1 with `--cluster` | the first seed of the generated logs, and their number |
 //! | `--skip=N`, `--jobs=N` | 0, 400 | the stretch of the log |
-//! | `--agents=N`, `--cpus=N` | 8, 16 | the agents, and the CPUs of each |
+//! | `--agents=N`, `--cpus=N` | 8, 16 | the agents, and the CPUs of each; `scale` has 1,000 agents, or 100 with `--quick` |
 //! | `--roles=N` | 1, then 3 | the number of roles among which the users are divided |
 //! | `--compression=N` | 1, or 2,400 with `--cluster` | the seconds of the log in one second of the replay |
 //! | `--program=PATH` | this build | another `proffer` binary for the cluster |
@@ -29,7 +29,7 @@ use proffer_test_sharing::metrics::Metrics;
 use proffer_test_sharing::reference::Policy;
 use proffer_test_sharing::replay::Replay;
 use proffer_test_sharing::swf::{self, Record};
-use proffer_test_sharing::{generator, scenario::Job};
+use proffer_test_sharing::{generator, large_cluster, scenario::Job};
 use proffer_tests::bench;
 
 const BENCH: &str = "sharing";
@@ -67,6 +67,9 @@ async fn main() -> anyhow::Result<()> {
     }
     if bench::wants("arrival") && !is_real {
         arrivals()?;
+    }
+    if bench::wants("scale") && !is_real {
+        scale(bench::number("--agents=")?.unwrap_or(if bench::is_quick() { 100 } else { 1000 }))?;
     }
     Ok(())
 }
@@ -155,6 +158,19 @@ fn arrivals() -> anyhow::Result<()> {
         let (name, lengths) = (arrival.name, longest_ms as f64 / TASK_MS as f64);
         let name = format!("arrival_{name}_max_task_lengths");
         bench::print(BENCH, &name, lengths, "task lengths", seeds as usize);
+    }
+    Ok(())
+}
+
+fn scale(agents: u32) -> anyhow::Result<()> {
+    let outcome = large_cluster::run(agents).map_err(anyhow::Error::msg)?;
+    for (name, value, unit) in [
+        ("utilisation", outcome.utilisation, "1"),
+        ("least_share", outcome.least_share, "1"),
+        ("master_cores", outcome.master_cores, "cores"),
+        ("slowest_step_ms", outcome.slowest_step.as_secs_f64() * 1e3, "ms"),
+    ] {
+        bench::print(BENCH, &format!("scale_{agents}_{name}"), value, unit, 1);
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The result of a simulation: what the model agents and frameworks observed.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use crate::scenario::Job;
 
@@ -37,6 +38,9 @@ pub struct History {
     pub end_ms: u64,
     /// The number of inputs that the master handled.
     pub steps: u64,
+    /// The real time that the master took for them, and for the slowest.
+    pub master_time: Duration,
+    pub slowest_step: Duration,
 }
 
 impl History {

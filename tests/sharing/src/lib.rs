@@ -8,6 +8,7 @@ pub mod arrival;
 pub mod checkers;
 pub mod generator;
 pub mod history;
+pub mod large_cluster;
 pub mod metrics;
 pub mod queue;
 pub mod random_scenario;

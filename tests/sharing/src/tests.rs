@@ -8,7 +8,7 @@ use crate::arrival::{ARRIVALS, TASK_MS};
 use crate::reference::Policy;
 use crate::replay::Replay;
 use crate::scenario::Scenario;
-use crate::{checkers, generator, random_scenario, world};
+use crate::{checkers, generator, large_cluster, random_scenario, world};
 
 /// The seeds of the random scenarios. The search for planted bugs uses the same ones.
 const SEEDS: Range<u64> = 0..20;
@@ -97,6 +97,12 @@ fn a_new_role_reaches_its_share_within_two_task_lengths() {
             arrival.name
         );
     }
+}
+
+#[test]
+fn whole_agent_tasks_get_most_of_their_share_beside_gangs_and_small_tasks() {
+    let outcome = large_cluster::run(100).unwrap();
+    assert!(outcome.utilisation > 0.9 && outcome.least_share > 0.6, "{outcome:?}");
 }
 
 /// Rare situations, such as demand that can never start beside demand that can.

@@ -8,7 +8,7 @@ mod operator;
 mod wire;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use proffer_master_core::{
     Answer, Caller, Config, Dialect, Effect, Effects, Input, LEVEL, Master, ProposalId, RequestId, StreamId, Timestamp,
@@ -265,8 +265,12 @@ impl<'a> World<'a> {
         let mut effects = Effects::new();
         while let Some(input) = self.context.inputs.pop_front() {
             let now = Timestamp(EPOCH_MS + self.context.now);
+            let began = Instant::now();
             self.master.step(now, input, &mut effects);
-            self.context.history.steps += 1;
+            let (history, spent) = (&mut self.context.history, began.elapsed());
+            history.steps += 1;
+            history.master_time += spent;
+            history.slowest_step = history.slowest_step.max(spent);
             if self.context.history.steps > STEPS_PER_JOB_MAX * (scenario.jobs.len() as u64 + 10) {
                 return Err("the master is in a busy loop".to_owned());
             }
