@@ -41,9 +41,10 @@ use crate::core::{Core, Effect, Input, Settings, capacity};
 use crate::dns::{self, TaskDns};
 use crate::driver::{Clock, Driver, RandomIds};
 use crate::event::Event;
-use crate::launch::launcher::{Endpoint, LaunchMetrics, Launcher};
+use crate::launch::launcher::{Endpoint, LaunchMetrics, Launcher, results};
 use crate::launch::persistent_volumes::PersistentVolumes;
-use crate::link;
+use crate::launch::task_spec;
+use crate::link::{self, history::HistoryService};
 use crate::logging;
 use crate::monitor::{discovery, housekeeping, network};
 use crate::spec::{ContainerId, Recovered};
@@ -53,6 +54,8 @@ use crate::storage::checkpoint::{self, Checkpoint, journal};
 use crate::storage::disk::Disk;
 use crate::storage::fetcher::Fetcher;
 use crate::storage::file_modes;
+use crate::storage::history::History;
+use crate::storage::results::Results;
 
 /// The capacity of the driver's event queue.
 const EVENTS_MAX: usize = 4096;
@@ -152,6 +155,10 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let layout = Layout::new(&config.work_dir);
     let (commit_sender, commits) = mpsc::unbounded_channel();
     let (checkpoint, saved) = Checkpoint::open(&layout, commit_sender)?;
+    let history = History::new(layout.clone(), checkpoint.history());
+    if let Err(error) = history.adopt_sandboxes(&saved) {
+        tracing::warn!(%error, "failed to read the finished tasks");
+    }
     let access_file = layout.access_policy();
     let access = Access::open(access_file.clone()).map_err(system_error(format!("read {}", access_file.display())))?;
     let identity = Identity::open(layout.certificate(), config.join_token.as_deref(), access.clone())?;
@@ -247,6 +254,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let cpu_count = std::thread::available_parallelism().map_or(2, usize::from);
     let fetch_cache = layout.fetch_cache();
     let fetcher = Fetcher::open(config.fetch.settings(fetch_cache.clone()));
+    let disk_bytes = task_spec::disk_bytes(&config.resources).ok().flatten();
+    let results = Results::open(&layout, disk_bytes, config.gc_headroom);
+    let results = results.map_err(system_error(format!("open {}", layout.results().display())))?;
     let hide_sandboxes = config.policy.hidden_sandboxes.is_some();
     file_modes::repair_modes(&layout, &config.runtime_dir, &core.live_containers(), hide_sandboxes);
     if !config.policy.rootless {
@@ -273,6 +283,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         start_permits: Arc::new(Semaphore::new((cpu_count * 2).max(4))),
         fetcher: fetcher.map_err(system_error(format!("open {}", fetch_cache.display())))?,
         images,
+        results,
         launches: LaunchMetrics::default(),
         cancellations: Mutex::default(),
         pod_lock: Mutex::default(),
@@ -310,8 +321,17 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             .map_err(system_error(format!("write {}", path.display())))?;
     }
     tracing::info!(%address, "listening");
-    let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));
+    let history = HistoryService::new(history, events.clone());
+    let link = link::run(
+        config.masters.clone(),
+        identity,
+        cluster,
+        events.clone(),
+        history.clone(),
+    );
+    let mut link = tokio::spawn(link);
     let mut background = JoinSet::new();
+    background.spawn(history.remove_old_records());
     background.spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
     background.spawn(housekeeping::inspect_volumes(Arc::clone(&launcher)));
     background.spawn(network::run(Arc::clone(&launcher), events.clone()));
@@ -413,6 +433,7 @@ async fn recover(
         core.step(clock.now(), joined, &mut effects);
     }
     for (container, recovered) in found {
+        let recovered = results::defer_exit(&core, &container, recovered);
         core.step(clock.now(), Input::Recovered(container, recovered), &mut effects);
     }
     if config.disk_is_detected {

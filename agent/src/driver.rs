@@ -114,6 +114,7 @@ impl Driver {
                 sandboxes.insert(executor.container.clone(), Sandbox::new(path, resources));
             }
         }
+        let usage_sampler = UsageSampler::recover(&launcher, sandboxes.keys());
         let cleanups = CleanupQueue::start(Arc::clone(&launcher));
         let resizes = ResizeQueue::start(Arc::clone(&launcher), events.clone());
         let volume_changes = VolumeQueue::start(Arc::clone(&launcher), events.clone());
@@ -131,7 +132,7 @@ impl Driver {
             resizes,
             volume_changes,
             executors: Executors::default(),
-            usage_sampler: UsageSampler::default(),
+            usage_sampler,
             full_disk: FullDisk::default(),
             health: Health::default(),
             stopped: false,
@@ -251,6 +252,7 @@ impl Driver {
                 }
             }
             Event::Inspect(query) => query(&self.core),
+            Event::JournalBarrier(gate) => self.checkpoint.append(Vec::new(), Durability::Written, 0, vec![gate]),
             Event::Stop => self.stopped = true,
         }
     }
@@ -364,6 +366,7 @@ impl Driver {
                 }
             }
             Effect::Destroy(container) => {
+                self.launcher.cancel(&container);
                 if let Err(error) = containerizer.destroy(&container) {
                     tracing::error!(container_id = %container, %error, "failed to kill the task");
                 }
@@ -373,7 +376,8 @@ impl Driver {
             Effect::CancelLaunch(container) => self.cancel_launch(container),
             Effect::Release(container) => {
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
-                self.cleanups.push(Cleanup::Container(container), sandbox);
+                let failed = launcher::results::failed_task(&self.core, &container);
+                self.cleanups.push(Cleanup::Container(container, failed), sandbox);
             }
             Effect::ReleasePod(pod) => {
                 let sandbox = self.sandboxes.remove(&pod).map(|sandbox| sandbox.path);
@@ -446,16 +450,23 @@ impl Driver {
     }
 
     fn watch(&self, container: ContainerId) {
+        let has_outputs = launcher::results::has_outputs(&self.core, &container);
+        let usage_sampler = self.usage_sampler();
+        usage_sampler.record_start(&self.core, &container);
         let (launcher, events) = (Arc::clone(&self.launcher), self.events.clone());
         tokio::spawn(async move {
             let exit = tokio::select! {
                 exit = launcher.containerizer.wait(&container) => exit,
                 never = refused_binds::watch(&launcher.containerizer, &container, &events) => match never {},
             };
-            let exit = exit.unwrap_or_else(|error| {
+            let mut exit = exit.unwrap_or_else(|error| {
                 tracing::error!(container_id = %container, %error, "failed to wait for the container");
                 Exit::lost()
             });
+            usage_sampler.record_exit(&container, &exit);
+            if has_outputs && exit.code == Some(0) {
+                exit.outputs = launcher.commit_outputs(&container, &events).await;
+            }
             faults::EXITED.pass();
             let _ = events.send(Event::Input(Input::Exited(container, exit))).await;
         });

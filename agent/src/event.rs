@@ -24,6 +24,8 @@ pub(crate) enum Event {
     Resized,
     /// Runs a function that reads the core's state, after the current event has been handled.
     Inspect(Box<dyn FnOnce(&Core) + Send>),
+    /// Signals when the journal has processed the records of all earlier events.
+    JournalBarrier(oneshot::Sender<()>),
     /// Stop the agent and leave the tasks running for the next agent process.
     Stop,
 }

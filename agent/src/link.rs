@@ -4,6 +4,8 @@
 //! [`LeaderSearch`] picks the next master to try. HTTP/2 keep-alive detects a dead or stalled master within eight
 //! seconds.
 
+pub(crate) mod history;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,15 +14,19 @@ use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::HANDSHAKE_TIMEOUT;
 use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
 use proffer_proto::internal::link::{AgentMessage, Ping, master_message};
+use proffer_proto::internal::task_search::TASK_HISTORY;
+use proffer_proto::internal::tasks::AgentRequest;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::metadata::{CLUSTER, RETRIES_UPDATES};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::auth::identity::{Identity, JoinError};
 use crate::core::Input;
 use crate::event::{Event, Stream};
+use history::HistoryService;
 
 /// The idle time before a keep-alive ping.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
@@ -44,6 +50,7 @@ pub(crate) async fn run(
     mut identity: Identity,
     mut cluster: Option<String>,
     events: mpsc::Sender<Event>,
+    history: HistoryService,
 ) {
     let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
     // The connection to a follower is cached, because the agent polls that follower until it knows a leader.
@@ -59,7 +66,7 @@ pub(crate) async fn run(
         let Disconnect { failure, reason } = match channel {
             Ok(channel) => {
                 cached_channel = Some((master.clone(), channel.clone()));
-                attach(channel, session, &mut identity, &mut cluster, &events).await
+                attach(channel, session, &mut identity, &mut cluster, &events, &history).await
             }
             Err(disconnect) => disconnect,
         };
@@ -116,8 +123,12 @@ async fn attach(
     identity: &mut Identity,
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
+    history: &HistoryService,
 ) -> Disconnect {
     let (outbound, outbound_receiver) = mpsc::channel(OUTBOUND_MAX);
+    // A strong sender would keep the stream open after the driver has closed it.
+    let responses = outbound.downgrade();
+    let on_history_request = |request| history.handle(request, responses.clone());
     let (open, closed) = oneshot::channel();
     let stream = Stream {
         session,
@@ -129,7 +140,7 @@ async fn attach(
     }
     let mut registered = false;
     let disconnect = tokio::select! {
-        Err(disconnect) = receive(channel, outbound_receiver, (session, identity), cluster, events, &mut registered) => disconnect,
+        Err(disconnect) = receive(channel, outbound_receiver, (session, identity), cluster, events, on_history_request, &mut registered) => disconnect,
         _ = closed => Disconnect::unreachable("the agent closed the stream"),
     };
     let _ = events.send(Event::Input(Input::Disconnected(session))).await;
@@ -149,6 +160,7 @@ async fn receive(
     (session, identity): (u64, &mut Identity),
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
+    on_history_request: impl Fn(AgentRequest),
     registered: &mut bool,
 ) -> Result<Infallible, Disconnect> {
     let mut client = AgentLinkClient::new(channel.clone())
@@ -158,6 +170,9 @@ async fn receive(
     if let Some(cluster) = cluster.as_deref().and_then(|cluster| cluster.parse().ok()) {
         request.metadata_mut().insert(CLUSTER, cluster);
     }
+    request
+        .metadata_mut()
+        .insert(TASK_HISTORY, MetadataValue::from_static("true"));
     let mut timeout = REGISTER_TIMEOUT;
     let attached = proffer_http::timeout(timeout, client.attach(request)).await;
     let response = attached.map_err(|_| Disconnect::unreachable("the master did not respond"))??;
@@ -182,6 +197,10 @@ async fn receive(
             }
             Some(master_message::Body::NextKey(next)) => {
                 identity.renew(channel.clone(), &next.pin).await;
+                continue;
+            }
+            Some(master_message::Body::HistoryRequest(request)) => {
+                on_history_request(*request);
                 continue;
             }
             Some(master_message::Body::Ping(Ping {

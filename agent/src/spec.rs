@@ -505,9 +505,29 @@ pub struct Exit {
     /// Output that could not be stored, if any.
     pub output_lost_bytes: Option<u64>,
     pub refused_binds: Option<RefusedBinds>,
+    /// The time of the exit, if the agent was down then.
+    pub ended_at: Option<std::time::SystemTime>,
+    /// What became of the task's declared outputs, if it has some and its program has succeeded.
+    pub outputs: Option<Result<CommittedOutputs, OutputsError>>,
     /// True if the container's shim died before it reported the exit. Its death killed the container. `code` and
     /// `signal` are then unset.
     pub lost: bool,
+}
+
+/// Outputs that are durable and recorded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedOutputs {
+    /// The digest of their manifest.
+    pub manifest: String,
+    /// Their disk space, with that of the logs.
+    pub bytes: u64,
+}
+
+/// Why outputs were not committed. The text continues "exited with code 0, but".
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OutputsError {
+    NoRoom(String),
+    Failed(String),
 }
 
 impl Exit {

@@ -67,6 +67,10 @@ pub enum SendError {
 #[derive(Debug)]
 pub struct Outbox<T>(Arc<Mutex<State<T>>>);
 
+/// A second sending end. Dropping it does not close the stream.
+#[derive(Debug)]
+pub struct SideSender<T>(Arc<Mutex<State<T>>>);
+
 /// The receiving end.
 pub struct Reader<T> {
     state: Arc<Mutex<State<T>>>,
@@ -127,7 +131,28 @@ impl<T: QueuedSize + Send + 'static> Outbox<T> {
     /// # Errors
     /// The reader disconnected or was too slow.
     pub fn send(&self, message: T) -> Result<Sent, SendError> {
-        let mut state = self.0.lock();
+        State::send(&self.0, message)
+    }
+
+    /// Returns a second sending end.
+    pub fn side_sender(&self) -> SideSender<T> {
+        SideSender(self.0.clone())
+    }
+}
+
+impl<T: QueuedSize + Send + 'static> SideSender<T> {
+    /// Queues a message, and wakes the reader.
+    ///
+    /// # Errors
+    /// The reader disconnected or was too slow.
+    pub fn send(&self, message: T) -> Result<(), SendError> {
+        State::send(&self.0, message).map(|sent| sent.waker.into_iter().for_each(Waker::wake))
+    }
+}
+
+impl<T: QueuedSize + Send + 'static> State<T> {
+    fn send(state: &Mutex<Self>, message: T) -> Result<Sent, SendError> {
+        let mut state = state.lock();
         if state.is_reader_dropped || state.end.is_some() {
             return Err(SendError::Disconnected);
         }

@@ -5,7 +5,10 @@
 
 #[cfg(feature = "grpc")]
 pub use proffer::api::v1 as api;
-pub use proffer::{link::v1 as link, raft::v1 as raft, registry::v1 as registry};
+pub use proffer::{link::v1 as link, raft::v1 as raft, registry::v1 as registry, tasks::v1 as tasks};
+
+pub mod results;
+pub mod task_search;
 
 // Generated code names other packages by relative paths.
 use crate::mesos;
@@ -27,6 +30,11 @@ pub mod proffer {
     pub mod registry {
         pub mod v1 {
             include!("generated/proffer.registry.v1.rs");
+        }
+    }
+    pub mod tasks {
+        pub mod v1 {
+            include!("generated/proffer.tasks.v1.rs");
         }
     }
     #[cfg(feature = "grpc")]

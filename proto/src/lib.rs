@@ -35,9 +35,11 @@ pub mod redact;
 pub mod rejection;
 pub mod required;
 pub mod resources;
+pub mod results;
 pub mod roles;
 pub mod secrets;
 pub mod states;
+pub mod task_labels;
 mod wire_format;
 
 /// The messages of the v1 API, by their packages.

@@ -37,10 +37,12 @@ mod revocable;
 mod roles;
 mod scheduler_requests;
 mod status;
+mod tasks;
 
 pub use access::AccessClient;
 pub use agent_tokens::AgentTokens;
 pub use status::AgentProblem;
+pub use tasks::{MissingAgent, MissingReason, SandboxState, TaskPage, TaskQuery, TaskRecord};
 
 #[allow(deprecated)]
 pub use crate::deprecated::Passes;

@@ -2,8 +2,9 @@
 //! changes the task's phase and queues a status update for the framework.
 
 use proffer_proto::lifecycle::SIGNAL_NAMES;
-use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
+use proffer_proto::{task_labels, v1};
+use proffer_units::unix_time;
 
 use super::executors::{self, Membership};
 use super::refused_binds;
@@ -93,7 +94,11 @@ pub(super) fn exited(
         Phase::Terminating(termination) => killed_status(termination.cause, exit),
         _ => exit_status(exit),
     };
+    draft = super::outputs::amend(draft, exit);
     draft.exit_status = exit.wait_status();
+    draft.at = exit
+        .ended_at
+        .map(|at| Timestamp(0).after(unix_time::from_system_time(at)));
     stop::report_failure(task, &mut draft);
     let is_unhealthy = matches!(task.phase, Phase::Terminating(termination) if termination.cause == Cause::Unhealthy);
     refused_binds::explain(&mut draft, exit.refused_binds.as_ref(), is_unhealthy);
@@ -101,12 +106,12 @@ pub(super) fn exited(
     if let Some(refused) = &exit.refused_binds {
         refused_binds::record(core, container, refused.clone());
     }
-    finish(core, now, name, container, with_output(draft, exit), effects);
+    finish(core, now, name, container, with_usage(draft, exit), effects);
 }
 
-/// Adds two labels to the status: how many bytes of the task's output were stored, and how many were lost. The counts
-/// are not written to the sandbox, because its disk may be full.
-fn with_output(mut draft: StatusDraft, exit: &Exit) -> StatusDraft {
+/// Adds labels to the status: the CPU time, the peak memory, and how many bytes of the task's output were stored and
+/// lost. The counts are not written to the sandbox, because its disk may be full.
+fn with_usage(mut draft: StatusDraft, exit: &Exit) -> StatusDraft {
     if let Some(loss) = exit.output_lost_bytes.map(output_labels::describe_loss) {
         draft.message = Some(match draft.message {
             Some(message) => format!("{message}; {loss}"),
@@ -114,6 +119,8 @@ fn with_output(mut draft: StatusDraft, exit: &Exit) -> StatusDraft {
         });
     }
     draft
+        .with_label(task_labels::CPU_TIME, exit.cpu_usec)
+        .with_label(task_labels::MEMORY_PEAK, exit.memory_peak_bytes)
         .with_label(output_labels::BYTES, exit.output_bytes)
         .with_label(output_labels::LOST_BYTES, exit.output_lost_bytes)
 }
@@ -156,6 +163,7 @@ pub(super) fn failure_status(failure: LaunchFailure) -> StatusDraft {
     let (state, reason) = match failure.kind {
         FailureKind::Failed => (v1::TaskState::TaskFailed, Reason::ContainerLaunchFailed),
         FailureKind::Unauthorized => (v1::TaskState::TaskError, Reason::TaskUnauthorized),
+        FailureKind::NoRoom => (v1::TaskState::TaskDropped, Reason::ContainerLimitationDisk),
         FailureKind::Invalid => (v1::TaskState::TaskError, Reason::TaskInvalid),
     };
     StatusDraft::new(state).by_agent(reason).with_message(failure.message)

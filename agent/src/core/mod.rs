@@ -11,11 +11,13 @@
 //! |---|---|
 //! | `launch` | validation and launch |
 //! | `container_events` | start and exit of containers |
+//! | `outputs` | the effect of declared outputs on a task's status |
 //! | `checks` | health checks |
 //! | `commands` | commands in a task's container, and the requests of schedulers |
 //! | `terminate` | kills and deadlines |
 //! | `stop` | the before-stop command and the stop signal |
 //! | `status_updates` | reliable delivery of status updates |
+//! | `history` | the records of finished tasks |
 //! | `register` | registration with the master |
 //! | `recover` | recovery after a restart |
 //! | `executors` | custom executors and pods |
@@ -29,7 +31,9 @@ pub mod checks;
 mod commands;
 mod container_events;
 pub mod executors;
+mod history;
 mod launch;
+mod outputs;
 mod recover;
 mod refused_binds;
 mod register;
@@ -264,6 +268,8 @@ pub enum FailureKind {
     /// The task requests something that it is not allowed.
     Unauthorized,
     Invalid,
+    /// The results of the task's team fill its share of the disk.
+    NoRoom,
 }
 
 pub struct Core {
@@ -417,6 +423,14 @@ impl Core {
         networks.or_else(pod_networks).map(Vec::as_slice)
     }
 
+    /// Returns the task that runs in a container.
+    pub(crate) fn task_in(&self, container: &ContainerId) -> Option<(&TaskName, &Task)> {
+        match self.containers.get(container)? {
+            Owner::Task(name) => self.tasks.get_key_value(name),
+            Owner::Executor(_) => None,
+        }
+    }
+
     /// Returns a container's networks and addresses, including the host network.
     pub(crate) fn networks_of(&self, container: &ContainerId) -> Vec<v1::NetworkInfo> {
         let networks = self.private_networks(container);
@@ -500,6 +514,12 @@ impl Core {
         }
     }
 
+    /// Returns the user that a task runs as.
+    fn user_of(&self, framework: &str, task: &v1::TaskInfo) -> Option<String> {
+        let task_user = task.command.as_ref().and_then(|command| command.user.clone());
+        task_user.or_else(|| self.frameworks.get(framework).map(|framework| framework.user.clone()))
+    }
+
     fn has_capability(&self, framework: &str, kind: v1::framework_info::capability::Type) -> bool {
         let mut capabilities = self
             .frameworks
@@ -538,7 +558,7 @@ impl Core {
             }
             Some(Body::FrameworkMessage(message)) => executors::message(self, message, effects),
             // Handled by the link.
-            Some(Body::Access(_) | Body::NextKey(_)) => {}
+            Some(Body::Access(_) | Body::NextKey(_) | Body::HistoryRequest(_)) => {}
             None => tracing::debug!("ignored a message of an unknown kind from the master"),
         }
     }

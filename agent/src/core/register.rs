@@ -56,7 +56,7 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
             .tasks
             .iter()
             .map(|(name, task)| {
-                let mut wire = task.to_wire(name, user(core, &name.framework, &task.info));
+                let mut wire = task.to_wire(name, core.user_of(&name.framework, &task.info));
                 if wire.statuses.is_empty() {
                     // The update with the check results was already acknowledged, so a new master can learn them only
                     // from this message.
@@ -199,10 +199,4 @@ pub(super) fn framework_updated(core: &mut Core, framework: v1::FrameworkInfo, e
         stored.clone_from(&framework);
         effects.push(Effect::Checkpoint(RecordBody::Framework(framework).into()));
     }
-}
-
-/// Returns the user that a task runs as.
-fn user(core: &Core, framework: &str, task: &v1::TaskInfo) -> Option<String> {
-    let task_user = task.command.as_ref().and_then(|command| command.user.clone());
-    task_user.or_else(|| core.frameworks.get(framework).map(|framework| framework.user.clone()))
 }

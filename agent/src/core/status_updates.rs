@@ -15,7 +15,7 @@ use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::{redact, v1};
 
 use super::task::Delivery;
-use super::{Core, Effect, Session, TaskName, Timestamp, send};
+use super::{Core, Effect, Session, TaskName, Timestamp, history, send};
 use crate::storage::checkpoint::record::{RecordBody, Update};
 use crate::storage::checkpoint::state::remember_uuid;
 
@@ -39,6 +39,8 @@ pub(super) struct StatusDraft {
     /// The exit status, encoded as by `waitpid`.
     pub(super) exit_status: Option<i32>,
     pub(super) labels: Vec<v1::Label>,
+    /// The time of the change, if it is in the past.
+    pub(super) at: Option<Timestamp>,
 }
 
 impl StatusDraft {
@@ -74,6 +76,10 @@ impl StatusDraft {
 
 /// Queues a status update. For a muted task the update is dropped, and a terminal one removes the task.
 pub(super) fn push(core: &mut Core, now: Timestamp, name: &TaskName, draft: StatusDraft, effects: &mut Vec<Effect>) {
+    if let Some(task) = core.tasks.get(name).filter(|_| draft.state.is_terminal()) {
+        let status = status(task, name, draft.clone(), now, [0; 16], Vec::new());
+        history::record_end(core, now, name, &status, effects);
+    }
     if record_state(core, now, name, draft.state, effects) {
         return;
     }
@@ -273,7 +279,7 @@ fn status(
         message: draft.message.as_deref().map(redact::text),
         data: draft.data,
         agent_id: Some(task.info.agent_id.clone()),
-        timestamp: Some(now.seconds()),
+        timestamp: Some(draft.at.map_or(now, |at| at.max(task.launched_at).min(now)).seconds()),
         executor_id: Some(v1::ExecutorId {
             value: task.executor.clone().unwrap_or_else(|| name.task.clone()),
         }),

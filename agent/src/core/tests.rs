@@ -21,6 +21,7 @@ const AWARE: v1::framework_info::capability::Type = v1::framework_info::capabili
 struct Counter(u8, u8);
 
 mod executors;
+mod history;
 mod lifecycle;
 mod status_updates;
 
@@ -136,7 +137,7 @@ impl World {
             self.core.step(now, input, &mut effects);
         }
         self.keep(&effects);
-        for effect in &effects {
+        for effect in effects.iter().filter(|effect| !history::is_record(effect)) {
             let shown = self.show(effect);
             let _ = writeln!(self.transcript, "{shown}");
         }
@@ -443,6 +444,7 @@ fn exit(arguments: &[&str]) -> Exit {
     match arguments[0] {
         "code" => Exit {
             code: Some(number()),
+            ended_at: (arguments.get(2)).map(|at| std::time::UNIX_EPOCH + Duration::from_millis(at.parse().unwrap())),
             ..Exit::default()
         },
         "signal" => Exit {
@@ -496,6 +498,7 @@ fn show_status(status: &v1::TaskStatus) -> String {
 fn show_record(record: &Record) -> String {
     match record.body.as_ref().unwrap() {
         RecordBody::Agent(agent) => format!("agent {}", agent.id.as_ref().map_or("-", |id| &id.value)),
+        RecordBody::Finished(_) => unreachable!("transcripts omit the history"),
         RecordBody::Starts(starts) => format!("starts {:?}", starts.ids),
         RecordBody::Boot(boot) => format!("boot {}", boot.id),
         RecordBody::Framework(framework) => format!("framework {}", framework.id.as_ref().unwrap().value),

@@ -7,5 +7,7 @@ pub mod disk;
 pub(crate) mod fetcher;
 pub(crate) mod file_lock;
 pub(crate) mod file_modes;
+pub mod history;
+pub(crate) mod results;
 pub(crate) mod sandbox;
 pub(crate) mod volume_catalog;

@@ -24,8 +24,8 @@
 /// Authorization: the permissions that calls require.
 pub mod access {
     pub use crate::calls::authorization::{
-        ALL, AuthError, METHODS, Permissions, RequiredPermission, WITHOUT_CREDENTIAL, covers, is_held, method,
-        operator_permission, permit, right_name, user_of,
+        ALL, AuthError, METHODS, Permissions, RequiredPermission, WITHOUT_CREDENTIAL, check_owners, covers, is_held,
+        method, operator_permission, permit, right_name, user_of,
     };
 }
 mod allocation;

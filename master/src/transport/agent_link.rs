@@ -17,11 +17,13 @@ use proffer_master_core::ConnectionId;
 use proffer_proto::internal::api::agent_link_server::AgentLink;
 use proffer_proto::internal::link::agent_message::Body;
 use proffer_proto::internal::link::{AgentMessage, MasterMessage};
+use proffer_proto::internal::task_search::TASK_HISTORY;
 use proffer_proto::metadata::RETRIES_UPDATES;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::agent_history::AgentHistories;
 use super::client_certificate::Peer;
 use super::encoded_stream::{self, Placeholder};
 use super::status;
@@ -38,14 +40,16 @@ pub(super) struct Service {
     /// This master's advertised address.
     address: String,
     limits: QueueLimits,
+    histories: Arc<AgentHistories>,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, address: String, limits: QueueLimits) -> Self {
+    pub(super) fn new(handle: Handle, address: String, limits: QueueLimits, histories: Arc<AgentHistories>) -> Self {
         Self {
             handle,
             address,
             limits,
+            histories,
         }
     }
 }
@@ -74,7 +78,11 @@ impl AgentLink for Service {
             drop(close_sender);
             handle.report_closed(ClosedStream::Agent(connection));
         });
+        if request.metadata().contains_key(TASK_HISTORY) {
+            self.histories.attach(connection, outbox.side_sender());
+        }
         let link = Link {
+            histories: self.histories.clone(),
             handle: self.handle.clone(),
             connection,
             address,
@@ -96,6 +104,7 @@ impl AgentLink for Service {
 }
 
 struct Link {
+    histories: Arc<AgentHistories>,
     handle: Handle,
     connection: ConnectionId,
     address: String,
@@ -108,6 +117,7 @@ struct Link {
 /// reason, including a panic.
 impl Drop for Link {
     fn drop(&mut self) {
+        self.histories.detach(self.connection);
         self.handle.report_closed(ClosedStream::Agent(self.connection));
     }
 }
@@ -154,6 +164,9 @@ impl Link {
             is_open = poll_fn(|context| {
                 while messages.len() < BATCH_MAX {
                     match incoming.poll_next_unpin(context) {
+                        Poll::Ready(Some(Ok(AgentMessage {
+                            body: Some(Body::HistoryResponse(response)),
+                        }))) => self.histories.deliver(connection, response),
                         Poll::Ready(Some(Ok(message))) => messages.push(Box::new(message)),
                         Poll::Ready(Some(Err(status))) => {
                             tracing::debug!(%connection, %status, "agent stream failed");

@@ -4,6 +4,7 @@
 //! Decisions are made by the master's state machine, which runs on its own thread; a `Handle` sends requests to it.
 
 mod access;
+mod agent_history;
 mod agent_link;
 mod agent_tokens;
 mod authentication;
@@ -30,6 +31,7 @@ mod raft;
 mod scheduler;
 mod state_store;
 mod status;
+mod tasks;
 mod tls;
 mod ui;
 mod write_coalescing;
@@ -49,6 +51,7 @@ use proffer_proto::api::scheduler_server::SchedulerServer;
 use proffer_proto::api::state_server::StateServer;
 use proffer_proto::internal::api::agent_link_server::AgentLinkServer;
 use proffer_proto::internal::api::raft_server::RaftServer;
+use proffer_proto::internal::api::tasks_server::TasksServer;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::v1::Flag;
 use tonic::service::Routes;
@@ -144,7 +147,11 @@ pub fn router(
     };
     let submit = axum::routing::post(large_grpc_responses::submit).with_state(submit);
     let cluster = cluster_id::Cluster::new(&me.cluster_id, &description.cluster);
-    let link = AgentLinkServer::new(agent_link::Service::new(handle.clone(), me.address.clone(), limits));
+    let link = agent_link::Service::new(handle.clone(), me.address.clone(), limits, context.histories.clone());
+    let link = AgentLinkServer::new(link);
+    let tasks = TasksServer::new(tasks::Service {
+        context: context.clone(),
+    });
     let state = StateServer::new(state_store::Service {
         handle: handle.clone(),
         limits,
@@ -160,7 +167,7 @@ pub fn router(
         handle.clone(),
         unauthenticated_callers.clone(),
     ));
-    let agents = agent_tokens::AgentTokens::new(handle.clone(), authority.clone());
+    let agents = agent_tokens::AgentTokens::new(context.clone(), authority.clone());
     let access = AccessServer::new(access::Service {
         handle: handle.clone(),
         unauthenticated_callers: unauthenticated_callers.clone(),
@@ -195,6 +202,7 @@ pub fn router(
     Routes::new(scheduler.max_decoding_message_size(CALL_BYTES_MAX))
         .add_service(operator)
         .add_service(link.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX))
+        .add_service(tasks)
         .add_service(state)
         .add_service(masters)
         .add_service(backups)

@@ -56,6 +56,7 @@ const BOXED: &[&str] = &[
     ".mesos.v1.scheduler.Call.update_framework",
     ".mesos.v1.scheduler.Event.subscribed",
     ".proffer.link.v1.Launch.executor",
+    ".proffer.link.v1.MasterMessage.body.history_request",
     ".proffer.registry.v1.Change.event",
 ];
 
@@ -71,6 +72,7 @@ const FILES: &[&str] = &[
     "proffer/access/v1/access.proto",
     "proffer/access/v1/join.proto",
     "proffer/access/v1/keys.proto",
+    "proffer/tasks/v1/tasks.proto",
     "proffer/link/v1/link.proto",
     "proffer/registry/v1/registry.proto",
     "proffer/raft/v1/raft.proto",

@@ -66,4 +66,6 @@ compiled! {
     crate::proffer::state::v1::Calls,
     crate::proffer::state::v1::Event,
     crate::proffer::state::v1::Watch,
+    crate::internal::proffer::tasks::v1::Page,
+    crate::internal::proffer::tasks::v1::Query,
 }

@@ -1069,6 +1069,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(8, "freed", Message(247), Inline),
         field(9, "layout_applied", Message(248), Inline),
         field(10, "conditions", Message(244), Inline),
+        field(11, "history_response", Message(282), Inline),
     ]),
     layout("proffer.link.v1.Conditions", false, &[
         field(2, "problems", Message(250), List(size_of::<crate::internal::proffer::link::v1::Problem>())),
@@ -1220,5 +1221,33 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.state.v1.Watch", true, &[
         field(1, "namespace", Text, Inline),
         field(2, "prefix", Text, Inline),
+    ]),
+    layout("proffer.tasks.v1.AgentResponse", false, &[
+        field(2, "records", Message(285), List(size_of::<crate::internal::proffer::tasks::v1::Record>())),
+        field(4, "owners", Message(283), List(size_of::<crate::internal::proffer::tasks::v1::Owner>())),
+    ]),
+    layout("proffer.tasks.v1.Owner", false, &[
+        field(1, "role", Text, Inline),
+        field(2, "principal", Text, Inline),
+    ]),
+    layout("proffer.tasks.v1.Query", true, &[
+        field(1, "id", Text, Inline),
+        field(2, "id_prefix", Text, Inline),
+        field(3, "framework_id", Text, Inline),
+        field(4, "agent_id", Text, Inline),
+        field(5, "workload", Text, Inline),
+        field(6, "workload_kind", Text, Inline),
+        field(7, "labels", Message(50), List(size_of::<crate::mesos::v1::Label>())),
+        field(8, "role", Text, Inline),
+        field(9, "states", Numbers, List(size_of::<u64>())),
+        field(13, "page_token", Text, Inline),
+    ]),
+    layout("proffer.tasks.v1.Record", false, &[
+        field(1, "task", Message(98), Inline),
+        field(2, "role", Text, Inline),
+        field(3, "framework_name", Text, Inline),
+        field(4, "principal", Text, Inline),
+        field(5, "hostname", Text, Inline),
+        field(9, "agent_address", Text, Inline),
     ]),
 ];

@@ -413,4 +413,6 @@ enums! {
     crate::proffer::access::v1::Right,
     crate::internal::proffer::link::v1::problem::Kind,
     crate::proffer::masters::v1::master::Role,
+    crate::internal::proffer::tasks::v1::missing_agent::Reason,
+    crate::internal::proffer::tasks::v1::record::Sandbox,
 }

@@ -2,7 +2,7 @@
 /// A message from an agent to the master.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Body", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "agent_message::Body", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub body: ::core::option::Option<agent_message::Body>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -29,6 +29,8 @@ pub mod agent_message {
         LayoutApplied(super::LayoutApplied),
         #[prost(message, tag = "10")]
         Conditions(super::Conditions),
+        #[prost(message, tag = "11")]
+        HistoryResponse(super::super::super::tasks::v1::AgentResponse),
     }
 }
 impl ::prost::Name for AgentMessage {
@@ -46,7 +48,7 @@ impl ::prost::Name for AgentMessage {
 pub struct MasterMessage {
     #[prost(
         oneof = "master_message::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
     )]
     pub body: ::core::option::Option<master_message::Body>,
 }
@@ -80,6 +82,11 @@ pub mod master_message {
         Access(super::Access),
         #[prost(message, tag = "13")]
         NextKey(super::NextKey),
+        /// Sent only on streams whose request has the gRPC metadata `proffer-task-history`.
+        #[prost(message, tag = "14")]
+        HistoryRequest(
+            ::prost::alloc::boxed::Box<super::super::super::tasks::v1::AgentRequest>,
+        ),
     }
 }
 impl ::prost::Name for MasterMessage {

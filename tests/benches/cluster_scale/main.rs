@@ -3,11 +3,12 @@
 //! `cargo bench -p proffer-tests --no-default-features --bench cluster-scale [-- --quick | --agents=N] [--rate=N]
 //! [--tasks=N] [--frameworks=N] [--seconds=N] [--spread-percent=N] [--agents-per-connection=N | --tls] [--old-agents]
 //! [--program=PATH] [--overload [--factor=N] [--windows=N] [--window-seconds=N]]
-//! [--pollers=N [--poll-seconds=N] [--polled=protobuf|page] [--rounds=N]] [--browsers=N [--rounds=N]]`
+//! [--pollers=N [--poll-seconds=N] [--polled=protobuf|page] [--rounds=N]] [--browsers=N [--rounds=N]]
+//! [--finished=N [--rounds=N]]`
 //!
 //! `--program` names another `proffer` binary to run as the master. With `--tls`, each agent has its own certificate
 //! and connection, like a real one. With `--old-agents`, agents resend updates on a timer, as those of commit 2a75d4a
-//! do. [`overload`] describes `--overload`.
+//! do. [`overload`] describes `--overload`, and [`history`] describes `--finished`.
 //!
 //! One master runs as a process with default settings. This process simulates the agents over the real protocol, and
 //! runs the schedulers on the SDK, with TLS and an ordinary token. At 1,000, 10,000 and 50,000 agents there are 100,000
@@ -33,6 +34,7 @@ use proffer_tests::load::{Churn, ChurnOptions, Fleet, FleetOptions};
 use proffer_tests::pages::Readers;
 use proffer_tests::{Cluster, bench};
 
+mod history;
 mod measurement;
 mod overload;
 mod pollers;
@@ -75,6 +77,8 @@ struct Parameters {
     polled: Endpoint,
     /// The number of open pages.
     browsers: usize,
+    /// The number of finished tasks in the agents' histories.
+    finished: usize,
     /// The number of alternations with and without readers.
     rounds: usize,
     overload: Option<Overload>,
@@ -117,6 +121,7 @@ async fn main() -> anyhow::Result<()> {
                 _ => Endpoint::Call("application/json"),
             },
             browsers: bench::number("--browsers=")?.unwrap_or_default(),
+            finished: bench::number("--finished=")?.unwrap_or_default(),
             rounds: bench::number("--rounds=")?.unwrap_or(3),
             overload,
         };
@@ -147,6 +152,7 @@ impl Parameters {
             mem_mib: shares as f64 * MEM_MIB,
             disk_mib: 0.0,
             remembers: false,
+            finished_tasks: self.finished,
             resends: bench::has_flag("--old-agents"),
             // Agents register at the launch rate, so that the initial burst does not distort the result.
             coming: Duration::from_secs_f64(self.tasks as f64 / fill_rate as f64),
@@ -213,6 +219,9 @@ impl Parameters {
         self.print("master_resident_mib", full_mib - idle_mib, "MiB", 1);
         if self.pollers > 0 {
             self.poll(load, cluster.addresses()).await?;
+        }
+        if self.finished > 0 {
+            history::measure(self, cluster, load).await?;
         }
         if self.browsers > 0 {
             self.browse(load, &cluster.addresses()).await?;

@@ -14,6 +14,7 @@ use proffer_proto::v1::{self, TaskState};
 use tokio::time::Instant;
 
 use super::fleet::Ledger;
+use super::history::History;
 
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -41,6 +42,8 @@ pub(super) struct Agent {
     retries_from: Option<Instant>,
     /// True if this agent must retry its updates on the current stream.
     retries: bool,
+    /// If it is empty, the agent acts as one that is too old to have a history.
+    pub(super) history: History,
     uuids: Uuids,
     ledger: Arc<Ledger>,
 }
@@ -63,6 +66,7 @@ impl Agent {
             ends: BinaryHeap::new(),
             retries_from: None,
             retries: true,
+            history: History::default(),
             uuids: Uuids::new(),
             ledger,
         }
@@ -107,6 +111,10 @@ impl Agent {
             }
             Some(Body::Acknowledge(acknowledge)) => self.acknowledge(now, acknowledge, out),
             Some(Body::ShutdownFramework(shutdown)) => self.shut_down(&shutdown.framework_id, out),
+            Some(Body::HistoryRequest(request)) => {
+                let response = self.history.respond(*request);
+                out.push(self::message(agent_message::Body::HistoryResponse(response)));
+            }
             Some(Body::Ping(ping)) => out.push(self::message(agent_message::Body::Pong(link::Pong {
                 sequence: ping.sequence,
                 usage: None,

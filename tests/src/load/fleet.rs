@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::agent::Agent;
+use super::history::History;
 use super::link::{self, Connections};
 use super::release_times::{self, ReleaseTimes};
 
@@ -34,6 +35,8 @@ pub struct FleetOptions {
     pub remembers: bool,
     /// Resends unacknowledged updates on a timer, as the agents of commit 2a75d4a do.
     pub resends: bool,
+    /// The number of [finished tasks](super::finished_task) that are dealt out to the agents in turn.
+    pub finished_tasks: usize,
     /// The time over which the agents start. Zero starts all at once.
     pub coming: Duration,
     /// Records when tasks release their resources.
@@ -53,6 +56,7 @@ impl FleetOptions {
             disk_mib: 100_000.0,
             remembers: true,
             resends: false,
+            finished_tasks: 0,
             coming: Duration::ZERO,
             freed: Arc::new(ReleaseTimes::of(agents)),
         }
@@ -159,7 +163,8 @@ impl Fleet {
                 resources: resources.to_wire(),
                 ..Default::default()
             };
-            let agent = Agent::new(index, info, ledger.clone());
+            let mut agent = Agent::new(index, info, ledger.clone());
+            agent.history = History::new((index..options.finished_tasks).step_by(options.agents));
             let after = options.coming.mul_f64(index as f64 / options.agents as f64);
             let run = link::run(agent, lines.clone(), masters.clone(), ledger.clone());
             running.spawn(async move {

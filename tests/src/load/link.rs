@@ -14,12 +14,14 @@ use proffer_http::tls::{Connector, HANDSHAKE_TIMEOUT};
 use proffer_identity::{Machine, client};
 use proffer_master::transport::CoalescingStream;
 use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
+use proffer_proto::internal::task_search::TASK_HISTORY;
 use proffer_proto::metadata::RETRIES_UPDATES;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Endpoint, Uri};
 
 use super::agent::{Agent, LinkChange};
@@ -135,7 +137,13 @@ async fn attach(
     if outbound.try_send(agent.register()).is_err() {
         return MasterFailure::Unreachable;
     }
-    let attached = tokio::time::timeout(REGISTER_TIMEOUT, client.attach(ReceiverStream::new(sending))).await;
+    let mut request = tonic::Request::new(ReceiverStream::new(sending));
+    if !agent.history.is_empty() {
+        request
+            .metadata_mut()
+            .insert(TASK_HISTORY, MetadataValue::from_static("true"));
+    }
+    let attached = tokio::time::timeout(REGISTER_TIMEOUT, client.attach(request)).await;
     let mut messages = match attached {
         Ok(Ok(response)) => {
             agent.attached(response.metadata().contains_key(RETRIES_UPDATES));

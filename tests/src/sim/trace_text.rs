@@ -22,6 +22,7 @@ pub(crate) fn brief(body: &master_message::Body) -> String {
         Body::ShutdownExecutor(_) => "shut down an executor".to_owned(),
         Body::UpdateFramework(_) => "update framework".to_owned(),
         Body::Layout(layout) => format!("layout {}", layout.version),
+        Body::HistoryRequest(_) => "history request".to_owned(),
         Body::NextKey(_) => "next key".to_owned(),
         Body::Access(access) => format!("access {}", if access.closed { "closed" } else { "open" }),
     }

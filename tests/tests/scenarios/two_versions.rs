@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::ensure;
 use proffer_proto::v1::TaskState;
+use proffer_sdk::operator::{MissingReason, SandboxState, TaskQuery};
 use proffer_sdk::state::State;
 use proffer_streaming::scheduler::{JobPhase, JobStatus};
 use proffer_tests::cluster::upgrade;
@@ -86,6 +87,38 @@ async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
         framework.kill(task, None).await?;
         framework.wait_for(task, TaskState::TaskKilled).await?;
     }
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_finished_task_of_the_release_is_found_during_an_upgrade() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("two-versions-history").released().start().await?;
+    let is_release = proffer_tests::cluster::released().is_some();
+    let mut framework = cluster.framework("history").await?;
+    let offer = framework.next_offer().await?;
+    let task = framework.launch(offer, shell("echo old").with_id("old")).await?;
+    framework.wait_for(&task, TaskState::TaskFinished).await?;
+    let (mut operator, mut query) = (cluster.operator(), TaskQuery::default());
+    query.id = Some("old".to_owned());
+    let page = operator.search_tasks(&query).await?;
+    ensure!(
+        page.tasks.len() == 1 && page.is_from_older_master == is_release,
+        "{page:?}"
+    );
+    upgrade(cluster.master()).await?;
+    until("the agent to register", async || {
+        let missing = operator.search_tasks(&query).await?.missing_agents;
+        Ok(missing.first().map(|agent| agent.reason) == is_release.then_some(MissingReason::TooOld))
+    })
+    .await?;
+    upgrade(cluster.agent(0)).await?;
+    until("the sandbox to be found", async || {
+        let tasks = operator.search_tasks(&query).await?.tasks;
+        Ok(matches!(&tasks[..], [only] if only.sandbox == SandboxState::Available))
+    })
+    .await?;
+    ensure!(succeed(&cluster.addresses(), &["logs", "old"]).await?.0 == "old\n");
     cluster.stop().await
 }
 

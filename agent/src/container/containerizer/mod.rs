@@ -533,6 +533,7 @@ impl From<record::Exit> for Exit {
             used_bytes: exit.peak.or(exit.limit).unwrap_or_default(),
         });
         Exit {
+            outputs: None,
             code: exit.code,
             signal: exit.signal,
             oom,
@@ -542,6 +543,7 @@ impl From<record::Exit> for Exit {
             output_bytes: exit.output,
             output_lost_bytes: exit.output_lost,
             refused_binds: None,
+            ended_at: None,
             lost: exit.code.is_none() && exit.signal.is_none(),
         }
     }

@@ -350,6 +350,7 @@ fn handle_update(
     {
         task.phase = TaskPhase::Terminated;
     }
+    crate::core::history::record_end(core, now, &task_name, &status, effects);
     if !status_updates::record_state(core, now, &task_name, state, effects) {
         status_updates::push_status(core, now, &task_name, status, effects);
     }

@@ -16,6 +16,8 @@
 //! A full disk is not fatal: the failed append can be retried when there is space. A journal that cannot be compacted
 //! for lack of space is used as it is.
 //!
+//! The records of finished tasks are copied to the [`HistoryLog`], which is synced before a compaction drops them.
+//!
 //! Space is preallocated, so that a sync need not write file metadata. With preallocation, a sync on ext4 takes 0.2 ms
 //! instead of 3.5 ms.
 
@@ -23,13 +25,16 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use proffer_proto::internal::tasks;
 use prost::Message as _;
 use rustix::fs::FallocateFlags;
 
+use super::history_log::HistoryLog;
 use super::identity;
 use super::layout::Layout;
-use super::record::Record;
+use super::record::{Record, RecordBody};
 use super::state::SavedState;
 use crate::faults;
 
@@ -89,6 +94,9 @@ pub struct Journal {
     /// The length at which the journal is compacted.
     compact_at: u64,
     saved: SavedState,
+    history: Arc<HistoryLog>,
+    /// The finished tasks that enter the history at the next sync.
+    finished: Vec<tasks::Record>,
 }
 
 impl Journal {
@@ -102,12 +110,12 @@ impl Journal {
             _ => {}
         }
         let mut saved = SavedState::default();
-        let mut existing = None;
+        let (mut existing, mut finished) = (None, Vec::new());
         match OpenOptions::new().read(true).write(true).open(&path) {
             Ok(mut file) => {
                 let mut bytes = Vec::new();
                 file.read_to_end(&mut bytes).map_err(io_error("read", &path))?;
-                let offsets = read(&bytes, &path, |record| saved.apply(record))?;
+                let offsets = read(&bytes, &path, |record| apply(record, &mut saved, &mut finished))?;
                 existing = Some((file, offsets, bytes.len() as u64));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -116,8 +124,9 @@ impl Journal {
             }
             Err(error) => return Err(io_error("open", &path)(error)),
         }
+        let history = Arc::new(HistoryLog::open(layout.history(), finished));
         // Compaction drops the torn tail, and bounds the time that the next startup needs to replay the journal.
-        let (file, len, allocated) = match (write_compacted(&saved, &path, &temporary_path), existing) {
+        let (file, len, allocated) = match (write_compacted(&saved, &history, &path, &temporary_path), existing) {
             (Err(error), Some(existing)) if error.is_full() => {
                 tracing::error!(%error, "the disk is full: using the journal without compaction");
                 reuse_journal(existing).map_err(io_error("truncate the torn tail of", &path))?
@@ -133,12 +142,18 @@ impl Journal {
             allocated,
             compact_at: compact_at(len),
             saved,
+            history,
+            finished: Vec::new(),
         })
     }
 
     /// Returns the state that the records add up to.
     pub fn saved(&self) -> &SavedState {
         &self.saved
+    }
+
+    pub fn history(&self) -> &Arc<HistoryLog> {
+        &self.history
     }
 
     /// Appends and drains `records`. They are not durable until a sync.
@@ -161,7 +176,7 @@ impl Journal {
             .map_err(io_error("write", &self.path))?;
         self.len = end;
         for record in records.drain(..) {
-            self.saved.apply(record);
+            apply(record, &mut self.saved, &mut self.finished);
         }
         Ok(())
     }
@@ -180,10 +195,13 @@ impl Journal {
             .map_err(io_error("sync", &self.path))?;
         self.durable = self.len;
         faults::JOURNAL_SYNCED.pass();
+        if !self.finished.is_empty() {
+            self.history.append(self.finished.drain(..));
+        }
         if self.len <= self.compact_at {
             return Ok(());
         }
-        match write_compacted(&self.saved, &self.path, &self.temporary_path) {
+        match write_compacted(&self.saved, &self.history, &self.path, &self.temporary_path) {
             Ok((file, len, allocated)) => {
                 (self.file, self.len, self.durable, self.allocated) = (file, len, len, allocated);
                 self.compact_at = compact_at(len);
@@ -195,6 +213,13 @@ impl Journal {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+}
+
+fn apply(record: Record, saved: &mut SavedState, finished: &mut Vec<tasks::Record>) {
+    match record.body {
+        Some(RecordBody::Finished(task)) => finished.push(task),
+        _ => saved.apply(record),
     }
 }
 
@@ -210,7 +235,22 @@ fn reuse_journal((file, offsets, allocated): (File, Offsets, u64)) -> io::Result
 }
 
 /// Atomically replaces the journal with a compacted one. Removes the temporary file on failure.
-fn write_compacted(saved: &SavedState, path: &Path, temporary_path: &Path) -> Result<(File, u64, u64), Error> {
+fn write_compacted(
+    saved: &SavedState,
+    history: &HistoryLog,
+    path: &Path,
+    temporary_path: &Path,
+) -> Result<(File, u64, u64), Error> {
+    match history.seal().map_err(io_error("sync", history.directory())) {
+        Err(error) if error.is_full() => return Err(error),
+        // A broken history must not stop the agent.
+        Err(error) => {
+            let error = proffer_errors::with_causes(&error);
+            tracing::error!(error, "the records of the latest finished tasks may be lost");
+            history.abandon_segment();
+        }
+        Ok(()) => {}
+    }
     write_and_rename(saved, path, temporary_path).inspect_err(|_| drop(std::fs::remove_file(temporary_path)))
 }
 
@@ -355,7 +395,7 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Erro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::checkpoint::record::{Boot, RecordBody};
+    use crate::storage::checkpoint::record::Boot;
 
     fn boot(id: usize) -> Record {
         RecordBody::Boot(Boot {

@@ -8,6 +8,7 @@
 //! ├── lock                                    0600, locked by the running agent
 //! ├── journal                                 0600, the checkpointed state: see `journal`
 //! ├── journal.new                             a compaction under way; removed at start
+//! ├── history                                 0700, the records of finished tasks: see `history_log`
 //! ├── identity                                0600, the agent ID, in case the journal is lost
 //! ├── volume-catalog                          0600, the volumes that were created here: see `volume_catalog`
 //! ├── disk-of-others                          0600, the disk space that other programs used at the first start, in MiB
@@ -15,6 +16,7 @@
 //! ├── images                                  0700, the disk images of sandboxes: see `disk::image`
 //! ├── networks                                0700, which networks each container is in: see `proffer_network`
 //! ├── fetched                                 0700, the download cache: see `fetcher::cache`
+//! ├── results                                 0700, the records of kept outputs and logs: see `results`
 //! ├── layers                                  0700, the files of container images: see `proffer_images`
 //! ├── volumes                                 0700; tasks reach their volumes through mounts
 //! │   └── <role, its slashes as %2F>
@@ -96,6 +98,11 @@ impl Layout {
         self.work.join("journal.new")
     }
 
+    /// The records of finished tasks.
+    pub fn history(&self) -> PathBuf {
+        self.work.join("history")
+    }
+
     pub fn identity(&self) -> PathBuf {
         self.work.join("identity")
     }
@@ -116,6 +123,16 @@ impl Layout {
 
     pub fn fetch_cache(&self) -> PathBuf {
         self.work.join("fetched")
+    }
+
+    /// The records of the outputs and logs that finished tasks keep.
+    pub fn results(&self) -> PathBuf {
+        self.work.join("results")
+    }
+
+    /// The lists of the files that were fetched into sandboxes.
+    pub fn fetched_copies(&self) -> PathBuf {
+        self.results().join("copies")
     }
 
     /// The network records of containers.
@@ -144,8 +161,10 @@ impl Layout {
     }
 
     /// The directories that only the agent may enter.
-    pub(crate) fn private_directories(&self) -> [PathBuf; 7] {
+    pub(crate) fn private_directories(&self) -> [PathBuf; 9] {
         [
+            self.results(),
+            self.history(),
             self.shim_dir(),
             self.fetch_cache(),
             self.networks(),

@@ -14,6 +14,7 @@
 //! While the disk is full, the thread retries, and everything that needs the journal waits. No task starts and no
 //! update is sent, but nothing is lost, and the agent resumes by itself.
 
+pub mod history_log;
 mod identity;
 pub mod journal;
 pub mod layout;
@@ -32,6 +33,7 @@ use rustix::fs::IFlags;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
+use history_log::HistoryLog;
 use journal::Journal;
 use layout::Layout;
 use record::{Record, RecordBody};
@@ -85,6 +87,7 @@ pub struct Checkpoint {
     /// The deadline for syncing the written records.
     flush_at: Option<Instant>,
     busy_since: BusySince,
+    history: Arc<HistoryLog>,
     /// Holds the lock of the work directory.
     _lock: File,
 }
@@ -126,7 +129,7 @@ impl Checkpoint {
             });
         }
         let journal = Journal::open(layout)?;
-        let saved = journal.saved().clone();
+        let (saved, history) = (journal.saved().clone(), Arc::clone(journal.history()));
         identity::store(layout, &saved.agent);
         let busy_since = BusySince::default();
         let writer = Writer {
@@ -144,6 +147,7 @@ impl Checkpoint {
             batches,
             flush_at: None,
             busy_since,
+            history,
             _lock: lock,
         };
         Ok((checkpoint, saved))
@@ -165,6 +169,11 @@ impl Checkpoint {
             ticket,
             gates,
         });
+    }
+
+    /// Returns the records of finished tasks.
+    pub fn history(&self) -> Arc<HistoryLog> {
+        Arc::clone(&self.history)
     }
 
     pub fn flush_at(&self) -> Option<Instant> {

@@ -3,12 +3,16 @@
 //! They are encoded as protobuf. The tags are the on-disk format and never change their meaning.
 
 use proffer_proto::internal::link::Starts;
+use proffer_proto::internal::tasks;
 use proffer_proto::v1;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
     /// Unset if the record is of an unknown kind, written by a newer version of the agent.
-    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 60, 61")]
+    #[prost(
+        oneof = "RecordBody",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 22, 60, 61"
+    )]
     pub body: Option<RecordBody>,
 }
 
@@ -49,6 +53,9 @@ pub enum RecordBody {
     /// The life cycle state of a task. Replaces the previous record.
     #[prost(message, tag = "21")]
     Lifecycle(TaskLifecycle),
+    /// A task has finished. The record stays in the journal until it is durable in the history.
+    #[prost(message, tag = "22")]
+    Finished(tasks::Record),
     /// An executor was accepted; its container may be started from now on.
     #[prost(message, tag = "10")]
     Executor(ExecutorLaunch),

@@ -150,7 +150,7 @@ impl SavedState {
                 self.executors.remove(&name);
                 self.remove_framework_if_unused(&name.framework);
             }
-            None => {}
+            Some(RecordBody::Finished(_)) | None => {}
         }
     }
 

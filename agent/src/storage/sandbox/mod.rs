@@ -144,7 +144,7 @@ pub(crate) fn create_pod(
 }
 
 /// Returns true for a pod's sandbox. The owner is checked, because a task may create its own `tasks` directory.
-fn is_pod(sandbox: &Path) -> bool {
+pub(crate) fn is_pod(sandbox: &Path) -> bool {
     let agent = rustix::process::geteuid().as_raw();
     let is_owned_by_agent = |path: &Path| {
         let metadata = std::fs::symlink_metadata(path);

@@ -43,6 +43,7 @@ pub(crate) fn handle(
         }
         agent_message::Body::LayoutApplied(applied) => operation_status::on_layout_applied(leader, step, slot, applied),
         agent_message::Body::Pong(pong) => agents::on_pong(leader, slot, pong),
-        agent_message::Body::Register(_) => {}
+        // The transport takes the responses of the history.
+        agent_message::Body::Register(_) | agent_message::Body::HistoryResponse(_) => {}
     }
 }

@@ -11,28 +11,18 @@ use crate::calls::LeaderState;
 use crate::cluster::proposals;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
+use crate::state::rate_limit::RateLimit;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
-use crate::state::time::Timestamp;
 
 const KIND_BYTES_MAX: usize = 32;
 const SUBJECT_BYTES_MAX: usize = 255;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-const BURST: u32 = 100;
-/// The rate limit: one event per interval, after a burst of up to `BURST` events.
-const INTERVAL: Duration = Duration::from_secs(1);
-
-/// Takes a token from the rate limiter's token bucket, or returns false if the bucket is empty. `full_at` is the time
-/// at which the bucket will be full again.
-fn try_take_token(full_at: &mut Timestamp, now: Timestamp) -> bool {
-    let next = (*full_at).max(now).plus(INTERVAL);
-    let allowed = next.since(now) <= INTERVAL * BURST;
-    if allowed {
-        *full_at = next;
-    }
-    allowed
-}
+const RATE_LIMIT: RateLimit = RateLimit {
+    burst: 100,
+    interval: Duration::from_secs(1),
+};
 
 /// Handles REPORT. Events over the rate limit are dropped silently, since a scheduler could not act on an error.
 pub(crate) fn report(
@@ -45,7 +35,7 @@ pub(crate) fn report(
     check(&call)?;
     step.effects.answer(request, Answer::Accepted);
     let framework = &mut leader.frameworks[slot];
-    if !try_take_token(&mut framework.report_bucket_full_at, step.now) {
+    if !RATE_LIMIT.try_take(&mut framework.report_bucket_full_at, step.now) {
         return Ok(());
     }
     let event = Event {
@@ -92,13 +82,14 @@ fn check(call: &Report) -> Result<(), Rejection> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::time::Timestamp;
 
     #[test]
     fn reports_are_limited_to_one_per_second() {
         let mut full_at = Timestamp::default();
         let mut count_allowed = |now: u64, times: usize| {
             let now = Timestamp(1_000_000 + now);
-            (0..times).filter(|_| try_take_token(&mut full_at, now)).count()
+            (0..times).filter(|_| RATE_LIMIT.try_take(&mut full_at, now)).count()
         };
         assert_eq!(count_allowed(0, 1000), 100);
         assert_eq!(count_allowed(999, 1000), 0);

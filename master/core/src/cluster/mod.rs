@@ -7,6 +7,7 @@ pub(crate) mod event_recording;
 pub(crate) mod executors;
 pub(crate) mod frameworks;
 pub(crate) mod maintenance;
+mod oom_events;
 pub(crate) mod operation_status;
 pub(crate) mod orphans;
 pub(crate) mod pending_accept;
@@ -64,6 +65,7 @@ pub(crate) struct Cluster {
     draining: BTreeMap<AgentSlot, Draining>,
     maintenance: ChangeQueue<MaintenanceRequest>,
     reregistration: ReregistrationCount,
+    oom_events: oom_events::OomEvents,
     /// No agent or framework times out before this time. This lets them reconnect after the master process was paused.
     timeouts_resume_at: Timestamp,
 }

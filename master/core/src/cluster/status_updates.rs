@@ -17,7 +17,7 @@ use proffer_proto::v1::{TaskId, TaskState, TaskStatus, scheduler};
 use crate::allocation::admission::{self, BacklogKind};
 use crate::allocation::{task_resources, waiting::gangs};
 use crate::cluster::pending_updates::{self, UpdateKey};
-use crate::cluster::{Cluster, agents, orphans, tasks};
+use crate::cluster::{Cluster, agents, event_recording, oom_events, orphans, proposals, tasks};
 use crate::state::call_error::CallError;
 use crate::state::config::PlantedBug;
 use crate::state::effect::Answer;
@@ -77,6 +77,9 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         }
     };
     cluster.record(slot, &status);
+    if oom_events::is_oom_kill(&status) {
+        record_oom_kill(cluster, step, slot, &status);
+    }
     if latest.is_terminal() {
         task_resources::release(cluster, slot);
     }
@@ -84,6 +87,18 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         pending_updates::forward(cluster, step, framework, UpdateKey::Task(slot), status);
     }
     gangs::task_state_changed(cluster, step, slot);
+}
+
+fn record_oom_kill(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, status: &TaskStatus) {
+    let event = event_recording::task_killed(cluster, step, slot);
+    let task = &cluster.allocation.tasks[slot];
+    let host = cluster.allocation.agents[task.agent].info.hostname.as_str();
+    if let Some(event) = cluster
+        .oom_events
+        .admit(step.history, event, (&task.record, status, host))
+    {
+        proposals::record_event(cluster, step, event);
+    }
 }
 
 fn send_acknowledgement(

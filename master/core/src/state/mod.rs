@@ -16,6 +16,7 @@ pub(crate) mod feature_level;
 pub(crate) mod framework;
 pub(crate) mod input;
 pub(crate) mod lookup;
+pub(crate) mod rate_limit;
 pub(crate) mod registry;
 pub(crate) mod scheduler_events;
 pub(crate) mod send;

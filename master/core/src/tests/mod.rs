@@ -35,6 +35,7 @@ mod maintenance;
 mod malformed;
 mod mesos;
 mod offer_clock;
+mod oom_events;
 mod operations;
 mod operator;
 mod optimistic;
@@ -49,6 +50,7 @@ mod roles;
 mod scale;
 mod script_resources;
 mod secrets;
+mod stalls;
 mod state_model;
 mod transcript;
 mod update_retries;
@@ -654,12 +656,10 @@ impl World {
                         task_id: task.into(),
                         state: state as i32,
                         uuid: number.map(uuid),
-                        source: Some(v1::task_status::Source::Executor as i32),
-                        ..words
-                            .options
-                            .get("checked")
-                            .map(|healthy| checked(healthy))
-                            .unwrap_or_default()
+                        ..oom_events::status(&words).unwrap_or_else(|| v1::TaskStatus {
+                            source: Some(v1::task_status::Source::Executor as i32),
+                            ..(words.options.get("checked").map(|healthy| checked(healthy))).unwrap_or_default()
+                        })
                     },
                     latest_state: words.options.get("latest").map_or(state, |latest| self::state(latest)) as i32,
                 })

@@ -257,6 +257,7 @@ impl World {
             }
             Body::Ping(ping) => format!("ping {}", ping.sequence),
             Body::UpdateFramework(update) => format!("update {}", update.framework.name),
+            Body::HistoryRequest(_) => unreachable!("the transport searches the history"),
             Body::NextKey(_) => unreachable!("the core knows no keys"),
         }
     }

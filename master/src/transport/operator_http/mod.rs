@@ -27,6 +27,8 @@ mod state;
 mod streamed_json;
 mod summary;
 mod task_json;
+mod task_search;
+mod task_search_page;
 mod tasks;
 
 use std::sync::Arc;
@@ -37,6 +39,7 @@ use axum::middleware::from_fn_with_state;
 use proffer_master_core::Caller;
 use routes::Route;
 
+use super::agent_history::AgentHistories;
 use super::{MasterDescription, error_responses};
 use crate::driver::Handle;
 use crate::peers::LocalMember;
@@ -49,6 +52,7 @@ pub(super) struct Context {
     pub(super) me: LocalMember,
     pub(super) description: MasterDescription,
     pub(super) readers: Readers,
+    pub(super) histories: Arc<AgentHistories>,
     /// The request's caller.
     pub(super) caller: Caller,
     master_metrics: Arc<metrics::Cache>,
@@ -62,6 +66,7 @@ impl Context {
             handle,
             me,
             description,
+            histories: Arc::default(),
             caller: Caller::default(),
             master_metrics: Arc::default(),
             explain_cache: Arc::default(),

@@ -3,7 +3,8 @@
 use axum::routing::{MethodRouter, get, post};
 
 use super::{
-    Context, agents, calls, configuration, findings, frameworks, health, metrics, openapi, roles, state, summary, tasks,
+    Context, agents, calls, configuration, findings, frameworks, health, metrics, openapi, roles, state, summary,
+    task_search_page, tasks,
 };
 
 pub(super) struct Route {
@@ -93,6 +94,12 @@ pub(super) fn forwarded() -> Vec<Route> {
             "Lists tasks, the latest first",
             Kind::Page(TASKS),
             get(tasks::page),
+        ),
+        route(
+            "/tasks/search",
+            "Searches active and finished tasks",
+            Kind::Page(task_search_page::PARAMETERS),
+            get(task_search_page::page),
         ),
         json("/roles", "Lists roles with weights, quotas and usage", get(roles::page)),
         route(

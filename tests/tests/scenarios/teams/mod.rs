@@ -3,6 +3,7 @@
 mod colleague;
 mod default_token;
 mod frameworks;
+mod history;
 mod jobs;
 mod leaks;
 mod matrix;

@@ -31,6 +31,7 @@ pub const METHODS: &[(&str, RequiredPermission, DuringElection)] = &[
     ("/proffer.api.v1.Scheduler/SubmitMany", Stream, Serve),
     ("/proffer.api.v1.Operator/Submit", PerCall, Hold),
     ("/proffer.api.v1.Operator/Subscribe", AnyRole(Right::List), Hold),
+    ("/proffer.api.v1.Tasks/Search", AnyRole(Right::List), Hold),
     ("/proffer.api.v1.State/Submit", PerCall, Hold),
     ("/proffer.api.v1.State/SubmitMany", PerCall, Hold),
     ("/proffer.api.v1.State/Watch", State(Right::Read), Hold),

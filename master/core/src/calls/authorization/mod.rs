@@ -38,6 +38,7 @@ pub use schedulers::user_of;
 pub(crate) use schedulers::{
     authorize_executor_user, authorize_info, authorize_subscribe, authorize_task_user, has_image,
 };
+pub use scoped_tokens::check_owners;
 
 use crate::calls::LeaderState;
 use crate::state::caller::Caller;

@@ -2,6 +2,9 @@
 //! a task's logs. The API calls such a token a `Pass`. This module only decides whether to issue it; the gRPC server
 //! then signs it.
 //!
+//! The masters forget finished tasks. So for a token that reads sandboxes, the server also asks the agent for their
+//! stored owners, and applies [`check_owners`].
+//!
 //! A token for a persistent volume names the agent's endpoint, such as `/volumes/export`, in place of the framework, and
 //! `ROLE/ID` in place of the executor. No framework or executor has a slash in its id.
 
@@ -10,6 +13,7 @@ use std::collections::BTreeSet;
 use proffer_proto::Rejection;
 use proffer_proto::access::{PassAnswer, PassRequest, Right};
 use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::tasks::Owner;
 use proffer_proto::v1::{AgentId, FrameworkId};
 
 use super::forbidden;
@@ -54,6 +58,35 @@ pub(crate) fn check_on_follower(
             .ok()
             .map(|agent| Ok(build_response(caller, agent))),
         Ok(false) | Err(_) => None,
+    }
+}
+
+/// Decides on a token that reads sandboxes, given their owners as the agent has stored them. `is_granted` is the
+/// decision by the masters' own data. Returns `None` if that decision stands.
+pub fn check_owners(
+    permissions: Permissions<'_>,
+    caller: &Caller,
+    request: &PassRequest,
+    owners: &[Owner],
+    is_granted: bool,
+) -> Option<Result<(), Answer>> {
+    let may_read = |owner: &Owner, role: &str| {
+        permissions.may(Right::Read, role) || permissions.owns(owner.principal()) && permissions.may(Right::Run, role)
+    };
+    let may_list = |role: &str| permissions.may(Right::List, role) || permissions.may(Right::Run, role);
+    let denied = owners.iter().filter_map(|owner| match owner.role.as_deref() {
+        Some(role) => (!may_read(owner, role)).then_some(role),
+        // The masters may know the role of a sandbox without a record.
+        None => (!is_granted).then_some(ALL),
+    });
+    let denied = BTreeSet::from_iter(denied);
+    // A token for a whole framework also covers its future tasks.
+    let can_grant = !owners.is_empty() && !request.executor_id().is_empty();
+    match denied.first() {
+        None => can_grant.then_some(Ok(())),
+        Some(role) if denied.iter().all(|role| may_list(role)) => Some(Err(forbidden(caller, Right::Read, role))),
+        // Otherwise the response must not reveal that the sandbox exists.
+        Some(_) => is_granted.then(|| Err(forbidden(caller, Right::Read, ALL))),
     }
 }
 
@@ -167,4 +200,60 @@ fn executor_roles(leader: &LeaderState, slot: FrameworkSlot, agent: &Agent, exec
     let running = agent.executors.get(&(framework.id.clone(), executor.into()));
     let running = running.map(|executor| executor.role.clone());
     active.chain(completed).chain(running).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::access::{Grant, Grants, Principal};
+
+    use super::*;
+
+    /// Returns the revised decision for anna, who has `read` for `a`, `run` for `own` and `list` for `seen`.
+    fn revise(owners: &[(Option<&str>, &str)], executor: &str, is_granted: bool) -> Option<bool> {
+        let grant = |(right, role): (Right, &str)| Grant {
+            right: right.into(),
+            roles: vec![role.to_owned()],
+        };
+        let rights = [(Right::Read, "a"), (Right::Run, "own"), (Right::List, "seen")];
+        let principal = Principal {
+            name: "anna".to_owned(),
+            grants: Grants {
+                rights: rights.map(grant).into(),
+                ..Grants::default()
+            },
+            ..Principal::default()
+        };
+        let owner = |(role, principal): &(Option<&str>, &str)| Owner {
+            role: role.map(str::to_owned),
+            principal: Some((*principal).to_owned()),
+        };
+        let request = PassRequest {
+            executor_id: Some(executor.to_owned()),
+            ..PassRequest::default()
+        };
+        let (caller, owners) = (
+            Caller::Principal("anna".into()),
+            Vec::from_iter(owners.iter().map(owner)),
+        );
+        check_owners(Permissions::Of(&principal), &caller, &request, &owners, is_granted)
+            .map(|decision| decision.is_ok())
+    }
+
+    #[test]
+    fn the_stored_owners_decide_who_reads_a_sandbox() {
+        let (readable, hidden, unknown) = ((Some("a/x"), "jobs"), (Some("b"), "anna"), (None, ""));
+        assert_eq!(revise(&[readable, (Some("own"), "anna")], "t", false), Some(true));
+        assert_eq!(revise(&[(Some("own"), "jobs")], "t", false), Some(false));
+        assert_eq!(revise(&[(Some("seen"), "anna")], "t", false), Some(false));
+        assert_eq!(revise(&[readable, hidden], "t", false), None, "as if it did not exist");
+        assert_eq!(
+            revise(&[readable, hidden], "", true),
+            Some(false),
+            "a role that the framework has left"
+        );
+        assert_eq!(revise(&[readable], "", false), None, "the whole framework");
+        assert_eq!(revise(&[], "t", false), None);
+        assert_eq!(revise(&[readable, unknown], "t", false), None);
+        assert_eq!(revise(&[unknown], "t", true), Some(true));
+    }
 }

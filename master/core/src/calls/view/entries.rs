@@ -148,7 +148,7 @@ impl View {
         }
     }
 
-    fn record(&self, entry: Entry) -> Option<&TaskRecord> {
+    pub(super) fn record(&self, entry: Entry) -> Option<&TaskRecord> {
         match entry.0 {
             EntryKind::Task(slot) => Some(&self.allocation.tasks[slot].record),
             EntryKind::CompletedTask(framework, position) => {

@@ -9,10 +9,12 @@
 mod encoded_task;
 mod entries;
 mod filter;
+mod holds;
 mod lists;
 mod messages;
 mod role_usage;
 mod rows;
+mod task_search;
 mod task_totals;
 mod visibility;
 

@@ -5,6 +5,7 @@ use proffer_proto::v1::master::response::{get_agents, get_frameworks};
 use proffer_proto::v1::{self, TaskState};
 
 use super::{Entry, List, View};
+use crate::state::input::ConnectionId;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
 use crate::state::time::Timestamp;
 use crate::state::{agent, framework, task};
@@ -128,6 +129,11 @@ impl<'a> Agent<'a> {
             agent::Phase::Disconnected => AgentState::Disconnected,
             agent::Phase::Unreachable { since } => AgentState::Unreachable { since },
         }
+    }
+
+    /// The link of a connected agent.
+    pub fn connection(self) -> Option<ConnectionId> {
+        self.agent.connection()
     }
 
     pub fn is_deactivated(self) -> bool {

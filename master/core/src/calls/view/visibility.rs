@@ -89,6 +89,10 @@ impl Visibility {
         &self.grants
     }
 
+    pub(super) fn owner(&self) -> Option<&str> {
+        self.owner.as_deref()
+    }
+
     pub(crate) fn may_list(&self, role: &str) -> bool {
         self.grants.may(Right::List, role)
     }

@@ -1,0 +1,215 @@
+//! The history of finished tasks: searches, sandboxes without a record, and the removal of old records.
+//!
+//! A search reads the files, so the agent's memory does not grow with the history. A record does not change when its
+//! sandbox is collected: a search checks whether the directory exists.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, HashSet};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use proffer_proto::internal::task_search::PageBuilder;
+use proffer_proto::internal::tasks::record::Sandbox;
+use proffer_proto::internal::tasks::{AgentResponse, Owner, Query, Record, Sandboxes, Search};
+use proffer_proto::v1;
+use proffer_units::unix_time;
+use prost::Message as _;
+
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::history_log::{self, Frame, HistoryLog};
+use crate::storage::checkpoint::layout::{Layout, TASKS};
+use crate::storage::checkpoint::state::{SavedState, SavedTask};
+use crate::storage::file_modes::subdirectories;
+use crate::storage::sandbox::is_pod;
+
+/// How long a segment is kept after the last of its sandboxes was collected.
+const TOMBSTONE_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The size limit of all such segments.
+const TOMBSTONE_BYTES_MAX: usize = 32 << 20;
+/// The size limit of a response, which shares the link with status updates.
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+const NO_RECORD: &str = "the agent has no record of this task: it ran under an older version, or the journal was lost";
+
+/// The finished tasks of this agent. Its methods block.
+#[derive(Debug, Clone)]
+pub struct History {
+    layout: Layout,
+    log: Arc<HistoryLog>,
+}
+
+impl History {
+    pub fn new(layout: Layout, log: Arc<HistoryLog>) -> Self {
+        Self { layout, log }
+    }
+
+    /// Searches the stored records and `active`.
+    pub fn search(&self, search: &Search, active: Vec<Record>) -> io::Result<AgentResponse> {
+        let is_visible = |record: &Record| {
+            search
+                .scope
+                .includes(record.role.as_deref(), record.principal.as_deref())
+        };
+        let (mut page, prefilter) = (PageBuilder::new(search.query.clone()), search.query.prefilter());
+        active
+            .into_iter()
+            .filter(is_visible)
+            .for_each(|record| page.add(record));
+        self.log.visit(|frame| {
+            if page.may_include(frame.ended_us)
+                && prefilter(frame.encoded)
+                && let Some(record) = frame.decode().filter(is_visible)
+            {
+                page.add(record);
+            }
+        })?;
+        let (mut records, next_page) = page.finish();
+        let (found, mut bytes) = (records.len(), 0);
+        records.retain(|record| {
+            let fits = bytes < RESPONSE_BYTES_MAX;
+            bytes += record.encoded_len();
+            fits
+        });
+        for record in records.iter_mut().filter(|record| self.has_sandbox(record)) {
+            record.set_sandbox(Sandbox::Available);
+        }
+        Ok(AgentResponse {
+            has_more: Some(next_page.is_some() || records.len() < found),
+            records,
+            ..AgentResponse::default()
+        })
+    }
+
+    /// Adds the owners of the finished tasks' sandboxes to those of the active tasks.
+    pub(crate) fn owners(&self, sandboxes: &Sandboxes, active: Vec<Owner>) -> io::Result<AgentResponse> {
+        let query = Query {
+            framework_id: Some(sandboxes.framework_id.clone()),
+            id: sandboxes.executor_id.clone(),
+            ..Query::default()
+        };
+        let is_covered = |record: &Record| {
+            record.task.framework_id.value == sandboxes.framework_id
+                && sandboxes.executor_id.as_ref().is_none_or(|id| id == record.executor())
+        };
+        let (mut owners, prefilter) = (HashSet::<Owner>::from_iter(active), query.prefilter());
+        self.log.visit(|frame| {
+            let record = prefilter(frame.encoded).then(|| frame.decode()).flatten();
+            if let Some(record) = record.filter(is_covered) {
+                let (role, principal) = (record.role.clone(), record.principal.clone());
+                let owner = Owner { role, principal };
+                if !owners.contains(&owner) && self.has_sandbox(&record) {
+                    owners.insert(owner);
+                }
+            }
+        })?;
+        Ok(AgentResponse {
+            owners: owners.into_iter().collect(),
+            ..AgentResponse::default()
+        })
+    }
+
+    /// Stores a record for each sandbox that has none and is not in use. No launch may be under way.
+    pub(crate) fn adopt_sandboxes(&self, saved: &SavedState) -> io::Result<()> {
+        let tasks = subdirectories(&self.layout.sandboxes()).flat_map(|framework| subdirectories(&framework));
+        let runs = tasks.flat_map(|task| subdirectories(&task));
+        let mut runs: HashMap<String, PathBuf> = runs.map(|run| (name(&run), run)).collect();
+        // An older agent has stored no record of a terminal task that is still in the journal.
+        let is_active = |task: &&SavedTask| !task.latest().is_some_and(v1::TaskState::is_terminal);
+        for task in saved.tasks.values().filter(is_active) {
+            let container = ContainerId(task.launch.container.clone());
+            runs.remove(container.pod().unwrap_or(container).as_str());
+        }
+        for executor in saved.executors.values() {
+            runs.remove(&executor.launch.container);
+        }
+        self.log.visit(|frame| {
+            if !runs.is_empty()
+                && let Some(record) = frame.decode()
+            {
+                runs.remove(record.run().unwrap_or_default());
+            }
+        })?;
+        self.log.append(runs.values().flat_map(|run| describe_run(run)));
+        Ok(())
+    }
+
+    /// Removes the segments whose sandboxes were all collected long ago.
+    pub(crate) fn remove_old(&self, now: SystemTime) -> io::Result<()> {
+        let mut tombstone_bytes = 0;
+        for path in self.log.sealed_segments()? {
+            let (file, bytes) = (File::open(&path)?, fs::read(&path)?);
+            let mut records = history_log::frames(&bytes).filter_map(Frame::decode);
+            if records.any(|record| self.has_sandbox(&record)) {
+                // The modification time is the last time at which the segment had a sandbox.
+                file.set_modified(now)?;
+                continue;
+            }
+            tombstone_bytes += bytes.len();
+            let age = now.duration_since(file.metadata()?.modified()?).unwrap_or_default();
+            if age > TOMBSTONE_AGE_MAX || tombstone_bytes > TOMBSTONE_BYTES_MAX {
+                fs::remove_file(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A sandbox that cannot be checked counts as existing.
+    fn has_sandbox(&self, record: &Record) -> bool {
+        let (framework, task) = (&record.task.framework_id.value, &record.task.task_id.value);
+        let (executor, run) = (record.executor(), record.run().unwrap_or_default());
+        let path = match record.is_in_pod() {
+            true => self.layout.task_in_pod(framework, executor, run, task),
+            false => self.layout.sandbox(framework, executor, run),
+        };
+        path.is_ok_and(|path| path.try_exists().unwrap_or(true))
+    }
+}
+
+fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Builds records from the path of a container's or a pod's sandbox.
+fn describe_run(run: &Path) -> Vec<Record> {
+    let ancestor = |level: usize| run.ancestors().nth(level).map(name).unwrap_or_default();
+    let (container, executor, framework) = (ancestor(0), ancestor(1), ancestor(2));
+    let modified = run.metadata().and_then(|directory| directory.modified());
+    let ended = modified.map(unix_time::from_system_time).unwrap_or_default();
+    let record = |task: &str, container: ContainerId| {
+        let status = v1::TaskStatus {
+            task_id: task.into(),
+            state: v1::TaskState::TaskUnknown.into(),
+            message: Some(NO_RECORD.to_owned()),
+            container_status: Some(v1::ContainerStatus {
+                container_id: Some(container.to_wire()),
+                ..v1::ContainerStatus::default()
+            }),
+            ..v1::TaskStatus::default()
+        };
+        let task = v1::Task {
+            name: task.to_owned(),
+            task_id: task.into(),
+            framework_id: framework.as_str().into(),
+            executor_id: container.pod().map(|_| executor.as_str().into()),
+            state: status.state,
+            statuses: vec![status],
+            ..v1::Task::default()
+        };
+        Record {
+            task,
+            ended_us: i64::try_from(ended.as_micros()).ok(),
+            sandbox: Some(Sandbox::Collected.into()),
+            ..Record::default()
+        }
+    };
+    if !is_pod(run) {
+        return vec![record(&executor, ContainerId(container))];
+    }
+    let tasks = subdirectories(&run.join(TASKS));
+    let in_pod = || ContainerId(format!("{container}.unknown"));
+    tasks.map(|task| record(&name(&task), in_pod())).collect()
+}
