@@ -12,6 +12,7 @@ mod health;
 mod metrics;
 mod nested_containers;
 mod prometheus;
+mod results;
 mod revocation;
 mod state;
 mod streams;
@@ -92,6 +93,9 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
             "/files/upload",
             put(files::upload).layer(DefaultBodyLimit::max(files::UPLOAD_CHUNK_BYTES_MAX)),
         )
+        .route("/files/outputs", get(results::outputs))
+        .route("/files/inputs", put(results::inputs))
+        .route("/files/results", post(results::results))
         .route("/files/command", get(files::command))
         .route("/files/debug", get(files::debug))
         .route("/volumes/export", get(volumes::export))
@@ -153,7 +157,8 @@ async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
     let text = format!(
         "there is nothing at {path}; accepted: /api/v1, /health, /livez, /readyz, /version, /state, /flags, /containers, \
          /monitor/statistics, /monitor/usage, /metrics, /metrics/snapshot, /files/browse, /files/read, /files/download, /files/follow, \
-         /files/acknowledge, /files/upload, /files/command, /files/debug, /volumes/export, /volumes/import, \
+         /files/acknowledge, /files/upload, /files/outputs, /files/inputs, /files/results, \
+         /files/command, /files/debug, /volumes/export, /volumes/import, \
          /volumes/digest"
     );
     (StatusCode::NOT_FOUND, text).into_response()

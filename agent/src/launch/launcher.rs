@@ -9,6 +9,7 @@ mod metrics;
 mod network;
 pub(crate) mod queues;
 mod resize;
+pub(crate) mod results;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -35,6 +36,7 @@ use crate::spec::{ContainerId, ContainerSpec, Resources, User};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::{Disk, Limit};
 use crate::storage::fetcher::Fetcher;
+use crate::storage::results::Results;
 use crate::storage::sandbox::{self, ParentAccess};
 
 pub(crate) use container_spec::{Endpoint, SpecRequest, sandbox_path};
@@ -57,8 +59,9 @@ pub(crate) struct Launcher {
     pub(crate) start_permits: Arc<Semaphore>,
     pub(crate) fetcher: Fetcher,
     pub(crate) images: Images,
+    pub(crate) results: Results,
     pub(crate) launches: LaunchMetrics,
-    /// The cancellation signal of each launch in progress.
+    /// The cancellation signal of each launch in progress, and of each commit of outputs.
     pub(crate) cancellations: Mutex<HashMap<ContainerId, watch::Sender<bool>>>,
 }
 
@@ -134,7 +137,7 @@ impl Launcher {
         });
     }
 
-    /// Cancels the image pull and the downloads of a launch.
+    /// Cancels the image pull and the downloads of a launch, or the commit of a task's outputs.
     pub(crate) fn cancel(&self, container: &ContainerId) {
         if let Some(cancel) = self.cancellations.lock().get(container) {
             cancel.send_replace(true);
@@ -165,6 +168,7 @@ impl Launcher {
         if self.config.policy.rootless {
             check_rootless(&launch.request)?;
         }
+        self.admit_results(&launch.request)?;
         let needs_pull = launch.stage < Stage::Start && self.images.is_missing(&launch.request.task);
         let log = if needs_pull { self.pull_image(launch)? } else { None };
         self.advance(launch, stage_after_pull(&launch.request));

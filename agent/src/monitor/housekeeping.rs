@@ -17,18 +17,21 @@ use crate::launch::task_spec;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{Layout, SHARED};
 use crate::storage::disk::du::{self, INTERVAL};
+use crate::storage::results::copies;
 use crate::storage::sandbox::gc;
 
 const GC_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the lease of results must be over before they are released, unless `--gc-delay` is shorter.
+const LEASE_GRACE: Duration = Duration::from_secs(3600);
 const VOLUME_INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a disk scan lasts this many times as long as the scan, which bounds the share of time spent
 /// scanning.
 const SCAN_PAUSE_FACTOR: u32 = 10;
 
-/// Removes the sandboxes of finished containers: periodically, and when an image pull needs their space.
+/// Removes the sandboxes of finished containers: periodically, and when an image pull or a fetch needs their space.
 #[derive(Debug, Clone)]
 struct SandboxCollector {
-    /// A weak reference, because the launcher's image store holds this collector.
+    /// A weak reference, because the launcher's image store and fetcher hold this collector.
     launcher: Weak<Launcher>,
     events: mpsc::WeakSender<Event>,
     /// Serializes removals.
@@ -51,7 +54,12 @@ impl SandboxCollector {
         let live = response.blocking_recv().ok()?;
         let launcher = self.launcher.upgrade()?;
         let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
-        let removed = gc::remove_old(&launcher.layout, &launcher.disk, &live, age_max, has_enough_space);
+        let (layout, disk, results) = (&launcher.layout, &launcher.disk, &launcher.results);
+        results.expire(LEASE_GRACE.min(launcher.config.gc_delay));
+        let spare = |sandbox: &Path| results.spare(disk, sandbox);
+        let removed = gc::remove_old(layout, disk, &live, age_max, has_enough_space, &spare);
+        results.prune();
+        copies::remove_orphans(layout, &live);
         if removed > 0 {
             tracing::info!(removed, "old sandboxes removed");
         }
@@ -73,6 +81,7 @@ pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sende
         removal_lock: Arc::default(),
     };
     launcher.images.store().reclaim_from(Box::new(sandboxes.clone()));
+    launcher.fetcher.reclaim_from(Box::new(sandboxes.clone()));
     let gc_interval = GC_INTERVAL.min(launcher.config.gc_delay).max(Duration::from_secs(1));
     let mut gc = tokio::time::interval(gc_interval);
     let mut was_full = false;

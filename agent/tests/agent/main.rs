@@ -16,6 +16,7 @@ mod mesos_http;
 mod modules;
 mod privacy;
 mod recovery;
+mod results;
 mod sessions;
 mod start_and_stop;
 mod support;

@@ -195,7 +195,7 @@ fn required_for_path(uri: &Uri) -> (Option<Right>, CallTarget) {
         _ if path.starts_with("/api/v1") || service.is_some() => (None, CallTarget::Agent),
         "/version" => (None, CallTarget::Agent),
         "/flags" => (Some(Right::Operate), CallTarget::Agent),
-        "/files/upload" => (Some(Right::Exec), target_of_uri(uri)),
+        "/files/upload" | "/files/inputs" | "/files/results" => (Some(Right::Exec), target_of_uri(uri)),
         _ if path.starts_with(VOLUME_ENDPOINTS) => (Some(Right::Exec), volume_of_uri(uri)),
         _ if path.starts_with("/files/") => (Some(Right::Read), target_of_uri(uri)),
         _ => (Some(Right::List), CallTarget::Agent),

@@ -11,6 +11,7 @@ use crate::container::images;
 use crate::core::{Input, LaunchFailure, LaunchRequest};
 use crate::launch::task_spec;
 use crate::spec::ContainerSpec;
+use crate::storage::results::copies;
 use crate::storage::{fetcher, sandbox};
 
 /// The delay before the framework gets the first progress update of a pull.
@@ -97,6 +98,10 @@ impl Launcher {
             owner: (framework, task_spec::role(&request.task.resources, &request.framework)),
             report_progress: &report_progress,
         };
-        self.fetcher.fetch(&task, &launch.runtime).map_err(failed)
+        let fetched = self.fetcher.fetch(&task, &launch.runtime);
+        if let Err(error) = copies::record(&self.layout, spec.id.as_str(), &spec.sandbox) {
+            tracing::warn!(container_id = %spec.id, %error, "failed to list the fetched files; they stay in the sandbox");
+        }
+        fetched.map_err(failed)
     }
 }

@@ -13,6 +13,7 @@ use crate::event::Event;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::SHARED;
 use crate::storage::checkpoint::record::{VolumeFailure, Volumes};
+use crate::storage::results::FinishedTask;
 use crate::storage::sandbox::gc;
 
 /// The first and the maximum delay between retries of a resize that was only partially applied, because the container
@@ -60,7 +61,8 @@ impl ResizeQueue {
 
 #[derive(Debug)]
 pub(crate) enum Cleanup {
-    Container(ContainerId),
+    /// A container, with its task if the logs of that must be kept.
+    Container(ContainerId, Option<Box<FinishedTask>>),
     /// A pod, the parent of a group of containers. It must be queued after its containers.
     Pod(ContainerId),
 }
@@ -98,20 +100,28 @@ impl CleanupQueue {
 }
 
 fn release(launcher: &Launcher, cleanup: &Cleanup, sandbox: Option<PathBuf>) {
-    let (Cleanup::Container(container) | Cleanup::Pod(container)) = cleanup;
+    let (Cleanup::Container(container, _) | Cleanup::Pod(container)) = cleanup;
     launcher.persistent.inspect_released();
     launcher.networks.disconnect_soon(container.as_str());
     let result = match cleanup {
-        Cleanup::Container(_) => launcher.containerizer.forget_blocking(container),
+        Cleanup::Container(..) => launcher.containerizer.forget_blocking(container),
         Cleanup::Pod(_) => launcher.containerizer.forget_pod_blocking(container),
     };
     launcher.images.release(container);
     if let Err(error) = result {
         tracing::warn!(container_id = %container, %error, "failed to clean up the container");
     }
+    if let Err(error) = launcher.results.remove_copies(container.as_str()) {
+        tracing::info!(container_id = %container, %error, "failed to remove the fetched files from the sandbox");
+    }
+    if let Cleanup::Container(_, Some(failed)) = cleanup
+        && let Err(error) = launcher.results.keep_logs(&launcher.disk, failed)
+    {
+        tracing::warn!(container_id = %container, %error, "failed to keep the logs of a failed task");
+    }
     if let Some(sandbox) = sandbox {
         match cleanup {
-            Cleanup::Container(_) => launcher.disk.container_exited(&sandbox),
+            Cleanup::Container(..) => launcher.disk.container_exited(&sandbox),
             Cleanup::Pod(_) => launcher.disk.container_exited(&sandbox.join(SHARED)),
         }
         gc::mark_finished(&sandbox);

@@ -18,11 +18,13 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use proffer_images::checksum;
 
+use self::loop_mount::MountDurability;
 use self::pool::ImagePool;
 use self::sizing::ImageSize;
 use super::{
@@ -192,6 +194,26 @@ impl BackEnd for SandboxImages {
             unmount(&oldest)?;
         }
         Ok(())
+    }
+
+    fn flush(&self, sandbox: &Path) -> io::Result<()> {
+        // Without a journal, only a sync of the whole file system leaves it consistent.
+        rustix::fs::syncfs(open_directory(sandbox)?)?;
+        File::open(self.image(sandbox))?.sync_all()?;
+        File::open(&self.directory)?.sync_all()
+    }
+
+    fn modify(&self, sandbox: &Path, change: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        // The lock keeps readers from mounting the image meanwhile.
+        let mut read_mounts = self.read_mounts.lock();
+        read_mounts.retain(|path| path != sandbox);
+        unmount(sandbox)?;
+        let image = File::options().read(true).write(true).open(self.image(sandbox))?;
+        let (mount, _) = loop_mount::detached(&image, MountDurability::Volatile)?;
+        let root = PathBuf::from(format!("/proc/self/fd/{}/.", mount.as_raw_fd()));
+        let changed = change(&root);
+        rustix::fs::syncfs(File::open(&root)?)?;
+        image.sync_all().and(changed)
     }
 
     fn remove(&self, sandbox: &Path) -> io::Result<()> {

@@ -79,6 +79,16 @@ trait BackEnd: Send + Sync + fmt::Debug {
         Ok(())
     }
 
+    /// Makes what was synced in a sandbox durable on the host's disk.
+    fn flush(&self, _sandbox: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Calls `change` with a path at which a finished sandbox is writable.
+    fn modify(&self, sandbox: &Path, change: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        change(sandbox)
+    }
+
     /// Removes the sandbox and its quota or image.
     fn remove(&self, sandbox: &Path) -> io::Result<()>;
 }
@@ -298,6 +308,20 @@ impl Disk {
     pub fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
         self.owner_of(sandbox)
             .map_or(Ok(()), |back_end| back_end.mount_for_reading(sandbox))
+    }
+
+    /// Makes what was synced in a sandbox durable on the host's disk.
+    pub(crate) fn flush(&self, sandbox: &Path) -> io::Result<()> {
+        self.owner_of(sandbox)
+            .map_or(Ok(()), |back_end| back_end.flush(sandbox))
+    }
+
+    /// Calls `change` with a path at which a finished sandbox is writable.
+    pub(crate) fn modify(&self, sandbox: &Path, change: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        match self.owner_of(sandbox) {
+            Some(back_end) => back_end.modify(sandbox, change),
+            None => change(sandbox),
+        }
     }
 
     /// Removes a sandbox and its contents.

@@ -37,6 +37,8 @@ pub(crate) enum Source {
     Remote(http::Uri),
     /// A file of this name that the task's scheduler sends.
     Upload(String),
+    /// A directory of this name, for the outputs of the tasks that the scheduler names.
+    Inputs(String),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +80,7 @@ impl Artifact {
         let file_name = match &source {
             Source::Local(path) => path.file_name().map(|name| name.to_string_lossy().into_owned()),
             Source::Remote(url) => url.path().rsplit('/').next().map(unescaped),
-            Source::Upload(name) => Some(name.clone()),
+            Source::Upload(name) | Source::Inputs(name) => Some(name.clone()),
         };
         let file_name = file_name.filter(|name| !name.is_empty());
         let name = match (&uri.output_file, &file_name) {
@@ -132,7 +134,10 @@ fn source(value: &str) -> Result<Source, String> {
     if let Some(name) = value.strip_prefix("upload:///") {
         return Ok(Source::Upload(name.to_owned()));
     }
-    let accepted = "http://…, https://…, file:///…, upload:///… and absolute paths are accepted";
+    if let Some(name) = value.strip_prefix("inputs:///") {
+        return Ok(Source::Inputs(name.to_owned()));
+    }
+    let accepted = "http://…, https://…, file:///…, upload:///…, inputs:///… and absolute paths are accepted";
     let Some((scheme, _)) = value.split_once("://") else {
         return Err(format!("the value is not an absolute path; {accepted}"));
     };

@@ -265,17 +265,24 @@ impl Cache {
     /// Evicts unused entries until `bytes` fit. Returns false if they cannot.
     fn evict(&self, state: &mut State, bytes: u64) -> bool {
         while state.bytes().saturating_add(bytes) > self.bytes_max {
-            let unused = state
-                .entries
-                .iter()
-                .filter(|(_, entry)| Arc::strong_count(&entry.content) == 1);
-            let oldest = unused.min_by_key(|(_, entry)| entry.used).map(|(key, _)| key.clone());
-            match oldest.filter(|_| bytes <= self.bytes_max) {
-                Some(key) => self.remove(state, &key),
-                None => return false,
+            if bytes > self.bytes_max || !self.evict_oldest(state) {
+                return false;
             }
         }
         true
+    }
+
+    /// Evicts unused entries until the disk has space.
+    pub(super) fn evict_until(&self, has_space: &dyn Fn() -> bool) {
+        while !has_space() && self.evict_oldest(&mut self.state.lock()) {}
+    }
+
+    /// Returns false if all entries are in use.
+    fn evict_oldest(&self, state: &mut State) -> bool {
+        let entries = state.entries.iter();
+        let unused = entries.filter(|(_, entry)| Arc::strong_count(&entry.content) == 1);
+        let oldest = unused.min_by_key(|(_, entry)| entry.used).map(|(key, _)| key.clone());
+        oldest.inspect(|key| self.remove(state, key)).is_some()
     }
 
     fn remove(&self, state: &mut State, key: &str) {

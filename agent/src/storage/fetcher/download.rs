@@ -36,6 +36,8 @@ pub(super) struct DownloadRequest<'a> {
     pub(super) url: &'a Uri,
     pub(super) file: &'a mut File,
     pub(super) bytes_max: u64,
+    /// Is called before this many bytes are written.
+    pub(super) make_room: &'a dyn Fn(u64),
     /// The validators of the cached copy, if there is one, for a conditional request.
     pub(super) cached_version: Option<&'a CacheValidators>,
     /// True to follow redirects to plain HTTP.
@@ -44,6 +46,7 @@ pub(super) struct DownloadRequest<'a> {
 
 struct PartialDownload<'a> {
     file: &'a mut File,
+    make_room: &'a dyn Fn(u64),
     hasher: Hasher,
     bytes: u64,
     version: CacheValidators,
@@ -59,6 +62,7 @@ pub(super) async fn download(
 ) -> Result<Option<Downloaded>, String> {
     let mut part = PartialDownload {
         file: spec.file,
+        make_room: spec.make_room,
         hasher: Hasher::new(),
         bytes: 0,
         version: CacheValidators::default(),
@@ -175,6 +179,7 @@ impl PartialDownload<'_> {
     fn append(&mut self, data: &[u8]) -> Result<(), Error> {
         self.hasher.update(data);
         self.bytes += data.len() as u64;
+        (self.make_room)(data.len() as u64);
         let written = self.file.write_all(data);
         written.map_err(|error| Error::Permanent(format!("failed to write the downloaded file: {error}")))
     }

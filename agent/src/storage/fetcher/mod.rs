@@ -6,9 +6,11 @@
 
 mod artifact;
 mod cache;
+mod deliveries;
 mod download;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod inputs;
 mod local;
 mod progress;
 #[cfg(test)]
@@ -19,11 +21,11 @@ mod upload;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use proffer_images::checksum::{self, Checksum};
-use proffer_images::transport;
+use proffer_images::{Reclaim, transport};
 use proffer_proto::v1::command_info::Uri;
 use proffer_units::format_bytes;
 use tokio::runtime::Handle;
@@ -32,6 +34,7 @@ use tokio::sync::{Semaphore, watch};
 use self::artifact::Source;
 use self::cache::{Cache, Content};
 use self::download::{CacheValidators, DownloadRequest, Downloaded};
+use self::inputs::Inputs;
 use self::unpack::Budget;
 use crate::spec::User;
 use crate::storage::confined_path::ConfinedDirectory;
@@ -40,6 +43,11 @@ pub(crate) use self::artifact::Artifact;
 pub(crate) use self::cache::CacheUsage;
 pub(crate) use self::progress::{FILE as LOG_FILE, Progress};
 pub(crate) use self::upload::{Chunk, Uploads};
+
+/// The free space that a fetch tries to leave on the disk.
+const FREE_BYTES_MIN: u64 = 16 << 20;
+/// The free space is checked again after this many bytes.
+const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
@@ -57,6 +65,11 @@ pub(crate) struct Fetcher {
     settings: Settings,
     cache: Cache,
     pub(crate) uploads: Uploads,
+    pub(crate) inputs: Inputs,
+    /// What to remove if evicting the cache does not free enough space.
+    other_data: OnceLock<Box<dyn Reclaim>>,
+    /// The bytes that were written since the last check of the free space.
+    unchecked_bytes: AtomicU64,
     permits: Arc<Semaphore>,
     counters: Counters,
 }
@@ -121,10 +134,47 @@ impl Fetcher {
         Ok(Fetcher {
             cache: Cache::open(&settings.directory, settings.cache_bytes)?,
             uploads: Uploads::default(),
+            inputs: Inputs::default(),
+            other_data: OnceLock::new(),
+            unchecked_bytes: AtomicU64::new(SPACE_CHECK_BYTES),
             permits: Arc::new(Semaphore::new(settings.parallel)),
             counters: Counters::default(),
             settings,
         })
+    }
+
+    /// Sets the data to remove when the disk has no space for a fetch. Later calls are ignored.
+    pub(crate) fn reclaim_from(&self, other_data: Box<dyn Reclaim>) {
+        let _ = self.other_data.set(other_data);
+    }
+
+    /// Frees space for a write if the disk is nearly full: first in the cache, and then in other data. Blocks.
+    fn make_room(&self, bytes: u64) {
+        let unchecked = self.unchecked_bytes.fetch_add(bytes, Relaxed);
+        if unchecked.saturating_add(bytes) < SPACE_CHECK_BYTES {
+            return;
+        }
+        self.unchecked_bytes.store(0, Relaxed);
+        let is_free = |margin: u64| {
+            let status = rustix::fs::statvfs(&self.settings.directory).ok();
+            let free = status
+                .filter(|status| status.f_blocks > 0)
+                .map(|status| status.f_bavail * status.f_frsize);
+            free.is_none_or(|free| free >= bytes.saturating_add(margin))
+        };
+        if is_free(FREE_BYTES_MIN) {
+            return;
+        }
+        // Freeing more than is needed saves scans of the sandboxes.
+        let has_space = || is_free(2 * FREE_BYTES_MIN);
+        let reclaim = || {
+            self.cache.evict_until(&has_space);
+            if let Some(other_data) = self.other_data.get().filter(|_| !has_space()) {
+                other_data.reclaim(&has_space);
+            }
+        };
+        // A download calls this within the runtime, where `reclaim` must not block.
+        std::thread::scope(|scope| drop(std::thread::Builder::new().spawn_scoped(scope, reclaim)));
     }
 
     pub(crate) fn permits(&self) -> Arc<Semaphore> {
@@ -174,7 +224,8 @@ impl Fetcher {
         };
         let is_wanted = || !*task.cancelled.borrow();
         let bytes_max = task.disk_bytes.unwrap_or(u64::MAX).min(self.settings.bytes_max);
-        let mut budget = Budget::new(bytes_max, &is_wanted);
+        let make_room = |bytes| self.make_room(bytes);
+        let mut budget = Budget::new(bytes_max, &is_wanted).with_room(&make_room);
         for uri in task.uris {
             let artifact = Artifact::parse(uri)?;
             fetch.progress.set_subject(&artifact.to_string());
@@ -191,16 +242,17 @@ impl TaskFetch<'_> {
     fn fetch_artifact(&mut self, artifact: &Artifact, budget: &mut Budget<'_>) -> Result<(), String> {
         self.progress.log("fetching");
         match &artifact.source {
+            Source::Inputs(_) => self.fetch_inputs(&artifact.name, budget),
             Source::Remote(_) | Source::Upload(_) if artifact.cache => self.fetch_cached(artifact, budget),
             source => {
                 let (mut file, staged) = self.stage(artifact)?;
                 let actual = match source {
                     Source::Local(path) => self.copy_local(path, &mut file, budget)?,
-                    Source::Remote(_) | Source::Upload(_) => {
+                    _ => {
                         let downloaded = self.download(artifact, &mut file, budget.remaining_bytes(), None)?;
                         let downloaded =
                             downloaded.ok_or("the server responded with 304 Not Modified, but nothing is cached")?;
-                        budget.charge_bytes(downloaded.bytes).map_err(error_text)?;
+                        budget.deduct(downloaded.bytes);
                         downloaded.checksum
                     }
                 };
@@ -325,12 +377,16 @@ impl TaskFetch<'_> {
             return Ok(Ok(()));
         }
         let (mut file, staged) = self.stage(artifact)?;
+        if content.info.bytes > budget.remaining_bytes() {
+            return Err(error_text(unpack::over_budget()));
+        }
+        self.fetcher.make_room(content.info.bytes);
         let copied = checksum::copy(&mut cached_file, &mut file, |_| budget.charge_bytes(0));
         if copied.map_err(error_text)?.to_string() != content.info.checksum {
             self.destination.remove(&staged).map_err(error_text)?;
             return damaged();
         }
-        budget.charge_bytes(content.info.bytes).map_err(error_text)?;
+        budget.deduct(content.info.bytes);
         self.install(artifact, &mut file, &staged, budget).map(Ok)
     }
 
@@ -348,6 +404,7 @@ impl TaskFetch<'_> {
                 url,
                 file: to,
                 bytes_max,
+                make_room: &|bytes| fetcher.make_room(bytes),
                 cached_version,
                 allow_http_redirects: artifact.checksum.is_some(),
             };
@@ -359,7 +416,7 @@ impl TaskFetch<'_> {
                 }
             })?
         } else {
-            Some(fetcher.uploads.receive(self.task, self.runtime, to, bytes_max)?)
+            Some(upload::receive(fetcher, self.task, self.runtime, to, bytes_max)?)
         };
         if let Some(downloaded) = &downloaded {
             fetcher.counters.bytes.fetch_add(downloaded.bytes, Relaxed);

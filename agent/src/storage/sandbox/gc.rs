@@ -57,7 +57,8 @@ pub(crate) fn disk_space(directory: &Path) -> std::io::Result<DiskSpace> {
     })
 }
 
-/// Removes the sandboxes that are older than `delay`, except those of `live` containers, and returns their number.
+/// Removes the sandboxes that are older than `delay`, except those of `live` containers and those that `spare`
+/// accepts, and returns their number.
 ///
 /// It starts with the oldest, and stops when `has_enough_space` returns true.
 pub(crate) fn remove_old(
@@ -66,6 +67,7 @@ pub(crate) fn remove_old(
     live: &HashSet<String>,
     delay: Duration,
     has_enough_space: &dyn Fn() -> bool,
+    spare: &dyn Fn(&Path) -> bool,
 ) -> u64 {
     let frameworks = subdirectories(&layout.sandboxes()).collect::<Vec<_>>();
     let tasks: Vec<PathBuf> = frameworks
@@ -85,6 +87,9 @@ pub(crate) fn remove_old(
     old.sort_unstable();
     let mut removed = 0;
     for (_, run) in old.iter().rev().take_while(|_| !has_enough_space()) {
+        if spare(run) {
+            continue;
+        }
         faults::SANDBOX_BEFORE_REMOVAL.pass();
         match remove(disk, run) {
             Ok(()) => removed += 1,
@@ -155,10 +160,13 @@ mod tests {
         }
         let live = HashSet::from(["live".to_owned()]);
         assert_eq!(
-            remove_old(&layout, &disk, &live, Duration::from_secs(3600), &|| false),
+            remove_old(&layout, &disk, &live, Duration::from_secs(3600), &|| false, &|_| false),
             0
         );
-        assert_eq!(remove_old(&layout, &disk, &live, Duration::ZERO, &|| false), 2);
+        assert_eq!(
+            remove_old(&layout, &disk, &live, Duration::ZERO, &|| false, &|_| false),
+            2
+        );
         assert!(layout.sandbox("f", "a", "live").unwrap().exists());
         assert!(!layout.sandbox("f", "b", "dead-2").unwrap().exists());
     }
@@ -175,7 +183,9 @@ mod tests {
             std::fs::File::open(&run).unwrap().set_modified(finished).unwrap();
             run
         });
-        remove_old(&layout, &disk, &HashSet::new(), AGE_MIN, &|| !runs[1].exists());
+        remove_old(&layout, &disk, &HashSet::new(), AGE_MIN, &|| !runs[1].exists(), &|_| {
+            false
+        });
         assert_eq!(runs.map(|run| run.exists()), [true, false, true]);
     }
 }

@@ -19,7 +19,7 @@ const ROOT_BYTES: u64 = BLOCK_BYTES;
 pub(super) struct ImageSize(pub(super) Limit);
 
 impl ImageSize {
-    /// Formats the empty file at `path`. There is no journal, because a sandbox need not survive a power loss.
+    /// Formats the empty file at `path`. There is no journal, because a running task need not survive a power loss.
     pub(super) fn format(self, file: &File, path: &Path) -> io::Result<()> {
         let inodes = ext4::inodes(self.0.bytes_max).min(INODES_MAX);
         file.set_len(ext4::image_bytes(self.0.bytes_max, inodes))?;

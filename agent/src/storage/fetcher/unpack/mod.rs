@@ -56,6 +56,8 @@ pub(super) struct Budget<'a> {
     entries_left: u64,
     /// Returns false once the fetch is cancelled.
     is_wanted: &'a dyn Fn() -> bool,
+    /// Is called with the bytes that are charged.
+    make_room: &'a dyn Fn(u64),
 }
 
 impl<'a> Budget<'a> {
@@ -64,7 +66,17 @@ impl<'a> Budget<'a> {
             bytes_left: bytes,
             entries_left: ENTRIES_MAX,
             is_wanted,
+            make_room: &|_| {},
         }
+    }
+
+    pub(super) fn with_room(self, make_room: &'a dyn Fn(u64)) -> Self {
+        Budget { make_room, ..self }
+    }
+
+    /// Deducts written bytes that were checked against [`Self::remaining_bytes`].
+    pub(super) fn deduct(&mut self, bytes: u64) {
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
     }
 
     pub(super) fn remaining_bytes(&self) -> u64 {
@@ -80,11 +92,8 @@ impl<'a> Budget<'a> {
     }
 
     pub(super) fn charge_bytes(&mut self, bytes: u64) -> io::Result<()> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
-            io::Error::other(
-                "the artifact is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set",
-            )
-        })?;
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(over_budget)?;
+        (self.make_room)(bytes);
         self.check_cancelled()
     }
 
@@ -111,6 +120,10 @@ impl<'a> Budget<'a> {
             total += count as u64;
         }
     }
+}
+
+pub(super) fn over_budget() -> io::Error {
+    io::Error::other("the artifact is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set")
 }
 
 /// Validates an entry's path. It is empty for the root directory.
