@@ -1,26 +1,34 @@
-//! The outputs of tasks: the files that a step lists in `outputs`. They stay in the tasks' sandboxes.
+//! The outputs of tasks: the files that a step lists in `outputs`. They stay in the tasks' sandboxes, and each agent
+//! records their sizes and checksums in a *manifest*. The scheduler stores only its digest.
 //!
-//! The scheduler reads them from the agent on behalf of the API client. The client may be unable to read them itself:
-//! it gets a scoped token only for a task that the masters still list.
+//! The scheduler reads outputs from the agent on behalf of the API client, which then needs no route to the agents.
+
+mod agent;
+pub(crate) mod inputs;
+pub(crate) mod ledger;
+mod results;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use proffer_proto::Rejection;
-use proffer_proto::v1::FileInfo;
-use proffer_sdk::operator::{AgentClient, AgentTokens};
+use proffer_proto::internal::results::Manifest;
+use proffer_proto::v1::{FileInfo, TaskStatus};
+use proffer_sdk::operator::AgentClient;
 use proffer_sdk::{CallError, Masters};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
+use self::agent::{Endpoints, TIMEOUT, sandbox_path};
 use crate::request::RequestError;
+
+pub(crate) use self::agent::KnownAgent;
+pub(crate) use self::results::{Removal, call_agents, lost};
 
 /// The size of the chunks in which a file is returned. A shorter chunk is the last.
 pub const CHUNK_BYTES: usize = 4 << 20;
 
-/// The limit on the files and directories of one task. It is below the 10,000 at which an agent truncates a listing.
+/// The limit on the files and directories of a task without a manifest. It is below the 10,000 at which an agent truncates a listing.
 const ENTRIES_MAX: usize = 5000;
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A step that declares outputs.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,6 +49,26 @@ pub struct TaskOutputs {
     pub files: BTreeMap<String, bool>,
     /// The declared outputs that do not exist.
     pub missing: Vec<String>,
+    /// Maps each file's path to its size and its checksum `sha256:HEX`. It is empty if the task's agent was of an older
+    /// release.
+    #[serde(default)]
+    pub recorded: BTreeMap<String, (u64, String)>,
+}
+
+/// The outcome of `job clean`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Cleaned {
+    /// The run's id.
+    pub id: String,
+    pub bytes: u64,
+    /// The agents on which results may remain.
+    pub problems: Vec<String>,
+}
+
+/// The digest of the manifest that a terminal status reports.
+pub(crate) fn manifest(status: &TaskStatus) -> Option<String> {
+    let digest = proffer_proto::results::manifest(status).filter(|digest| digest.len() == Manifest::DIGEST_DIGITS);
+    digest.map(str::to_owned)
 }
 
 /// The sandbox of a task that has succeeded.
@@ -51,10 +79,37 @@ pub(crate) struct Sandbox {
     pub(crate) framework_id: String,
     pub(crate) task_id: String,
     pub(crate) outputs: Vec<String>,
+    /// The digest of its manifest.
+    pub(crate) manifest: Option<String>,
 }
 
 impl Sandbox {
     pub(crate) async fn list(&self, masters: &Masters) -> Result<TaskOutputs, RequestError> {
+        let response = self.endpoints(masters).request(("GET", "outputs"), None, TIMEOUT).await;
+        let response = response.map_err(|error| self.error(error))?;
+        match response.status.as_u16() {
+            200 => {}
+            404 | 410 if self.manifest.is_none() => return self.list_unrecorded(masters).await,
+            410 => return Err(RequestError::Conflict(format!("they are gone: {}", response.text()))),
+            _ => return Err(self.error(CallError::Rejected(response.text()))),
+        }
+        let digest = proffer_units::hex(&Sha256::digest(&response.body));
+        let is_intact = self
+            .manifest
+            .as_ref()
+            .is_none_or(|expected| digest.starts_with(expected));
+        let manifest = response.json::<Manifest>().ok().filter(|_| is_intact);
+        let manifest = manifest.ok_or_else(|| RequestError::Conflict("their manifest has changed".to_owned()))?;
+        let mut outputs = TaskOutputs::default();
+        for file in manifest.files {
+            outputs.files.insert(file.path.clone(), file.is_executable);
+            outputs.recorded.insert(file.path, (file.bytes, file.checksum));
+        }
+        Ok(outputs)
+    }
+
+    /// Lists the outputs of a task that has no manifest, because its agent was of an older release.
+    async fn list_unrecorded(&self, masters: &Masters) -> Result<TaskOutputs, RequestError> {
         self.with_timeout(async {
             let mut agent = self.connect(masters).await?;
             let root = agent.list_files(&self.path("")).await.map_err(|error| match error {
@@ -138,14 +193,20 @@ impl Sandbox {
     }
 
     fn path(&self, file: &str) -> String {
-        let (framework_id, task_id) = (&self.framework_id, &self.task_id);
-        format!("/frameworks/{framework_id}/executors/{task_id}/runs/latest/{file}")
+        format!("{}/{file}", sandbox_path(&self.framework_id, &self.task_id))
+    }
+
+    fn endpoints(&self, masters: &Masters) -> Endpoints {
+        Endpoints::new(
+            masters,
+            (&self.agent_id, &self.address),
+            &self.framework_id,
+            &self.task_id,
+        )
     }
 
     async fn connect(&self, masters: &Masters) -> Result<AgentClient, RequestError> {
-        let tokens = AgentTokens::new(masters, self.agent_id.as_str().into());
-        let tokens = tokens.within(&self.framework_id.as_str().into(), &self.task_id.as_str().into());
-        let connected = AgentClient::connect_with(&self.address, tokens).await;
+        let connected = AgentClient::connect_with(&self.address, self.endpoints(masters).tokens).await;
         connected.map_err(|error| self.error(error))
     }
 

@@ -1,4 +1,4 @@
-//! `proffer job download`: copies the declared outputs of the tasks that have succeeded.
+//! `proffer job download`: copies the declared outputs of the tasks that have succeeded, and verifies them.
 
 use std::io::Write as _;
 use std::path::{Component, Path, PathBuf};
@@ -7,7 +7,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use proffer_files::platform::permissions;
 use proffer_jobs::outputs::{CHUNK_BYTES, StepOutputs, TaskOutputs};
-use proffer_units::format_bytes;
+use proffer_units::{format_bytes, hex};
+use ring::digest::{Context, SHA256};
 use tokio::task::JoinSet;
 
 use super::{Target, decode, path};
@@ -37,6 +38,8 @@ pub(crate) struct DownloadArgs {
 struct TaskDownload {
     name: String,
     route: String,
+    /// The command that runs the task again.
+    retry: String,
     destination: PathBuf,
 }
 
@@ -45,6 +48,8 @@ struct Totals {
     files: u64,
     bytes: u64,
     failures: u64,
+    /// The files without a recorded checksum.
+    unverified: u64,
 }
 
 pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Failure> {
@@ -69,6 +74,7 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
             tasks.push(TaskDownload {
                 name: format!("{}.{index}", step.name),
                 route: format!("{route}/{}/{index}", step.name),
+                retry: format!("proffer job retry {} --step {} --index {index}", status.id, step.name),
                 destination,
             });
         }
@@ -85,9 +91,18 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
         format_bytes(totals.bytes),
         root.display()
     );
+    if totals.unverified > 0 {
+        let count = totals.unverified;
+        warn(format!(
+            "{count} of them could not be verified, because agents of older releases record no checksums"
+        ));
+    }
     match (incomplete, totals.failures) {
         (0, 0) => Ok(()),
-        (0, _) => Err(Failure::failed("the download is incomplete")),
+        (0, _) => Err(Failure::failed(format!(
+            "the download is incomplete; `proffer job retry {}` repeats the tasks whose outputs are lost",
+            status.id
+        ))),
         _ => Err(Failure::failed(format!(
             "the download is incomplete: {incomplete} of the selected tasks did not succeed or have not finished"
         ))),
@@ -134,11 +149,13 @@ impl TaskDownload {
             report(output, Failure::failed("the output does not exist"))?;
         }
         for (file, is_executable) in &outputs.files {
-            match self.copy_file(client, file, *is_executable).await {
+            let recorded = outputs.recorded.get(file);
+            match self.copy_file(client, file, *is_executable, recorded).await {
                 Ok(bytes) => {
                     let mut totals = totals.lock();
                     totals.files += 1;
                     totals.bytes += bytes;
+                    totals.unverified += u64::from(recorded.is_none());
                 }
                 Err(failure) => report(file, failure)?,
             }
@@ -146,8 +163,14 @@ impl TaskDownload {
         Ok(())
     }
 
-    /// Writes a regular file, which gets its name only when it is complete. Returns its size.
-    async fn copy_file(&self, client: &SchedulerClient, file: &str, is_executable: bool) -> Result<u64, Failure> {
+    /// Writes a regular file, which gets its name only when it has the `recorded` size and checksum. Returns its size.
+    async fn copy_file(
+        &self,
+        client: &SchedulerClient,
+        file: &str,
+        is_executable: bool,
+        recorded: Option<&(u64, String)>,
+    ) -> Result<u64, Failure> {
         let destination = self.destination.join(checked_relative_path(file)?);
         let directory = destination.parent().unwrap_or(&self.destination);
         let failed = |error| Failure::failed(format!("cannot write {}: {error}", destination.display()));
@@ -157,17 +180,26 @@ impl TaskDownload {
             // Windows has no modes.
             Err(_) => tempfile::NamedTempFile::new_in(directory),
         };
-        let (mut part, mut offset) = (part.map_err(failed)?, 0);
-        loop {
+        let (mut part, mut offset, mut digest) = (part.map_err(failed)?, 0, Context::new(&SHA256));
+        while recorded.is_none_or(|(bytes, _)| offset <= *bytes) {
             let route = format!("{}/file?path={}&offset={offset}", self.route, percent_encoded(file));
             let chunk = client.request_bytes("GET", &route, None).await?.bytes()?;
             part.write_all(&chunk).map_err(failed)?;
+            digest.update(&chunk);
             offset += chunk.len() as u64;
             if chunk.len() < CHUNK_BYTES {
-                part.persist(&destination).map_err(|error| failed(error.error))?;
-                return Ok(offset);
+                break;
             }
         }
+        let found = (offset, format!("sha256:{}", hex(digest.finish().as_ref())));
+        if recorded.is_some_and(|recorded| *recorded != found) {
+            return Err(Failure::failed(format!(
+                "the file has changed on its agent since the task wrote it; `{}` writes it again",
+                self.retry
+            )));
+        }
+        part.persist(&destination).map_err(|error| failed(error.error))?;
+        Ok(offset)
     }
 }
 

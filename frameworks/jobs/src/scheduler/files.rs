@@ -1,8 +1,10 @@
-//! Delivery of uploads (the archives of `--upload`) to agents, and the API requests that locate the tasks' output
-//! files.
+//! Delivery of uploads (the archives of `--upload`) and inputs to agents, and the API requests that locate the tasks'
+//! output files.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
 use proffer_proto::access::Right;
 use proffer_proto::v1::{TaskId, TaskStatus};
@@ -12,20 +14,22 @@ use tokio::task::JoinSet;
 
 use super::{Jobs, now};
 use crate::cause::Cause;
-use crate::outputs::{Sandbox, StepOutputs};
+use crate::outputs::inputs::{DeliveryError, Inputs, Source};
+use crate::outputs::{KnownAgent, Sandbox, StepOutputs};
 use crate::request::{Request, RequestError};
 use crate::run::Run;
-use crate::spec::JobSpec;
+use crate::spec::{JobSpec, StepSpec};
 use crate::status::StepState;
 use crate::task_id::AttemptId;
 use crate::uploads::Uploads;
 
-/// The transfers of uploads to agents, at most one for each task.
+/// The transfers of uploads and inputs to agents, at most one for each task.
 #[derive(Debug)]
 pub(super) struct UploadTransfers {
     uploads: Arc<Uploads>,
-    transfers: JoinSet<(TaskId, Result<(), UploadError>)>,
-    task_ids: BTreeSet<String>,
+    transfers: JoinSet<(TaskId, Result<(), DeliveryError>)>,
+    /// By task id, while its transfer runs: true if the agent has asked again. It may have moved on to the inputs.
+    is_requested: BTreeMap<String, Weak<AtomicBool>>,
 }
 
 impl UploadTransfers {
@@ -33,58 +37,134 @@ impl UploadTransfers {
         Self {
             uploads,
             transfers: JoinSet::new(),
-            task_ids: BTreeSet::new(),
+            is_requested: BTreeMap::new(),
         }
     }
 }
 
-impl Jobs {
-    /// Answers the `TASK_STARTING` update with which an agent requests an upload.
-    pub(super) async fn deliver_upload(&mut self, context: &mut Context<Request>, status: &TaskStatus) -> Option<()> {
-        let attempt = AttemptId::parse(&status.task_id.value)?;
-        let target = self.queue.find(&format!("{}.{}", attempt.job, attempt.run))?;
-        let archive = self.upload_transfers.uploads.path(&target.spec.upload_id()?);
-        let (agent_id, task_id) = (status.agent_id.as_ref()?, status.task_id.clone());
-        let address = self.cluster.address(&agent_id.value).await?;
-        let destination = Destination::new(
-            self.cluster.masters(),
-            &address,
-            agent_id,
-            context.framework_id()?,
-            &task_id,
-        );
-        if self.upload_transfers.task_ids.insert(task_id.value.clone()) {
-            let transfer = async move { (task_id, destination.send(&archive).await) };
-            self.upload_transfers.transfers.spawn(transfer);
+/// What a task may be waiting for.
+struct Transfer {
+    upload: Option<(Destination, PathBuf)>,
+    inputs: Option<Inputs>,
+    agent_id: String,
+    address: String,
+}
+
+impl Transfer {
+    async fn run(mut self, task_id: &str, is_requested: &AtomicBool) -> Result<(), DeliveryError> {
+        while is_requested.swap(false, Relaxed) {
+            if let Some((destination, archive)) = &self.upload {
+                destination.send(archive).await.map_err(|error| match error {
+                    UploadError::Archive(error) => DeliveryError::Permanent(format!(
+                        "the scheduler has lost the upload ({error}); `proffer job retry ID --upload DIR` sends it again"
+                    )),
+                    UploadError::Rejected(_) => DeliveryError::Permanent(error.to_string()),
+                    _ => DeliveryError::Transient(error.to_string()),
+                })?;
+            }
+            if let Some(inputs) = &mut self.inputs {
+                inputs.deliver((&self.agent_id, &self.address), task_id).await?;
+            }
         }
+        Ok(())
+    }
+}
+
+fn is_indexed(step: &StepSpec) -> bool {
+    step.array.is_some() || step.gang.is_some()
+}
+
+/// The tasks whose outputs a step gets.
+fn sources(run: &Run, step: usize) -> Vec<Source> {
+    let of_step = |input: usize| {
+        let (spec, manifests) = (&run.spec.steps[input], &run.steps[input].manifests);
+        run.stored_outputs(input).map(move |(index, task_id, agent_id)| Source {
+            step: spec.name.clone(),
+            index,
+            is_indexed: is_indexed(spec),
+            task_id,
+            agent_id: agent_id.to_owned(),
+            manifest: manifests.get(&index).cloned(),
+        })
+    };
+    run.spec.inputs_of(step).flat_map(of_step).collect()
+}
+
+impl Jobs {
+    /// Answers the `TASK_STARTING` update with which an agent requests an upload or inputs.
+    pub(super) async fn deliver_files(&mut self, context: &mut Context<Request>, status: &TaskStatus) -> Option<()> {
+        let (agent_id, task_id) = (status.agent_id.as_ref()?, status.task_id.clone());
+        let running = self.upload_transfers.is_requested.get(&task_id.value);
+        if let Some(is_requested) = running.and_then(Weak::upgrade) {
+            is_requested.store(true, Relaxed);
+            return Some(());
+        }
+        let attempt = AttemptId::parse(&status.task_id.value)?;
+        let run = self
+            .queue
+            .run(self.queue.find(&format!("{}.{}", attempt.job, attempt.run))?.run?);
+        let step = run.spec.steps.iter().position(|step| step.name == attempt.step)?;
+        let (upload_id, has_inputs) = (run.spec.upload_id(), !run.spec.steps[step].inputs.is_empty());
+        if upload_id.is_none() && !has_inputs {
+            return None;
+        }
+        let (address, framework_id) = (self.cluster.address(&agent_id.value).await?, context.framework_id()?);
+        let masters = self.cluster.masters();
+        let upload = upload_id.map(|id| {
+            let destination = Destination::new(masters, &address, agent_id, framework_id, &task_id);
+            (destination, self.upload_transfers.uploads.path(&id))
+        });
+        let inputs = has_inputs.then(|| {
+            let sources = sources(run, step);
+            let agent_ids: BTreeSet<&String> = sources.iter().map(|source| &source.agent_id).collect();
+            let agents = self.cluster.cached_agents().iter().map(KnownAgent::from);
+            let agents = agents.filter(|agent| agent_ids.contains(&agent.id));
+            Inputs {
+                masters: masters.clone(),
+                framework_id: framework_id.value.clone(),
+                run_id: run.id(),
+                agents: agents.map(|agent| (agent.id.clone(), agent)).collect(),
+                sources,
+            }
+        });
+        let transfer = Transfer {
+            upload,
+            inputs,
+            agent_id: agent_id.value.clone(),
+            address,
+        };
+        let (transfers, is_requested) = (&mut self.upload_transfers, Arc::new(AtomicBool::new(true)));
+        transfers
+            .is_requested
+            .insert(task_id.value.clone(), Arc::downgrade(&is_requested));
+        transfers.transfers.spawn(async move {
+            let result = transfer.run(&task_id.value, &is_requested).await;
+            (task_id, result)
+        });
         Some(())
     }
 
-    /// Fails the tasks whose upload cannot be delivered, and protects the uploads in use from deletion.
+    /// Fails the tasks whose upload or inputs cannot be delivered, and protects the uploads in use from deletion.
     pub(super) fn check_uploads(&mut self, context: &mut Context<Request>) {
         self.upload_transfers.uploads.set_in_use(self.queue.uploads());
+        self.upload_transfers
+            .is_requested
+            .retain(|_, flag| flag.strong_count() > 0);
         while let Some(joined) = self.upload_transfers.transfers.try_join_next() {
             let (task_id, result) = joined.expect("transfers are never aborted, and a panic in one is a bug");
-            self.upload_transfers.task_ids.remove(&task_id.value);
-            let message = match result {
-                Ok(()) => continue,
-                Err(UploadError::Archive(error)) => format!(
-                    "the scheduler has lost the upload ({error}); `proffer job retry ID --upload DIR` sends it again"
+            match result {
+                Ok(()) => {}
+                Err(DeliveryError::Transient(error)) => tracing::warn!(
+                    %task_id,
+                    error,
+                    "failed to send a task's upload or inputs to its agent, which will request them again"
                 ),
-                Err(error @ UploadError::Rejected(_)) => error.to_string(),
-                // The agent repeats its request, and fails the task after a timeout.
-                Err(error) => {
-                    tracing::warn!(
-                        %task_id,
-                        %error,
-                        "failed to send the job's --upload archive to the agent, which will request it again"
-                    );
-                    continue;
+                Err(DeliveryError::Permanent(message)) => {
+                    self.queue
+                        .finish(now(), &task_id.value, Err(Cause::LaunchFailed), &message);
+                    context.kill(&task_id);
                 }
-            };
-            self.queue
-                .finish(now(), &task_id.value, Err(Cause::LaunchFailed), &message);
-            context.kill(&task_id);
+            }
         }
     }
 
@@ -108,7 +188,7 @@ impl Jobs {
             incomplete.remove(&progress.succeeded);
             StepOutputs {
                 name: spec.name.clone(),
-                is_indexed: spec.array.is_some() || spec.gang.is_some(),
+                is_indexed: is_indexed(spec),
                 succeeded: progress.succeeded.iter().collect(),
                 incomplete: incomplete.iter().filter(|_| state != StepState::Skipped).collect(),
             }
@@ -129,8 +209,8 @@ impl Jobs {
             .iter()
             .zip(&run.steps)
             .filter(|(spec, _)| spec.name == name);
-        let found = steps.find_map(|(spec, progress)| Some((spec, progress.sandboxes.get(&index)?)));
-        let (spec, (suffix, agent_id)) = found.ok_or_else(|| {
+        let found = steps.find_map(|(spec, progress)| Some((spec, progress, progress.sandboxes.get(&index)?)));
+        let (spec, progress, (suffix, agent_id)) = found.ok_or_else(|| {
             RequestError::Conflict(format!(
                 "the task {name}.{index} has not succeeded, or has no `outputs`"
             ))
@@ -143,6 +223,7 @@ impl Jobs {
             suffix,
         };
         let (task_id, agent_id, outputs) = (task_id.to_string(), agent_id.clone(), spec.outputs.clone());
+        let manifest = progress.manifests.get(&index).cloned();
         let address = self.cluster.address(&agent_id).await;
         let unavailable = || RequestError::Unavailable(format!("the task's agent {agent_id} is not connected"));
         Ok(Sandbox {
@@ -151,6 +232,7 @@ impl Jobs {
             agent_id,
             task_id,
             outputs,
+            manifest,
         })
     }
 

@@ -1,6 +1,8 @@
 //! Construction of the `TaskInfo` for an attempt, which is one launch of a job's task.
 
+use proffer_proto::results::{Declaration, INPUTS_URI};
 use proffer_proto::secrets;
+use proffer_proto::v1::command_info::Uri;
 use proffer_proto::v1::{CommandInfo, Environment, Labels, TaskInfo};
 use proffer_sdk::{Task, upload};
 use proffer_task_spec::env::secret_of;
@@ -9,6 +11,8 @@ use proffer_task_spec::task_info::{
 };
 use proffer_units::format_timestamp;
 
+use super::results::group_of;
+use crate::outputs::ledger::LEASE;
 use crate::run::Run;
 
 /// A task's place in its gang, whose tasks start together.
@@ -24,7 +28,12 @@ pub(super) struct Membership<'a> {
 pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership<'_>>) -> Task {
     let (spec, task) = (&run.spec.steps[step], &run.spec.steps[step].task);
     let literal = |text: &str| text.to_owned();
-    let labels: Vec<_> = file_mode_labels(&task.files).collect();
+    let results = Declaration::new(spec.outputs.clone(), group_of(run), LEASE);
+    let labels: Vec<_> = file_mode_labels(&task.files).chain(results.labels()).collect();
+    let inputs = (!spec.inputs.is_empty()).then(|| Uri {
+        value: INPUTS_URI.to_owned(),
+        ..Uri::default()
+    });
     // `true` lets the agent cache the upload for other tasks.
     let upload = run.spec.upload.iter().map(|checksum| upload::artifact(checksum, true));
     let info = TaskInfo {
@@ -32,7 +41,7 @@ pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership
         task_id: run.task_id(step, index).into(),
         command: Some(CommandInfo {
             environment: Some(environment(run, step, index, gang)),
-            uris: upload.chain(uris(&task.artifacts)).collect(),
+            uris: upload.chain(uris(&task.artifacts)).chain(inputs).collect(),
             user: task.user.clone(),
             ..command(&task.run, literal)
         }),

@@ -37,6 +37,7 @@ pub(crate) async fn run(uploads: Arc<Uploads>, masters: Masters, namespace: Stri
         state: State::of(masters, &namespace),
         framework_id: FrameworkId::default(),
     };
+    let mut last_reading = SystemTime::now();
     let (mut prune_at, mut last_error) = (Instant::now() + PRUNE_INTERVAL, None);
     loop {
         sleep(INTERVAL).await;
@@ -49,7 +50,9 @@ pub(crate) async fn run(uploads: Arc<Uploads>, masters: Masters, namespace: Stri
         if result.is_ok() && Instant::now() >= prune_at {
             prune_at = Instant::now() + PRUNE_INTERVAL;
             let uploads = uploads.clone();
-            let pruned = blocking(move || uploads.prune(SystemTime::now())).await;
+            // Two readings must agree that an upload has expired, because the clock may be wrong for a while.
+            let now = std::mem::replace(&mut last_reading, SystemTime::now()).min(last_reading);
+            let pruned = blocking(move || uploads.prune(now)).await;
             result = pruned.context("failed to delete expired uploads");
         }
         let error = result.err().map(|error| format!("{error:#}"));

@@ -28,7 +28,7 @@ fn noise() -> Vec<u8> {
         .collect()
 }
 
-async fn fails(caller: &Caller, args: &[&str], code: i32, expected: &str) -> anyhow::Result<()> {
+pub(super) async fn fails(caller: &Caller, args: &[&str], code: i32, expected: &str) -> anyhow::Result<()> {
     let output = caller.run(args).await?;
     ensure!(
         output.code == code && output.stderr.contains(expected),
@@ -44,8 +44,9 @@ async fn a_directory_reaches_every_task_and_outputs_return_to_their_team() -> an
     let script = r#"mkdir -p out/deep; cat link > "out/deep/a b&$JOB_INDEX"; cp run out
         case $JOB_INDEX in
             1) cp noise result;;
-            2) ln -s /etc/passwd result;;
-            4) exit 3;;
+            2) ln -s link result;;
+            3) touch result;;
+            4) ln -s /etc/passwd result;;
         esac"#;
     let source = project(&teams, "source", script)?;
     let long = format!("{0}/{0}", "ü".repeat(60));
@@ -56,30 +57,22 @@ async fn a_directory_reaches_every_task_and_outputs_return_to_their_team() -> an
     let fields =
         json!({ "upload": "source", "argv": ["./run"], "array": "1-4", "cpus": 1, "outputs": ["out", "result"] });
     let file = job(&teams, "build", fields)?;
-    fails(&teams.a, &["job", "run", &file, "--wait"], 1, "3 succeeded, 1 failed").await?;
+    let escapes = "exited with code 0, but the output `result` cannot be read: it leads out of the sandbox";
+    fails(&teams.a, &["job", "run", &file, "--wait"], 1, escapes).await?;
 
     let directory = tempfile::tempdir()?;
     let to = format!("--to={}", directory.path().display());
     teams.a.succeed(&["job", "download", "build", "--index=1", &to]).await?;
     ensure!(fs::read(directory.path().join("1/result"))? == noise());
     ensure!(fs::metadata(directory.path().join("1/out/run"))?.permissions().mode() & 0o100 != 0);
-    let output = teams.a.run(&["job", "download", "build", &to]).await?;
-    for expected in [
-        "main.2: result: ",
-        "leads out of the sandbox",
-        "main.3: result: the output does not exist",
-        "1 of the selected tasks did not succeed",
-    ] {
-        ensure!(
-            output.code == 1 && output.stderr.contains(expected),
-            "{expected}: {output:?}"
-        );
-    }
+    let incomplete = "1 of the selected tasks did not succeed";
+    fails(&teams.a, &["job", "download", "build", &to], 1, incomplete).await?;
     for index in 1..=3 {
         let path = directory.path().join(format!("{index}/out/deep/a b&{index}"));
         assert_eq!(fs::read_to_string(path)?, "hello");
     }
-    assert_eq!(fs::read_dir(directory.path().join("2"))?.count(), 1);
+    assert_eq!(fs::read_to_string(directory.path().join("2/result"))?, "hello");
+    ensure!(!directory.path().join("4").exists());
 
     fails(&teams.b, &["job", "download", "build", &to], 4, "no job").await?;
     fails(&teams.lister, &["job", "download", "build", &to], 5, "read").await?;
@@ -154,7 +147,6 @@ async fn an_upload_survives_a_failover_and_a_lost_one_is_reported_and_restored()
     .await?;
     fails(&teams.a, &["job", "retry", "lost"], 5, "--upload DIR").await?;
     let upload = |name: &str| format!("--upload={}", teams.data.join(name).display());
-    fails(&teams.a, &["job", "retry", "lost", &upload("copied")], 5, "differs").await?;
     teams
         .a
         .succeed(&["job", "retry", "lost", &upload("lost"), "--wait"])

@@ -1,0 +1,172 @@
+//! The results of jobs: how they pass between steps, how long they last, and what happens when they are lost or fill
+//! a disk.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use proffer_tests::{Caller, Cluster, Teams, require_isolation, until};
+use serde_json::json;
+
+use super::files::fails;
+use super::{job, lines, start};
+
+/// The sandboxes of the tasks whose ids start with a prefix, on one agent.
+fn sandboxes(teams: &mut Teams, agent: usize, prefix: &str) -> Vec<PathBuf> {
+    let entries = |directory: PathBuf| {
+        fs::read_dir(directory)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
+    let directory = teams.cluster.local().agent_work_directory(agent);
+    let tasks = entries(directory.join("sandboxes")).flat_map(entries);
+    let is_wanted = |task: &PathBuf| {
+        task.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
+    };
+    tasks.filter(is_wanted).flat_map(entries).collect()
+}
+
+fn sandbox(teams: &mut Teams, prefix: &str) -> anyhow::Result<PathBuf> {
+    let mut all: Vec<PathBuf> = (0..2).flat_map(|agent| sandboxes(teams, agent, prefix)).collect();
+    all.sort_by_key(|sandbox| fs::metadata(sandbox).and_then(|metadata| metadata.created()).ok());
+    all.pop().with_context(|| format!("a sandbox of {prefix}"))
+}
+
+#[tokio::test]
+async fn inputs_reach_another_agent_and_lost_outputs_are_reported_and_written_again() -> anyhow::Result<()> {
+    require_isolation!();
+    let builder = Cluster::builder("jobs-inputs").agents(2).cpus(1.0);
+    let mut teams = start(builder.agent_arg("--gc-delay=1s")).await?;
+    let anna = teams.a.clone();
+    let volumes = json!([{ "host": teams.data, "path": "data", "mode": "rw" }]);
+    // The first two parts run at the same time, and so on both agents.
+    let part = "echo $JOB_INDEX >> data/parts; until [ $(wc -l < data/parts) -ge 2 ]; do sleep 0.02; done
+        mkdir out; echo $JOB_INDEX > out/number; seq 200000 > out/many; touch scratch";
+    let merge = "cat inputs/part/*/out/number > all; seq 200000 | cmp - inputs/part/2/out/many && inputs/tool/run";
+    let steps = json!([
+        { "name": "part", "array": "1-3", "command": part, "outputs": ["out"], "volumes": volumes },
+        { "name": "tool", "command": "echo '#!/bin/true' > run; chmod +x run", "outputs": ["run"] },
+        { "name": "merge", "inputs": ["part", "tool"], "command": merge, "outputs": ["all"] },
+    ]);
+    fs::create_dir(teams.data.join("code"))?;
+    teams.file("code/table", "unused")?;
+    let file = teams.file(
+        "flow.json",
+        &json!({ "name": "flow", "upload": "code", "steps": steps }).to_string(),
+    )?;
+    anna.succeed(&["job", "run", &file, "--wait"]).await?;
+    let (first, merged) = (
+        sandbox(&mut teams, "flow.1.part.1.")?,
+        sandbox(&mut teams, "flow.1.merge.")?,
+    );
+    until("only the results to be left", async || {
+        Ok(![first.join("scratch"), first.join("table"), merged.join("inputs")]
+            .iter()
+            .any(|path| path.exists()))
+    })
+    .await?;
+    let directory = tempfile::tempdir()?;
+    let download = [
+        "job",
+        "download",
+        "flow",
+        &format!("--to={}", directory.path().display()),
+    ];
+    anna.succeed(&download).await?;
+    assert_eq!(fs::read_to_string(directory.path().join("merge/all"))?, "1\n2\n3\n");
+
+    // Damage that keeps the size and the time shows only in the checksum.
+    let damage = |sandbox: PathBuf| {
+        let path = sandbox.join("out/number");
+        fs::write(&path, "9\n")?;
+        fs::File::open(path)?.set_modified(std::time::UNIX_EPOCH)
+    };
+    damage(first)?;
+    fails(
+        &anna,
+        &download,
+        1,
+        "`proffer job retry flow.1 --step part --index 1` writes it again",
+    )
+    .await?;
+    assert_eq!(fs::read_to_string(directory.path().join("part/1/out/number"))?, "1\n");
+    let merge_again = ["job", "retry", "flow.1", "--step", "merge", "--index", "0", "--wait"];
+    fails(&anna, &merge_again, 1, "are gone: the output `out/number` has changed").await?;
+    anna.succeed(&["job", "retry", "flow.1", "--step", "part", "--index", "1", "--wait"])
+        .await?;
+
+    fs::remove_dir_all(sandbox(&mut teams, "flow.1.part.3.")?)?;
+    fails(
+        &anna,
+        &download,
+        1,
+        "`proffer job retry flow.1` repeats the tasks whose outputs are lost",
+    )
+    .await?;
+    anna.succeed(&["job", "retry", "flow.1", "--wait"]).await?;
+    assert_eq!(lines(&teams, "parts")[3..], ["1", "3"]);
+
+    let holder = usize::from(sandboxes(&mut teams, 0, "flow.1.part.2.").is_empty());
+    teams.cluster.agent(holder).kill();
+    anna.retry(&["job", "retry", "flow.1"]).await?;
+    anna.succeed(&["job", "wait", "flow.1"]).await?;
+    ensure!(lines(&teams, "parts")[5..].contains(&"2".to_owned()));
+    anna.succeed(&download).await?;
+    teams.cluster.restart_agent(holder).await?;
+    teams.stop().await
+}
+
+async fn until_shown(caller: &Caller, id: &str, expected: &str) -> anyhow::Result<String> {
+    let show = async || caller.succeed(&["job", "show", id]).await;
+    until(expected, async || Ok(show().await?.contains(expected))).await?;
+    show().await
+}
+
+#[tokio::test]
+async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start(Cluster::builder("jobs-results-room").disk(20)).await?;
+    let (anna, bert) = (&teams.a, &teams.b);
+    let writing = |name: &str, size: &str| {
+        job(
+            &teams,
+            name,
+            json!({ "command": format!("head -c {size} /dev/zero > out"), "outputs": ["out"] }),
+        )
+    };
+    let too_large = ["job", "run", &writing("huge", "18M")?, "--wait"];
+    fails(anna, &too_large, 1, "do not fit into the share of the team `a`").await?;
+    anna.succeed(&["job", "run", &writing("big", "12M")?, "--wait"]).await?;
+    anna.succeed(&["job", "run", &writing("next", "2M")?]).await?;
+    let shown = until_shown(anna, "next", "fill the team's share of the disk on every agent").await?;
+    ensure!(
+        shown.contains("`proffer job clean ID`") && shown.contains("big.1 has 12"),
+        "{shown}"
+    );
+    bert.succeed(&["job", "run", &writing("other", "1M")?, "--wait"])
+        .await?;
+    let without_outputs = job(&teams, "plain", json!({ "command": "true" }))?;
+    anna.succeed(&["job", "run", &without_outputs, "--wait"]).await?;
+    fails(anna, &["job", "clean", "next"], 5, "has not finished").await?;
+    anna.succeed(&["job", "clean", "big.1"]).await?;
+    anna.succeed(&["job", "wait", "next"]).await?;
+    let to = format!("--to={}", teams.data.display());
+    fails(anna, &["job", "download", "big", &to], 1, "they are gone").await?;
+
+    teams.admin.succeed(&["quota", "set", "a", "--limit=disk:1"]).await?;
+    let last = writing("last", "1")?;
+    let reason = "the kept results of role a have reached the `disk` limit of its quota";
+    until("the quota to apply", async || {
+        Ok(anna.succeed(&["job", "plan", &last]).await?.contains(reason))
+    })
+    .await?;
+    anna.succeed(&["job", "run", &last]).await?;
+    until_shown(anna, "last", reason).await?;
+    anna.succeed(&["job", "clean", "next.1"]).await?;
+    anna.succeed(&["job", "wait", "last"]).await?;
+    bert.succeed(&["job", "download", "other", &to]).await?;
+    teams.stop().await
+}
