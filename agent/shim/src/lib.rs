@@ -19,3 +19,4 @@ pub mod plan;
 pub mod quota;
 pub mod record;
 pub mod seccomp;
+pub mod time_index;

@@ -20,6 +20,7 @@ use proffer_shim::plan::{LOG_START_ATTRIBUTE, Plan};
 use proffer_shim::record::{Acknowledgement, Text};
 
 use crate::syscalls::{self, Descriptor, Errno};
+use crate::time_index_file::TimeIndexFile;
 
 /// The distance from the size limit within which a file is rotated at the next line end.
 const MARGIN_BYTES: u64 = 64 << 10;
@@ -27,7 +28,8 @@ const MARGIN_BYTES: u64 = 64 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
 /// The number of reads from one pipe before the supervisor handles other events.
 const READS_MAX: usize = 16;
-const NAMES: [&CStr; 2] = [c"stdout", c"stderr"];
+/// For each stream, the names of its current file and of its time index.
+const NAMES: [(&CStr, &CStr); 2] = [(c"stdout", c".stdout.times"), (c"stderr", c".stderr.times")];
 const TEMPORARY_NAME: &CStr = c".output.tmp";
 
 /// Bytes of all streams that could not be stored.
@@ -63,6 +65,7 @@ struct Log {
     reader: Option<Reader>,
     /// The number of lost bytes that have not yet been reported by a notice in the log file.
     unreported_loss: u64,
+    times: TimeIndexFile,
 }
 
 /// The client that streams an attached container's output.
@@ -99,7 +102,7 @@ impl Logs {
             // Lets the task reopen `/dev/stdout`.
             syscalls::change_owner(write_end, limits.uid, limits.gid)?;
         }
-        let log = |pipe, name| -> Result<Log, Errno> {
+        let log = |pipe, (name, index_name)| -> Result<Log, Errno> {
             let mut log = Log {
                 pipe: Some(pipe),
                 pending: 0..0,
@@ -115,6 +118,7 @@ impl Logs {
                     lease_end: Instant::now() + Acknowledgement::LEASE,
                 }),
                 unreported_loss: 0,
+                times: TimeIndexFile::new(directory, index_name, plan.log_owner),
             };
             match log.create(false) {
                 // A fetched artifact has the same name.
@@ -172,6 +176,7 @@ impl Logs {
         self.read_acknowledgements();
         for (log, buffer) in self.streams.iter_mut().zip(self.buffers.chunks_mut(BUFFER_BYTES)) {
             while log.copy_output(buffer, false) {}
+            log.times.flush(log.kept_from());
         }
     }
 
@@ -214,6 +219,12 @@ fn acknowledgement_pipe() -> Result<Descriptor, Errno> {
 impl Log {
     fn end(&self) -> u64 {
         self.start + self.size
+    }
+
+    /// A lower bound for the offset of the oldest byte in the rotated files.
+    fn kept_from(&self) -> u64 {
+        let kept = self.limits.bytes.saturating_mul(self.limits.files.into());
+        self.start.saturating_sub(kept)
     }
 
     fn is_blocked(&self) -> bool {
@@ -269,6 +280,7 @@ impl Log {
             } else {
                 self.split_point(bytes)
             };
+            self.times.record(self.end(), self.kept_from());
             self.report_loss();
             let written = self.write(&bytes[..length]);
             if written < length {

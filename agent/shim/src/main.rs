@@ -34,6 +34,7 @@ mod starter;
 mod startup;
 mod supervise;
 mod syscalls;
+mod time_index_file;
 mod user_namespace;
 mod volumes;
 

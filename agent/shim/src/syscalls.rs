@@ -212,6 +212,26 @@ pub(crate) fn write_some(file: Descriptor, bytes: &[u8]) -> Result<usize, Errno>
     check(unsafe { libc::write(file.0, bytes.as_ptr().cast(), bytes.len()) }).map(|length| length as usize)
 }
 
+/// Writes once at an offset, and returns the number of bytes written.
+pub(crate) fn write_at(file: Descriptor, bytes: &[u8], offset: usize) -> Result<usize, Errno> {
+    // SAFETY: the pointer and the length are a slice's.
+    let written = unsafe { libc::pwrite(file.0, bytes.as_ptr().cast(), bytes.len(), offset as libc::off_t) };
+    check(written).map(|length| length as usize)
+}
+
+/// Reads once at an offset, and returns the number of bytes read.
+pub(crate) fn read_at(file: Descriptor, buffer: &mut [u8], offset: usize) -> Result<usize, Errno> {
+    // SAFETY: the pointer and the length are a slice's.
+    let read = unsafe { libc::pread(file.0, buffer.as_mut_ptr().cast(), buffer.len(), offset as libc::off_t) };
+    check(read).map(|length| length as usize)
+}
+
+/// Returns the Unix time in milliseconds.
+pub(crate) fn unix_milliseconds() -> u64 {
+    let elapsed = std::time::SystemTime::UNIX_EPOCH.elapsed();
+    elapsed.map_or(0, |elapsed| elapsed.as_millis() as u64)
+}
+
 /// Creates a pipe, and returns its read and write ends.
 pub(crate) fn pipe() -> Result<(Descriptor, Descriptor), Errno> {
     pipe_or_socket_pair(true).map(Into::into)
