@@ -129,7 +129,7 @@ enum Command {
     /// List, create and change persistent volumes: directories on agents that outlive tasks.
     #[command(subcommand)]
     Volumes(commands::volumes::VolumesCommand),
-    /// Print the output of a task.
+    /// Print the output of a task, or of all tasks of a workload, role or agent.
     Logs(OnCluster<commands::logs::LogsArgs>),
     /// Show the resource usage of tasks: CPU, memory, processes, disk and network.
     Stats(Listing<commands::stats::StatsArgs>),
@@ -320,12 +320,12 @@ mod tests {
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
-         job cancel, job retry, job download, service move",
+         job cancel, job retry, job download, job clean, job pause, job resume, service move",
         // The output of a program or script, or a screen.
-        "run, logs, exec, attach, service logs, service exec, job logs, stream logs, stream try, top",
+        "run, exec, attach, service exec, stream try, top",
         // One token, address, or text in a format of its own.
         "open, access add, access renew, access key, access ca, service render, service template, stream plan, stream peek, \
-         completions, pool, job run",
+         completions, pool, job run, job start, job status",
         // Logs.
         "dev, master, agent, services, jobs, streaming",
     ];

@@ -115,12 +115,17 @@ pub(crate) fn document(format: Format, value: &impl Serialize) -> io::Result<()>
 
 /// Prints one record of a stream: a line of JSON, or a YAML document. Returns false if the pipe is closed.
 pub(crate) fn record(format: Format, value: &impl Serialize) -> io::Result<bool> {
+    bytes(encode_record(format, value)?.as_bytes())
+}
+
+/// The text that [`record`] prints.
+pub(crate) fn encode_record(format: Format, value: &impl Serialize) -> io::Result<String> {
     let tree = tree(format, value)?;
     let text = match format {
         Format::Yaml => format!("---\n{}", yaml::document(&tree)),
         _ => json_line(&tree)?,
     };
-    bytes(escape(&text).as_bytes())
+    Ok(escape(&text))
 }
 
 /// Prints lines of untrusted text, with control characters replaced. Returns false if the pipe is closed.
@@ -251,7 +256,10 @@ fn resolve(value: Value, is_typed: bool) -> Value {
 }
 
 /// Escapes what JSON allows in strings, but terminals act on or YAML forbids: DEL, C1 controls, bidirectional overrides.
-fn escape(encoded: &str) -> String {
+pub(crate) fn escape(encoded: &str) -> String {
+    if encoded.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\n')) {
+        return encoded.to_owned();
+    }
     let mut escaped = String::with_capacity(encoded.len());
     for (c, symbol) in encoded.chars().zip(printable(encoded).chars()) {
         if c != symbol || matches!(c, '\u{fffe}' | '\u{ffff}') {

@@ -2,7 +2,7 @@
 
 use proffer_proto::v1::{DurationInfo, KillPolicy, master};
 
-use super::{ClusterArgs, OrFail, all_tasks, ensure_active, find_task, state_name};
+use super::{ClusterArgs, OrFail, state_name, task_search};
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -21,10 +21,9 @@ pub(crate) struct KillArgs {
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Failure> {
-    let mut operator = cluster.operator();
-    let tasks = operator.get_tasks().await.or_fail(cluster)?;
-    let task = find_task(&all_tasks(tasks), &args.task, args.framework.as_deref())?;
-    ensure_active(&task)?;
+    let task = task_search::find_active(cluster, args.framework.as_deref(), &args.task)
+        .await?
+        .task;
     let kill_policy = args.grace.map(|seconds| KillPolicy {
         grace_period: Some(DurationInfo {
             nanoseconds: i64::from(seconds) * 1_000_000_000,
@@ -40,7 +39,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
         kill_task: Some(kill),
         ..master::Call::default()
     };
-    operator.submit(call).await.or_fail(cluster)?;
+    cluster.operator().submit(call).await.or_fail(cluster)?;
     if args.no_wait {
         return Ok(());
     }

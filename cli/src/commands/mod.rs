@@ -38,6 +38,7 @@ pub(crate) mod stats;
 pub(crate) mod status;
 #[cfg(feature = "streaming")]
 pub(crate) mod stream;
+pub(crate) mod task_search;
 pub(crate) mod tasks;
 pub(crate) mod terminal;
 pub(crate) mod top;
@@ -61,7 +62,7 @@ use proffer_sdk::{CallError, Masters};
 
 use crate::cluster_selection::ClusterSelection;
 use crate::credentials::DEFAULT_MASTER;
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{Format, Row, printable};
 
 /// The resolved target cluster of a command.
@@ -207,24 +208,6 @@ impl ClusterArgs {
         self.access().whoami().await.or_fail(self)
     }
 
-    /// Looks up a task by id or prefix, for a command that then calls the task's agent.
-    pub(crate) async fn task(
-        &self,
-        operator: &mut OperatorClient,
-        text: &str,
-        framework: Option<&str>,
-    ) -> Result<Task, Failure> {
-        let tasks = operator.get_tasks().await.map_err(|error| {
-            let mut failure = self.failure(error);
-            if failure.kind == FailureKind::Unreachable {
-                failure.message += "; without a leader the task's agent cannot be found, but root on that agent can read the \
-                 output below `sandboxes` in the work directory";
-            }
-            failure
-        })?;
-        find_task(&all_tasks(tasks), text, framework)
-    }
-
     /// Polls until the task has ended. Returns `None` if the master no longer lists it.
     pub(crate) async fn wait_for_end(&self, task: &Task) -> Result<Option<Task>, Failure> {
         let mut operator = self.operator();
@@ -355,38 +338,9 @@ pub(crate) fn is_active(task: &Task) -> bool {
     !proffer_sdk::is_terminal(task.state())
 }
 
-pub(crate) fn ensure_active(task: &Task) -> Result<(), Failure> {
-    let ended = || format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
-    is_active(task).then_some(()).ok_or_else(|| Failure::not_found(ended()))
-}
-
 /// Every task that the master lists, active ones first.
 pub(crate) fn all_tasks(tasks: master::response::GetTasks) -> Vec<Task> {
     [tasks.tasks, tasks.unreachable_tasks, tasks.completed_tasks].concat()
-}
-
-/// Finds a task by its id or a unique prefix, preferring active tasks.
-pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> Result<Task, Failure> {
-    let in_framework = |task: &&Task| framework.is_none_or(|id| task.framework_id.value == id);
-    let mut found: Vec<&Task> = tasks.iter().filter(in_framework).collect();
-    found.retain(|task| task.task_id.value.starts_with(text));
-    if found.iter().any(|task| task.task_id.value == text) {
-        found.retain(|task| task.task_id.value == text);
-    }
-    let active: Vec<&Task> = found.iter().copied().filter(|task| is_active(task)).collect();
-    match (&found[..], &active[..]) {
-        ([], _) => Err(Failure::not_found(format!(
-            "no task is named `{text}`; `proffer tasks --all` lists them"
-        ))),
-        ([only], _) | (_, [only]) => Ok((*only).clone()),
-        (ambiguous, _) => {
-            let describe = |task: &&Task| format!("{} (framework {})", task.task_id, task.framework_id);
-            let problem = describe_ambiguity(text, "tasks", ambiguous.iter().map(describe));
-            Err(Failure::not_found(format!(
-                "{problem}; add --framework or more of the id"
-            )))
-        }
-    }
 }
 
 /// Returns the message for a name or id prefix that matches several objects. It lists the first eight.
@@ -401,52 +355,5 @@ fn abbreviated_list<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<Stri
     match names.count() {
         0 => (!first.is_empty()).then_some(first),
         more => Some(format!("{first} and {more} more")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn task(framework: &str, id: &str, state: TaskState) -> Task {
-        Task {
-            framework_id: framework.into(),
-            task_id: id.into(),
-            state: state.into(),
-            ..Task::default()
-        }
-    }
-
-    #[test]
-    fn a_task_is_found_by_its_id_or_a_beginning_that_is_its_alone() {
-        let tasks = [
-            task("f1", "web.0.a", TaskState::TaskFailed),
-            task("f1", "web.0.b", TaskState::TaskRunning),
-            task("f1", "web.1", TaskState::TaskRunning),
-            task("f2", "web.1", TaskState::TaskRunning),
-        ];
-        assert_eq!(
-            find_task(&tasks, "web.0", None).expect("one is active").task_id.value,
-            "web.0.b"
-        );
-        assert_eq!(
-            find_task(&tasks, "web.0.a", None).expect("exact").task_id.value,
-            "web.0.a"
-        );
-        assert_eq!(
-            find_task(&tasks, "web.1", Some("f2"))
-                .expect("framework")
-                .framework_id
-                .value,
-            "f2"
-        );
-        assert_eq!(
-            find_task(&tasks, "web.1", None).expect_err("two").kind,
-            FailureKind::NotFound
-        );
-        assert_eq!(
-            find_task(&tasks, "db", None).expect_err("none").kind,
-            FailureKind::NotFound
-        );
     }
 }

@@ -17,10 +17,10 @@ use proffer_proto::v1::agent::{Call, ProcessIo, process_io};
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{ContainerId, Task, TtyInfo};
 use proffer_sdk::CallError;
-use proffer_sdk::operator::{AgentClient, AgentTokens};
+use proffer_sdk::operator::{AgentClient, AgentTokens, TaskRecord};
 
 use self::stdio::{Stream, WriteError};
-use super::{ClusterArgs, agents, ensure_active, logs, state_name};
+use super::{ClusterArgs, OrFail, agents, state_name, task_search};
 use crate::exit::Failure;
 
 /// The target task, and the token for its agent.
@@ -40,12 +40,10 @@ pub(crate) struct TargetArgs {
 impl TargetArgs {
     /// Returns the task, its container, and an authenticated client of its agent.
     pub(crate) async fn find(&self, cluster: &ClusterArgs) -> Result<(Task, ContainerId, AgentClient), Failure> {
-        let mut operator = cluster.operator();
-        let framework = self.framework.as_deref();
-        let task = cluster.task(&mut operator, &self.task, framework).await?;
-        ensure_active(&task)?;
-        let tokens = agent_tokens(cluster, &task);
-        let mut agent = logs::connect_to_agent(cluster, &mut operator, &task, &tokens).await?;
+        let record = task_search::find_active(cluster, self.framework.as_deref(), &self.task).await?;
+        let tokens = agent_tokens(cluster, &record.task);
+        let mut agent = connect_to_agent(cluster, &record, &tokens).await?;
+        let task = record.task;
         let container = container_of(&mut agent, &task).await?;
         let token = match &self.token_file {
             Some(path) => Some(read_token(path)?),
@@ -57,6 +55,44 @@ impl TargetArgs {
         }
         Ok((task, container, agent))
     }
+}
+
+/// Connects to a task's agent. The failure is `Unreachable` if a later attempt may succeed.
+pub(crate) async fn connect_to_agent(
+    cluster: &ClusterArgs,
+    record: &TaskRecord,
+    tokens: &AgentTokens,
+) -> Result<AgentClient, Failure> {
+    let mut attempt = None;
+    if let Some(address) = &record.agent_address {
+        match AgentClient::connect_with(address, tokens.clone()).await {
+            Ok(agent) => return Ok(agent),
+            Err(error) => attempt = Some(error),
+        }
+    }
+    // The agent may have reregistered since the search, even with another address.
+    let (id, host) = (&record.task.agent_id, host_of(record));
+    let known = cluster.operator().get_agents().await.or_fail(cluster)?;
+    let Some(agent) = agents::registered(&known, id) else {
+        return Err(match agents::all(&known).any(|info| info.id.as_ref() == Some(id)) {
+            true => Failure::unreachable(format!("the agent on {host} is down")),
+            false => Failure::not_found(format!("the agent on {host} was removed from the cluster")),
+        });
+    };
+    let address = agents::address(agent);
+    let connected = match attempt.filter(|_| record.agent_address.as_ref() == Some(&address)) {
+        Some(error) => Err(error),
+        None => AgentClient::connect_with(&address, tokens.clone()).await,
+    };
+    connected.map_err(|error| match error {
+        CallError::Disconnected(cause) => Failure::unreachable(cause + &loopback_hint(agent)),
+        error => token_failure(error),
+    })
+}
+
+/// Returns the host name of a task's agent, or else its id.
+pub(crate) fn host_of(record: &TaskRecord) -> &str {
+    record.hostname.as_deref().unwrap_or(&record.task.agent_id.value)
 }
 
 /// Returns the source of scoped tokens for a task's executor.

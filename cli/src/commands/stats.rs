@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proffer_proto::access::Right;
-use proffer_proto::v1::ResourceStatistics;
 use proffer_proto::v1::agent::response::get_containers::Container;
 use proffer_proto::v1::cgroup_info::blkio::Operation;
+use proffer_proto::v1::{ResourceStatistics, Task};
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, AgentTokens};
 use proffer_units::format_bytes;
 use serde::Serialize;
 
-use super::{ClusterArgs, OrFail, OutputArgs, agents, all_tasks, find_task, is_active, session};
+use super::{ClusterArgs, OrFail, OutputArgs, agents, session, task_search};
 use crate::exit::Failure;
 use crate::output::{self, columns, or_dash};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatsArgs {
-    /// Task: its id or a unique prefix of it; by default all running tasks.
+    /// Service or job, or a task: its id or a unique prefix of it; by default all running tasks.
     task: Option<String>,
     /// Framework of the task, if several frameworks have a task with this id.
     #[arg(long)]
@@ -77,19 +77,15 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     // The masters issue a token for a whole agent only to callers with the permission `list` for every role. Other
     // callers need one token for each task.
     let needs_task_tokens = cluster.has_credential() && !cluster.whoami().await?.grants.may_all(Right::List);
-    let mut tasks = Vec::new();
-    if args.task.is_some() || needs_task_tokens {
-        tasks = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
-    }
-    let find = |text: &String| find_task(&tasks, text, args.framework.as_deref());
-    let selected = args.task.as_ref().map(find).transpose()?;
-    tasks.retain(is_active);
-    let tasks = selected.clone().map_or(tasks, |task| vec![task]);
+    let tasks = match args.task.is_some() || needs_task_tokens {
+        true => select(cluster, args).await?,
+        false => Vec::new(),
+    };
     let all = operator.get_agents().await.or_fail(cluster)?;
     let mut requests = Vec::new();
     for agent in &all.agents {
         let id = agent.agent_info.id.clone().unwrap_or_default();
-        let tokens: Vec<AgentTokens> = match selected.is_some() || needs_task_tokens {
+        let tokens: Vec<AgentTokens> = match args.task.is_some() || needs_task_tokens {
             true => {
                 let matching = tasks.iter().filter(|task| task.agent_id == id);
                 matching.map(|task| session::agent_tokens(cluster, task)).collect()
@@ -123,14 +119,19 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
         }
     }
     problems.dedup();
-    if let Some(task) = &selected {
-        let executor = super::executor_id(task);
-        rows.retain(|row| row.framework_id == task.framework_id.value);
-        let is_listed = rows.iter().any(|row| row.task_id == task.task_id.value);
-        let container = if is_listed { task.task_id.as_str() } else { executor };
-        rows.retain(|row| row.task_id == container);
+    if let Some(text) = &args.task {
+        let listed = BTreeSet::from_iter(rows.iter().map(|row| row.task_id.clone()));
+        let is_container_of = |row: &StatsRow, task: &Task| {
+            let (id, executor) = (task.task_id.as_str(), super::executor_id(task));
+            let container = if listed.contains(id) { id } else { executor };
+            row.framework_id == task.framework_id.value && row.task_id == container
+        };
+        rows.retain(|row| tasks.iter().any(|task| is_container_of(row, task)));
+        let is_down = |task: &&Task| agents::registered(&all, &task.agent_id).is_none();
+        let down = tasks.iter().filter(is_down);
+        problems.extend(down.map(|task| format!("the agent of task {} is down", task.task_id)));
         if rows.is_empty() && problems.is_empty() {
-            return Err(Failure::not_found(format!("task {} is not running", task.task_id)));
+            return Err(Failure::not_found(format!("task {text} is not running")));
         }
     } else if let Some(framework) = &args.framework {
         rows.retain(|row| row.framework_id == *framework);
@@ -140,6 +141,18 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
         true => Ok(()),
         false => Err(Failure::unreachable(problems.join("\n"))),
     }
+}
+
+/// Returns the active tasks of the named workload, or else the named task. Without a name, it returns all active tasks.
+async fn select(cluster: &ClusterArgs, args: &StatsArgs) -> Result<Vec<Task>, Failure> {
+    let framework = args.framework.as_deref();
+    let mut query = task_search::in_framework(framework);
+    (query.workload, query.states) = (args.task.clone(), task_search::ACTIVE_STATES.into());
+    let mut records = task_search::search(cluster, &query, usize::MAX).await?.tasks;
+    if let Some(text) = args.task.as_ref().filter(|_| records.is_empty()) {
+        records.push(task_search::find_active(cluster, framework, text).await?);
+    }
+    Ok(records.into_iter().map(|record| record.task).collect())
 }
 
 /// Samples an agent's containers twice, `interval` apart.

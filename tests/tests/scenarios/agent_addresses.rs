@@ -75,6 +75,11 @@ fn checks_use_the_host_name_and_an_agent_on_loopback_is_reported() -> anyhow::Re
                 "{output:?}"
             );
         }
+        let is_reported = async || {
+            let status = site.admin.run(&["status"]).await?;
+            Ok(status.stdout.contains("listens only on 127.0.0.1"))
+        };
+        until("the finding", is_reported).await?;
         restart(site, &["--listen", &address]).await?;
         user.retry(&logs).await.map(drop)
     })

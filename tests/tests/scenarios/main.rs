@@ -30,6 +30,7 @@ mod jobs;
 mod kill;
 mod launch;
 mod limits;
+mod logs;
 mod master_restart;
 mod masters;
 mod mesos_go;

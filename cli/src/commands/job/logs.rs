@@ -1,24 +1,20 @@
 //! `proffer job logs`: the output of the latest attempt of each selected task.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use proffer_jobs::status::JobStatus;
+use proffer_jobs::status::{JobStatus, StepStatus};
 use proffer_jobs::task_id::AttemptId;
-use proffer_proto::v1::{Task, TaskState};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use proffer_proto::v1::TaskState;
+use proffer_sdk::operator::{TaskPage, TaskQuery, TaskRecord};
 
 use super::{Target, path};
-use crate::commands::is_active;
-use crate::commands::logs::{CopyError, LogOptions};
-use crate::commands::session::stdio::warn;
-use crate::commands::workload::instances::{framework_tasks, latest};
-use crate::commands::workload::logs::copy_task;
-use crate::exit::Failure;
+use crate::commands::logs::{LogOptions, Printer, Selected, Source, TASKS_MAX};
+use crate::commands::task_search;
+use crate::commands::workload::instances::framework_id;
+use crate::exit::{Failure, FailureKind};
 
-/// Polling interval for new attempts.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The allowed difference between the clocks of the scheduler and the agents.
+const CLOCK_MARGIN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LogsArgs {
@@ -34,107 +30,163 @@ pub(crate) struct LogsArgs {
 
 /// Prints one task after another. With `--follow`, it prints all attempts as they run, until the run has finished.
 pub(super) async fn run(target: &Target, args: &LogsArgs) -> Result<(), Failure> {
-    let mut status = target.run_status().await?;
-    if let Some(name) = &args.step
-        && status.steps.iter().all(|step| step.name != *name)
-    {
-        return Err(Failure::not_found(format!("{} has no step `{name}`", status.id)));
+    let mut run = Run::find(target, args).await?;
+    let (cluster, options) = (target.scheduler.args().cluster, &args.options);
+    let mut printer = Printer::new(&cluster, options);
+    let query = run.query().await?;
+    let mut page = task_search::search(&cluster, &query, TASKS_MAX).await?;
+    let tasks = run.pick(&page);
+    let mut is_empty = tasks.is_empty();
+    if options.follow && run.status.finished_ms.is_none() {
+        printer.follow(query.clone(), &page, tasks, &mut run).await;
+        page = task_search::search(&cluster, &query, TASKS_MAX).await?;
+        is_empty = run.pick(&page).is_empty();
+    } else {
+        printer.print(tasks).await;
     }
-    let scheduler = target.scheduler.args();
-    let (active, _) = watch::channel(BTreeSet::new());
-    let (mut seen, mut copies, mut result) = (BTreeSet::new(), JoinSet::new(), Ok(()));
-    loop {
-        let is_last_poll = !args.options.follow || status.finished_ms.is_some();
-        let tasks = args.select(&status, framework_tasks(&scheduler).await?);
-        let running = tasks.iter().filter(|(_, task)| !is_last_poll && is_active(task));
-        active.send_replace(running.map(|(_, task)| task.task_id.value.clone()).collect());
-        for (name, task) in tasks
-            .into_iter()
-            .filter(|(_, task)| seen.insert(task.task_id.value.clone()))
-        {
-            let is_followed = !is_last_poll && is_active(&task);
-            let copy = copy_task(scheduler.clone(), task, args.options.clone(), name, active.subscribe());
-            if is_followed {
-                copies.spawn(copy);
-            } else if !record_failure(&mut result, copy.await) {
-                return result;
-            }
-        }
-        while let Some(copied) = if is_last_poll {
-            copies.join_next().await
-        } else {
-            copies.try_join_next()
-        } {
-            if !record_failure(&mut result, copied.map_err(anyhow::Error::from)?) {
-                return result;
-            }
-        }
-        if is_last_poll {
-            break;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-        status = target.scheduler.request("GET", &path(&status.id), None).await?;
-    }
-    result.and(args.check_complete(&status, seen.len() as u64))
+    printer.finish(if is_empty {
+        Err(run.not_found(&page))
+    } else {
+        run.check_complete(&page)
+    })
 }
 
-/// Keeps the last failure, and prints earlier ones. Returns false if nothing more can be written.
-fn record_failure(result: &mut Result<(), Failure>, copied: Result<(), CopyError>) -> bool {
-    let can_write = !matches!(copied, Err(CopyError::Write(_)));
-    if let Err(failure) = copied.or_else(CopyError::into_result)
-        && let Err(earlier) = std::mem::replace(result, Err(failure))
-    {
-        warn(earlier);
-    }
-    can_write
+/// The selected tasks of a run.
+struct Run<'a> {
+    target: &'a Target,
+    args: &'a LogsArgs,
+    status: JobStatus,
 }
 
-impl LogsArgs {
-    fn has_step(&self, name: &str) -> bool {
-        self.step.as_ref().is_none_or(|step| step == name)
-    }
-
-    /// The latest started attempts in order of step and index. Each comes with the prefix for its output lines, unless
-    /// only one task is selected.
-    fn select(&self, status: &JobStatus, tasks: Vec<Task>) -> Vec<(Option<String>, Task)> {
-        let mut by_step: BTreeMap<String, Vec<(u32, Task)>> = BTreeMap::new();
-        for task in tasks.into_iter().filter(has_sandbox) {
-            if let Some(id) = AttemptId::parse(&task.task_id.value)
-                && (id.job, Some(id.run)) == (&status.name, status.run)
-                && self.index.is_none_or(|index| index == id.index)
-            {
-                by_step.entry(id.step.to_owned()).or_default().push((id.index, task));
+impl<'a> Run<'a> {
+    async fn find(target: &'a Target, args: &'a LogsArgs) -> Result<Self, Failure> {
+        let status = target.status().await.map_err(|mut failure| {
+            if matches!(failure.kind, FailureKind::NotFound | FailureKind::Unreachable) {
+                let name = target.job.split('.').next().unwrap_or_default();
+                failure.message += &format!("; `proffer logs --workload {name}` needs no scheduler");
             }
+            failure
+        })?;
+        if status.run.is_none() {
+            return Err(Failure::not_found(format!("the job `{}` has not run yet", status.name)));
         }
-        let steps: Vec<_> = status.steps.iter().filter(|step| self.has_step(&step.name)).collect();
-        let is_single = matches!(steps[..], [only] if only.tasks.total == 1 || self.index.is_some());
-        let mut selected = Vec::new();
-        for step in steps {
-            let tasks = latest(by_step.remove(&step.name).unwrap_or_default()).into_iter();
-            selected.extend(tasks.map(|(index, task)| ((!is_single).then(|| format!("{}.{index}", step.name)), task)));
+        let run = Run { target, args, status };
+        match &args.step {
+            Some(name) if run.steps().next().is_none() => {
+                Err(Failure::not_found(format!("{} has no step `{name}`", run.status.id)))
+            }
+            _ => Ok(run),
         }
-        selected
     }
 
-    /// Fails if the masters have forgotten tasks that have run, or if none was found.
-    fn check_complete(&self, status: &JobStatus, printed: u64) -> Result<(), Failure> {
-        let steps = status.steps.iter().filter(|step| self.has_step(&step.name));
-        let finished: u64 = steps.map(|step| step.tasks.succeeded + step.tasks.failed).sum();
-        let limit = "the masters list only the last 1,000 finished tasks of a scheduler";
-        match printed {
-            0 => Err(Failure::not_found(format!(
-                "no selected task of {} has started, or the run is too old: {limit}",
-                status.id
-            ))),
-            _ if self.index.is_none() && printed < finished => Err(Failure::failed(format!(
-                "only {printed} of {finished} finished tasks have output; {limit}"
-            ))),
-            _ => Ok(()),
+    fn steps(&self) -> impl Iterator<Item = &StepStatus> {
+        let steps = self.status.steps.iter();
+        steps.filter(|step| self.args.step.as_ref().is_none_or(|name| *name == step.name))
+    }
+
+    async fn query(&self) -> Result<TaskQuery, Failure> {
+        let scheduler = self.target.scheduler.args();
+        let framework = framework_id(&scheduler).await?;
+        let framework =
+            framework.ok_or_else(|| Failure::not_found(format!("no framework is named `{}`", scheduler.framework)))?;
+        let mut query = task_search::in_framework(Some(framework.as_str()));
+        let id = &self.status.id;
+        query.id_prefix = Some(match (&Vec::from_iter(self.steps())[..], self.args.index) {
+            ([step], Some(index)) => format!("{id}.{}.{index}.", step.name),
+            ([step], None) => format!("{id}.{}.", step.name),
+            _ => format!("{id}."),
+        });
+        // The sandboxes of a forgotten job with the same name may still exist.
+        let submitted = SystemTime::UNIX_EPOCH + Duration::from_millis(self.status.submitted_ms.max(0) as u64);
+        let earliest = submitted.min(SystemTime::now()).checked_sub(CLOCK_MARGIN);
+        query.since = earliest.max(self.args.options.ended_since());
+        Ok(query)
+    }
+
+    /// Returns the position of a selected attempt's step among the selected steps, and its index.
+    fn position(&self, record: &TaskRecord) -> Option<(usize, u32)> {
+        let id = AttemptId::parse(&record.task.task_id.value)?;
+        let step = self.steps().position(|step| step.name == id.step)?;
+        self.args
+            .index
+            .is_none_or(|index| index == id.index)
+            .then_some((step, id.index))
+    }
+
+    /// Returns the attempts to print, in order of step and index.
+    fn pick(&self, page: &TaskPage) -> Vec<Selected> {
+        let options = &self.args.options;
+        let started = page.tasks.iter().filter(|record| options.has_output(record));
+        let mut picked = Vec::new();
+        for attempts in task_search::group(started.cloned(), |record| self.position(record)).into_values() {
+            let mut attempts = options.pick(attempts);
+            let latest = attempts.pop().and_then(|record| self.select(record));
+            let earlier = attempts.into_iter().map(|record| Selected {
+                name: Some(record.task.task_id.value.clone()),
+                record,
+            });
+            picked.extend(earlier.chain(latest));
+        }
+        picked
+    }
+
+    fn not_found(&self, page: &TaskPage) -> Failure {
+        let (id, options) = (&self.status.id, &self.args.options);
+        let message = match options.since {
+            _ if options.previous => format!("no selected task of {id} has a previous attempt"),
+            Some(_) => format!("no selected task of {id} has run since that time"),
+            None => format!("no selected task of {id} has started, or the agents no longer have their records"),
+        };
+        task_search::not_found(page, message)
+    }
+
+    /// Fails if the page lacks an attempt that the scheduler has counted.
+    fn check_complete(&self, page: &TaskPage) -> Result<(), Failure> {
+        let tasks = task_search::group(page.tasks.iter().cloned(), |record| self.position(record));
+        let is_final = |attempts: &&Vec<TaskRecord>| {
+            attempts[0].ended_at.is_none() || attempts[0].task.state() == TaskState::TaskFinished
+        };
+        let count = |count: fn(&StepStatus) -> u64| self.steps().map(count).sum::<u64>();
+        let finished = count(|step| step.tasks.succeeded + step.tasks.failed);
+        let expected = match self.args.index {
+            Some(index) => self.steps().filter(|step| step.tasks.total > u64::from(index)).count() as u64,
+            None => finished + count(|step| step.tasks.running),
+        };
+        let options = &self.args.options;
+        if options.previous || options.since.is_some() {
+            return task_search::check_complete(page);
+        }
+        if self.args.index.is_none() && (tasks.len() as u64) < finished {
+            let message = format!("only {} of {finished} finished tasks were found", tasks.len());
+            return Err(task_search::not_found(page, message));
+        }
+        // An agent that has not answered may have a later attempt of a task that failed.
+        match tasks.values().filter(is_final).count() as u64 >= expected.max(tasks.len() as u64) {
+            true => Ok(()),
+            false => task_search::check_complete(page),
         }
     }
 }
 
-fn has_sandbox(task: &Task) -> bool {
-    use TaskState::{TaskDropped, TaskError, TaskStaging, TaskStarting};
-    !matches!(task.state(), TaskStaging | TaskStarting | TaskDropped | TaskError)
+impl Source for Run<'_> {
+    fn select(&self, record: TaskRecord) -> Option<Selected> {
+        let (step, index) = self.position(&record)?;
+        let step = self.steps().nth(step)?;
+        let is_single = self.steps().count() == 1 && (step.tasks.total == 1 || self.args.index.is_some());
+        let name = (!is_single).then(|| format!("{}.{index}", step.name));
+        Some(Selected { name, record })
+    }
+
+    fn is_finite(&self) -> bool {
+        true
+    }
+
+    async fn has_finished(&mut self) -> Result<bool, Failure> {
+        self.status = self
+            .target
+            .scheduler
+            .request("GET", &path(&self.status.id), None)
+            .await?;
+        Ok(self.status.finished_ms.is_some())
+    }
 }

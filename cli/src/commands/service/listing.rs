@@ -96,6 +96,8 @@ struct InstanceRow<'a> {
     /// The service's version and update status, repeated in every row.
     service_version: &'a Value,
     update: &'a Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    recent_failures: &'a Value,
 }
 
 columns!(row: InstanceRow<'_> {
@@ -141,6 +143,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             ),
             service_version: &service["version"],
             update: &service["update"],
+            recent_failures: &service["recent_failures"],
             waits_for: optional(text(&instance["waits_for"])),
             check_output: optional(text(&instance["check_output"])),
             refused_binds: optional(text(&instance["refused_binds"])),
@@ -159,6 +162,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             role(service),
             super::scaling::notes(service),
             wait_reasons(service),
+            recent_failures(service),
             check_outputs(service),
             instance_notes(service, "refused_binds", ""),
             instance_notes(service, "old_address", ":"),
@@ -170,6 +174,16 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         lines([line].into_iter().chain(outage(service)).chain(notes))?;
     }
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
+}
+
+/// Describes the latest exits that the scheduler did not request.
+fn recent_failures(service: &Value) -> Vec<String> {
+    let line = |failure: &Value| {
+        let [task, host, message] = ["task_id", "host", "message"].map(|field| plain(&text(&failure[field])));
+        let when = seconds_since(&failure["at_ms"]).map(ago).unwrap_or_default();
+        format!("{task} exited on {host} {when}: {message}")
+    };
+    items(&service["recent_failures"]).map(line).collect()
 }
 
 /// The desired number of instances. Older schedulers have it only in the specification.

@@ -25,7 +25,7 @@ use crate::commands::exec::{self, ProgramArgs};
 use crate::commands::logs::LogOptions;
 use crate::commands::session::TargetArgs;
 use crate::commands::workload::client::SchedulerClient;
-use crate::commands::workload::instances::{self, InstanceSelector, SidecarArgs};
+use crate::commands::workload::instances::{InstanceSelector, Instances, SidecarArgs};
 use crate::commands::workload::{SchedulerArgs, logs, percent_encoded};
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
@@ -327,12 +327,12 @@ async fn exec_in(
     token_file: Option<PathBuf>,
     program: &ProgramArgs,
 ) -> Result<ExitCode, Failure> {
-    let tasks = instances::tasks(scheduler, selector, sidecar).await?;
-    let [task] = tasks.values().collect::<Vec<_>>()[..] else {
-        let names = Vec::from_iter(tasks.keys().map(|index| format!("{}.{index}", selector.service)));
-        let text = format!("the service has several instances; name one of {}", names.join(", "));
-        return Err(Failure::not_found(text));
+    let instances = Instances {
+        scheduler,
+        selector,
+        sidecar,
     };
+    let task = instances.only_task().await?.task;
     let target = TargetArgs {
         task: task.task_id.value.clone(),
         framework: Some(task.framework_id.value.clone()),

@@ -1,14 +1,20 @@
-//! Finds the tasks of a service's instances or of a job's workers. It asks the masters and not the scheduler, because
-//! the masters also know tasks that have ended.
+//! The tasks of a service's instances or of a streaming job's workers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
+use std::time::Duration;
 
-use proffer_proto::v1::Task;
+use proffer_proto::v1::FrameworkId;
+use proffer_sdk::operator::{TaskPage, TaskQuery, TaskRecord};
+use serde_json::Value;
 
-use super::{SchedulerArgs, scheduler_choice};
-use crate::commands::{OrFail, all_tasks, is_active};
+use super::client::SchedulerClient;
+use super::{SchedulerArgs, percent_encoded, scheduler_choice};
+use crate::commands::{OrFail, task_search};
 use crate::exit::Failure;
+
+/// The timeout for asking the scheduler which instances exist. The commands also work without its answer.
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Selects a service or job (`web`), or one of its instances (`web.2`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,34 +45,10 @@ pub(crate) struct SidecarArgs {
     member: Option<String>,
 }
 
-/// Returns one task for each selected instance, keyed by instance index: its active task, or else its most recent.
-pub(crate) async fn tasks(
-    scheduler: &SchedulerArgs,
-    selector: &InstanceSelector,
-    sidecar_args: &SidecarArgs,
-) -> Result<BTreeMap<u32, Task>, Failure> {
-    let found = latest(task_history(scheduler, selector, sidecar_args).await?);
-    match found.is_empty() {
-        true => Err(no_task_failure(scheduler, selector, sidecar_args)),
-        false => Ok(found),
-    }
-}
-
-/// Returns every known task of the selected instances, with its index.
-pub(super) async fn task_history(
-    scheduler: &SchedulerArgs,
-    selector: &InstanceSelector,
-    sidecar_args: &SidecarArgs,
-) -> Result<Vec<(u32, Task)>, Failure> {
-    let tasks = framework_tasks(scheduler).await?;
-    Ok(select(selector, sidecar_args, tasks.into_iter()))
-}
-
-/// Returns the tasks that the masters list for a scheduler.
-pub(crate) async fn framework_tasks(scheduler: &SchedulerArgs) -> Result<Vec<Task>, Failure> {
+/// Returns the id of the scheduler's framework, which may be disconnected.
+pub(crate) async fn framework_id(scheduler: &SchedulerArgs) -> Result<Option<FrameworkId>, Failure> {
     let cluster = &scheduler.cluster;
-    let mut operator = cluster.operator();
-    let mut frameworks = operator.get_frameworks().await.or_fail(cluster)?.frameworks;
+    let mut frameworks = cluster.operator().get_frameworks().await.or_fail(cluster)?.frameworks;
     frameworks.retain(|framework| scheduler_choice::is_named(framework, &scheduler.framework));
     let caller = match scheduler_choice::depends_on_caller(&frameworks) {
         true => Some(cluster.whoami().await?),
@@ -74,119 +56,145 @@ pub(crate) async fn framework_tasks(scheduler: &SchedulerArgs) -> Result<Vec<Tas
     };
     // Any team can create a framework with the same name and task ids, so read only the tasks of a trusted scheduler.
     let choice = scheduler_choice::choose(&frameworks, &scheduler.framework, caller.as_ref())?;
-    let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
-    let existing = all_tasks(operator.get_tasks().await.or_fail(cluster)?);
-    let existing = existing.into_iter().filter(|task| id == Some(&task.framework_id));
-    Ok(existing.collect())
+    Ok(choice.and_then(|choice| choice.framework.framework_info.id.clone()))
 }
 
-pub(super) fn no_task_failure(
-    scheduler: &SchedulerArgs,
-    selector: &InstanceSelector,
-    sidecar_args: &SidecarArgs,
-) -> Failure {
-    let description = match selector.index {
-        Some(index) => format!("instance {index} of the {} `{}`", scheduler.noun, selector.service),
-        None => format!("the {} `{}`", scheduler.noun, selector.service),
-    };
-    let description = match &sidecar_args.member {
-        Some(name) => format!("the sidecar `{name}` of {description}"),
-        None => description,
-    };
-    Failure::not_found(format!(
-        "no task found for {description} in the framework `{}`",
-        scheduler.framework
-    ))
+/// The instances that a command names.
+pub(crate) struct Instances<'a> {
+    pub(crate) scheduler: &'a SchedulerArgs,
+    pub(crate) selector: &'a InstanceSelector,
+    pub(crate) sidecar: &'a SidecarArgs,
 }
 
-fn select(
-    selector: &InstanceSelector,
-    sidecar_args: &SidecarArgs,
-    tasks: impl Iterator<Item = Task>,
-) -> Vec<(u32, Task)> {
-    let selected = tasks.filter_map(|task| {
-        let (service, index, sidecar) = parse_task_id(&task.task_id.value)?;
-        let is_selected = service == selector.service
-            && selector.index.is_none_or(|wanted| wanted == index)
-            && sidecar == sidecar_args.member.as_deref();
-        is_selected.then_some((index, task))
-    });
-    selected.collect()
-}
-
-/// Picks the active or else the most recent task of each index.
-pub(crate) fn latest(tasks: Vec<(u32, Task)>) -> BTreeMap<u32, Task> {
-    let mut found: BTreeMap<u32, Task> = BTreeMap::new();
-    let rank = |task: &Task| {
-        let times = task.statuses.iter().filter_map(|status| status.timestamp);
-        (is_active(task), times.max_by(f64::total_cmp).unwrap_or_default())
-    };
-    for (index, task) in tasks {
-        match found.get(&index) {
-            Some(existing) if rank(existing) >= rank(&task) => {}
-            _ => drop(found.insert(index, task)),
-        }
+impl Instances<'_> {
+    /// Returns the search for their tasks.
+    pub(super) async fn query(&self) -> Result<TaskQuery, Failure> {
+        let name = &self.selector.service;
+        let Some(framework) = framework_id(self.scheduler).await? else {
+            return Err(Failure::not_found(format!(
+                "{}, which does not exist; `proffer logs --workload {name}` also searches removed frameworks",
+                self.describe_absence()
+            )));
+        };
+        let mut query = task_search::in_framework(Some(framework.as_str()));
+        query.id_prefix = Some(match self.selector.index {
+            Some(index) => format!("{name}.{index}."),
+            None => format!("{name}."),
+        });
+        Ok(query)
     }
-    found
+
+    /// Returns the index of a task that the search has found, unless it is another member of its instance.
+    pub(super) fn index_of(&self, record: &TaskRecord) -> Option<u32> {
+        let (index, sidecar) = parse_task_id(&record.task.task_id.value)?;
+        (sidecar == self.sidecar.member.as_deref()).then_some(index)
+    }
+
+    /// Asks the scheduler for the indices of the instances. Tasks have had other indices during an update, or before
+    /// the workload was scaled down. Returns `None` if the scheduler is down or does not know the workload.
+    pub(super) async fn indices(&self) -> Option<BTreeSet<u32>> {
+        let path = format!(
+            "/v1/{}s/{}",
+            self.scheduler.noun,
+            percent_encoded(&self.selector.service)
+        );
+        let request = async {
+            let client = SchedulerClient::find_registered(self.scheduler).await?;
+            client.request("GET", &path, None).await
+        };
+        let status = tokio::time::timeout(SCHEDULER_TIMEOUT, request).await.ok()?.ok()?;
+        Some(indices(&status))
+    }
+
+    /// Returns the active task of the only selected instance.
+    #[cfg(feature = "services")]
+    pub(crate) async fn only_task(&self) -> Result<TaskRecord, Failure> {
+        let mut query = self.query().await?;
+        query.states = task_search::ACTIVE_STATES.into();
+        let page = task_search::search(&self.scheduler.cluster, &query, usize::MAX).await?;
+        let mut tasks = self.group(&page, |_| true);
+        let mut indices = BTreeSet::from_iter(tasks.keys().copied());
+        if self.selector.index.is_none()
+            && let Some(known) = self.indices().await.filter(|known| !known.is_empty())
+        {
+            indices = known;
+        }
+        if indices.len() > 1 {
+            let names = Vec::from_iter(indices.iter().map(|index| format!("{}.{index}", self.selector.service)));
+            let text = format!("the service has several instances; name one of {}", names.join(", "));
+            return Err(Failure::not_found(text));
+        }
+        // During an update, the surge instance may be the only one that runs.
+        let own = indices.first().and_then(|index| tasks.remove(index));
+        let task = own.into_iter().chain(tasks.into_values()).flatten().next();
+        task.ok_or_else(|| Failure::not_found(self.describe_absence().replacen("no task", "no active task", 1)))
+    }
+
+    /// Groups the wanted tasks of a page by index, the latest first.
+    pub(super) fn group(
+        &self,
+        page: &TaskPage,
+        is_wanted: impl Fn(&TaskRecord) -> bool,
+    ) -> BTreeMap<u32, Vec<TaskRecord>> {
+        let wanted = page.tasks.iter().filter(|record| is_wanted(record));
+        task_search::group(wanted.cloned(), |record| self.index_of(record))
+    }
+
+    pub(super) fn describe_absence(&self) -> String {
+        let (noun, name) = (self.scheduler.noun, &self.selector.service);
+        let description = match self.selector.index {
+            Some(index) => format!("instance {index} of the {noun} `{name}`"),
+            None => format!("the {noun} `{name}`"),
+        };
+        let description = match &self.sidecar.member {
+            Some(name) => format!("the sidecar `{name}` of {description}"),
+            None => description,
+        };
+        let framework = &self.scheduler.framework;
+        format!("no task found for {description} in the framework `{framework}`")
+    }
 }
 
-/// Splits a task id of the form `NAME.INDEX.UNIQUE[.SIDECAR]`, which services and streaming jobs use, into name, index and sidecar.
-fn parse_task_id(id: &str) -> Option<(&str, u32, Option<&str>)> {
-    let mut parts = id.split('.');
-    let (name, index, _unique, sidecar) = (parts.next()?, parts.next()?, parts.next()?, parts.next());
+/// Returns the indices of the instances in the status of a service or of a streaming job.
+fn indices(status: &Value) -> BTreeSet<u32> {
+    let number = |value: &Value| u32::try_from(value.as_u64()?).ok();
+    if let Some(workers) = number(&status["workers_wanted"]) {
+        return (0..workers).collect();
+    }
+    let instances = status["instances"].as_array().into_iter().flatten();
+    let indices = BTreeSet::from_iter(instances.filter_map(|instance| number(&instance["index"])));
+    // Surge instances have the highest indices.
+    let wanted = number(&status["wanted"]).or(number(&status["spec"]["instances"]));
+    let wanted = wanted.map_or(usize::MAX, |wanted| wanted as usize);
+    indices.into_iter().take(wanted).collect()
+}
+
+/// Returns the index and the sidecar in a task id of the form `NAME.INDEX.UNIQUE[.SIDECAR]`.
+fn parse_task_id(id: &str) -> Option<(u32, Option<&str>)> {
+    let mut parts = id.split('.').skip(1);
+    let (index, _unique, sidecar) = (parts.next()?, parts.next()?, parts.next());
     let is_valid = parts.next().is_none() && !id.split('.').any(str::is_empty);
-    is_valid.then_some((name, index.parse().ok()?, sidecar))
+    is_valid.then_some((index.parse().ok()?, sidecar))
 }
 
 #[cfg(test)]
 mod tests {
-    use proffer_proto::v1::{TaskState, TaskStatus};
+    use serde_json::json;
 
     use super::*;
 
-    fn task(id: &str, state: TaskState, timestamp: f64) -> Task {
-        let status = TaskStatus {
-            timestamp: Some(timestamp),
-            ..TaskStatus::default()
-        };
-        Task {
-            task_id: id.into(),
-            state: state.into(),
-            statuses: vec![status],
-            ..Task::default()
-        }
+    #[test]
+    fn selectors_and_task_ids_have_an_index() {
+        let ids = ["web.2.a", "web.0.b.tail", "web", "web.x.a", "web.0.", "web.0.a.b.c"];
+        let expected = [Some((2, None)), Some((0, Some("tail"))), None, None, None, None];
+        assert_eq!(ids.map(parse_task_id), expected);
+        assert!("web.x".parse::<InstanceSelector>().is_err() && "web.0.a".parse::<InstanceSelector>().is_err());
     }
 
     #[test]
-    fn an_instance_resolves_to_its_active_or_latest_task() {
-        let tasks = [
-            task("web.0.a", TaskState::TaskFailed, 1.0),
-            task("web.0.b", TaskState::TaskRunning, 2.0),
-            task("web.0.c", TaskState::TaskFailed, 3.0),
-            task("web.1.a", TaskState::TaskFailed, 9.0),
-            task("web.1.b", TaskState::TaskFailed, 8.0),
-            task("web-2.0.a", TaskState::TaskRunning, 1.0),
-            task("web", TaskState::TaskRunning, 1.0),
-            task("web.0.b.tail", TaskState::TaskRunning, 2.0),
-            task("web.0.a.tail", TaskState::TaskKilled, 9.0),
-        ];
-        let found_beside = |text: &str, member: Option<&str>| {
-            let selector: InstanceSelector = text.parse().unwrap();
-            let member = SidecarArgs {
-                member: member.map(str::to_owned),
-            };
-            let found = latest(select(&selector, &member, tasks.iter().cloned()));
-            found
-                .values()
-                .map(|task| task.task_id.value.clone())
-                .collect::<Vec<_>>()
-        };
-        let found = |text: &str| found_beside(text, None);
-        assert_eq!(found_beside("web", Some("tail")), ["web.0.b.tail"]);
-        assert!(found_beside("web.1", Some("tail")).is_empty());
-        assert_eq!(found("web"), ["web.0.b", "web.1.a"]);
-        assert_eq!(found("web.1"), ["web.1.a"]);
-        assert!(found("web.2").is_empty() && found("db").is_empty());
-        assert!("web.x".parse::<InstanceSelector>().is_err() && "web.0.a".parse::<InstanceSelector>().is_err());
+    fn surge_instances_are_not_among_the_indices() {
+        let service = json!({"wanted": 2, "instances": [{"index": 3}, {"index": 0}, {"index": 2}]});
+        assert_eq!(indices(&service), [0, 2].into());
+        assert_eq!(indices(&json!({"workers_wanted": 2})), [0, 1].into());
     }
 }
