@@ -73,21 +73,20 @@ impl Spec {
 
     fn read(fields: Map<String, Value>) -> Result<Self, Problems> {
         const LIST: &str = "a list of strings";
-        const MAP: &str = "a map of strings";
         let mut fields = FieldReader::new(Value::Object(fields))?;
         let spec = Spec {
             argv: fields.optional("argv", LIST).unwrap_or_default(),
             command: fields.optional("command", "a string"),
             // `cpus` and `mem` are required, and 0 fails their validation.
             resources: TaskResources::read(&mut fields, 0.0, 0.0),
-            env: fields.optional("env", MAP).unwrap_or_default(),
-            secrets: fields.optional("secrets", MAP).unwrap_or_default(),
+            env: fields.string_map("env"),
+            secrets: fields.string_map("secrets"),
             ports: fields.optional("ports", LIST).unwrap_or_default(),
             image: fields.optional("image", "a string"),
             fetch: fields.optional("fetch", LIST).unwrap_or_default(),
-            files: fields.optional("files", MAP).unwrap_or_default(),
+            files: fields.string_map("files"),
             volumes: fields.list("volumes", VolumeSpec::read),
-            attributes: fields.optional("attributes", MAP).unwrap_or_default(),
+            attributes: fields.string_map("attributes"),
             constraints: fields.list("constraints", Constraint::read),
             stop_signal: fields.optional("stop_signal", "a string"),
             kill_grace_seconds: fields.seconds("kill_grace_seconds", KILL_GRACE_SECONDS_DEFAULT),
