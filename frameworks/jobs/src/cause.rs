@@ -19,7 +19,7 @@ pub enum Cause {
     OutOfDisk,
     /// The agent could not start the container.
     LaunchFailed,
-    /// A failure without an exit status or a more specific reason.
+    /// A failure that no exit status explains, such as a missing output.
     Failed,
     /// Killed from outside the job, as by `proffer kill`.
     Killed,
@@ -57,9 +57,9 @@ pub(crate) fn outcome(status: &TaskStatus) -> Option<Outcome> {
         (_, Reason::AgentRemoved | Reason::AgentRemovedByOperator | Reason::AgentRestarted) => Cause::Unknown,
         (TaskState::TaskFailed, Reason::ContainerLaunchFailed) => Cause::LaunchFailed,
         (TaskState::TaskFailed, _) => match exit {
+            Some(Exit::Code(0)) | None => Cause::Failed,
             Some(Exit::Code(code)) => Cause::ExitCode(code),
             Some(Exit::Signal(signal)) => Cause::Signal(signal),
-            None => Cause::Failed,
         },
         (TaskState::TaskKilled, _) => Cause::Killed,
         _ => Cause::Unknown,
@@ -101,7 +101,7 @@ impl fmt::Display for Cause {
             Self::OutOfMemory => "out of memory",
             Self::OutOfDisk => "disk limit reached",
             Self::LaunchFailed => "failed to start",
-            Self::Failed => "failed without an exit status",
+            Self::Failed => "failed",
             Self::Killed => "killed",
             Self::Rejected => "rejected by the master",
             Self::Dropped => "launch dropped repeatedly",

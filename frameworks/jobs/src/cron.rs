@@ -3,6 +3,8 @@
 //! An expression without `*` or `/` in its time fields names wall-clock times. If the clocks go back and repeat such a
 //! time, it occurs once. If they go forward and skip it, it occurs at the end of the gap. Other expressions are
 //! intervals, and follow real time.
+//!
+//! The day fields combine as in cronie: if either begins with `*`, a day must match both, and otherwise one of them.
 
 use std::cmp::Ordering;
 
@@ -22,6 +24,8 @@ const ACCEPTED: &str = "minute, hour, day of month, month and day of week, such 
 pub(crate) struct Cron {
     pattern: croner::Cron,
     zone: TimeZone,
+    /// True if the expression names wall-clock times.
+    pub(crate) is_fixed_time: bool,
 }
 
 impl Cron {
@@ -29,7 +33,15 @@ impl Cron {
     pub(crate) fn parse(expression: &str, zone: &str) -> Result<Self, Rejection> {
         check_text("cron", expression, 1, 256)?;
         let parser = CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed);
-        let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
+        let (has_star_day, is_fixed_time) = match expression.split_whitespace().collect::<Vec<_>>()[..] {
+            [.., minute, hour, day, _, weekday] => (
+                day.starts_with('*') || weekday.starts_with('*'),
+                ![minute, hour].iter().any(|field| field.contains(['*', '/'])),
+            ),
+            _ => (false, !expression.trim().eq_ignore_ascii_case("@hourly")),
+        };
+        let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard);
+        let parser = parser.dom_and_dow(has_star_day).build();
         let invalid = |error| Rejection::new("cron", format!("is {expression:?} ({error})"), ACCEPTED);
         let unknown = |_| {
             Rejection::new(
@@ -38,13 +50,22 @@ impl Cron {
                 "an IANA name such as Europe/Berlin, or UTC",
             )
         };
-        let cron = Self {
+        Ok(Self {
             pattern: parser.parse(expression).map_err(invalid)?,
             zone: TimeZone::get(zone).map_err(unknown)?,
-        };
+            is_fixed_time,
+        })
+    }
+
+    /// Rejects an expression that matches no date.
+    pub(crate) fn check_occurs(&self, expression: &str) -> Result<(), Rejection> {
         let never = || Rejection::new("cron", format!("is {expression:?}, which matches no date"), ACCEPTED);
-        cron.after(0).ok_or_else(never)?;
-        Ok(cron)
+        self.after(0).map(drop).ok_or_else(never)
+    }
+
+    /// A time in the time zone, as RFC 3339.
+    pub(crate) fn format(&self, time: Millis) -> Option<String> {
+        Some(self.local(time)?.0.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string())
     }
 
     /// The first occurrence after `time`.
@@ -153,10 +174,33 @@ mod tests {
         }
     }
 
+    /// 1 January 2027 is a Friday.
+    #[test]
+    fn day_fields_combine_as_in_cronie() {
+        for (expression, expected) in [
+            ("0 0 */1 * MON", "01-04 01-11 01-18"),
+            ("0 0 13 * */1", "01-13 02-13 03-13"),
+            ("0 0 1-7 * */7", "01-03 02-07 03-07"),
+            ("0 0 0 */2 * MON", "01-11 01-25 02-01"),
+            ("0 0 */10 * */2", "01-21 01-31 02-11"),
+            ("0 0 */10 * *", "01-11 01-21 01-31"),
+            ("0 0 13 * MON", "01-04 01-11 01-13"),
+            ("0 0 1-31 * MON", "01-02 01-03 01-04"),
+        ] {
+            let cron = Cron::parse(expression, "UTC").unwrap();
+            let times = std::iter::successors(Some(time("2027-01-01T00:00:00Z")), |time| cron.after(*time));
+            let days = times
+                .skip(1)
+                .take(3)
+                .map(|time| cron.format(time).unwrap()[5..10].to_owned());
+            assert_eq!(Vec::from_iter(days).join(" "), expected, "{expression}");
+        }
+    }
+
     proptest! {
         #[test]
         fn any_expression_is_rejected_or_moves_forward(text in "((\\*|[0-9]{1,2}|L|é)([-/,#][0-9]{1,2})? ){4,6}") {
-            if let Ok(cron) = Cron::parse(&text, "America/New_York") {
+            if let Ok(cron) = Cron::parse(&text, "America/New_York") && cron.check_occurs(&text).is_ok() {
                 let now = time("2027-11-07T05:59:59.5Z");
                 prop_assert!(cron.after(now).is_some_and(|next| next > now));
             }

@@ -1,6 +1,7 @@
-//! The HTTP API. `docs/jobs.md` lists its routes. Handlers only decode, and pass the request to the scheduler.
+//! The HTTP API. `docs/jobs-scheduler.md` lists its routes. Handlers only decode, and pass the request to the scheduler.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
@@ -10,13 +11,16 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use proffer_http::metrics::CONTENT_TYPE;
+use proffer_proto::Rejection;
 use proffer_sdk::http_api::{error_response, reject_cross_site, rejected};
 use proffer_sdk::{Caller, Masters, Sender};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use crate::outputs::{Sandbox, TaskOutputs};
+use crate::outputs::{Cleaned, Removal, Sandbox, TaskOutputs};
 use crate::request::{Action, Request, RequestError};
+use crate::selection::RetryOptions;
 use crate::spec::{BYTES_MAX, JobSpec, file};
 use crate::uploads::{self, Uploads};
 
@@ -30,7 +34,12 @@ struct FilePart {
     offset: u64,
 }
 
-pub(crate) fn router(scheduler: Sender<Request>, uploads: Arc<Uploads>, masters: Masters) -> Router {
+pub(crate) fn router(
+    scheduler: Sender<Request>,
+    uploads: Arc<Uploads>,
+    masters: Masters,
+    is_connected: Arc<AtomicBool>,
+) -> Router {
     let by_id = |action: fn(String) -> Action| {
         move |scheduler: Scheduler, caller: Caller, Path(id): Path<String>| send(scheduler, caller, action(id))
     };
@@ -39,13 +48,25 @@ pub(crate) fn router(scheduler: Sender<Request>, uploads: Arc<Uploads>, masters:
         .route("/v1/jobs/{id}", get(by_id(Action::Show)))
         .route("/v1/jobs/{id}/runs", get(by_id(Action::Runs)))
         .route("/v1/jobs/{id}/cancel", post(by_id(Action::Cancel)))
-        .route("/v1/jobs/{id}/retry", post(by_id(Action::Retry)))
+        .route("/v1/jobs/{id}/retry", post(retry))
+        .route("/v1/jobs/{id}/spec", get(by_id(Action::Spec)))
+        .route("/v1/jobs/{id}/start", post(by_id(Action::Start)))
+        .route("/v1/jobs/{id}/pause", post(by_id(Action::Pause)))
+        .route("/v1/jobs/{id}/resume", post(by_id(Action::Resume)))
+        .route("/v1/jobs/{id}/tasks", get(by_id(Action::Tasks)))
+        // These have routes of their own, because an older scheduler would ignore a body and act on the whole run.
+        .route("/v1/jobs/{id}/tasks/cancel", post(cancel_tasks))
+        .route("/v1/jobs/{id}/tasks/retry", post(retry_tasks))
+        .route("/v1/jobs/{id}/clean", post(clean))
         .route("/v1/jobs/{id}/outputs", get(by_id(Action::ListOutputs)))
         .route("/v1/jobs/{id}/outputs/{step}/{index}", get(list_task_outputs))
         .route("/v1/jobs/{id}/outputs/{step}/{index}/file", get(read_output))
         .route("/v1/plan", post(plan))
         .route("/metrics", get(metrics))
-        .route("/health", get(async || Json(json!({ "active": true }))))
+        .route(
+            "/health",
+            get(async move || health(is_connected.load(Ordering::Relaxed))),
+        )
         .with_state(scheduler)
         .merge(uploads::http_api::router(uploads))
         .layer(Extension(masters))
@@ -66,10 +87,57 @@ async fn plan(scheduler: Scheduler, caller: Caller, body: Bytes) -> Reply {
     send(scheduler, caller, Action::Plan(parse(&body)?)).await
 }
 
+async fn cancel_tasks(scheduler: Scheduler, caller: Caller, Path(id): Path<String>, body: Bytes) -> Reply {
+    let selection = decode(&body, "the fields step and indices")?;
+    send(scheduler, caller, Action::CancelTasks(id, selection)).await
+}
+
+async fn retry(scheduler: Scheduler, masters: Extension<Masters>, caller: Caller, id: Path<String>) -> Reply {
+    retry_tasks(scheduler, masters, caller, id, Bytes::from_static(b"{}")).await
+}
+
+/// Asks the agents for lost outputs outside the scheduler's event loop, so that a slow agent does not block it.
+async fn retry_tasks(
+    scheduler: Scheduler,
+    Extension(masters): Extension<Masters>,
+    caller: Caller,
+    Path(id): Path<String>,
+    body: Bytes,
+) -> Reply {
+    let options: RetryOptions = decode(&body, "the fields tasks, force, job, upload and fields")?;
+    let Json(plan) = send(scheduler.clone(), caller.clone(), Action::PlanRetry(id)).await?;
+    let (id, framework_id, tasks): (String, String, _) =
+        serde_json::from_value(plan).expect("the scheduler responds with the run's outputs");
+    let lost = crate::outputs::lost(&masters, &framework_id, tasks).await?;
+    send(scheduler, caller, Action::Retry(id, Box::new(options), lost)).await
+}
+
+fn health(is_connected: bool) -> Response {
+    let status = match is_connected {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    (status, Json(json!({ "active": true, "connected": is_connected }))).into_response()
+}
+
 async fn metrics(scheduler: Scheduler, caller: Caller) -> Result<Response, RequestError> {
     let Json(page) = send(scheduler, caller, Action::Metrics).await?;
     let page = page.as_str().unwrap_or_default().to_owned();
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response())
+}
+
+async fn clean(
+    scheduler: Scheduler,
+    Extension(masters): Extension<Masters>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<Cleaned>, RequestError> {
+    let Json(removal) = send(scheduler.clone(), caller.clone(), Action::PlanRemoval(id)).await?;
+    let removal: Removal = serde_json::from_value(removal).expect("the scheduler responds with a removal");
+    let cleaned = removal.run(&masters).await?;
+    // A scheduler that misses this learns of the removal from the agents.
+    let _ = send(scheduler, caller, Action::Removed(removal.group)).await;
+    Ok(Json(cleaned))
 }
 
 async fn list_task_outputs(
@@ -102,6 +170,11 @@ async fn locate(scheduler: Scheduler, caller: Caller, task: (String, String, u32
 
 fn parse(body: &[u8]) -> Result<Box<JobSpec>, RequestError> {
     Ok(Box::new(JobSpec::from_value(file::parse(body.to_vec())?.into())?))
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8], accepted: &str) -> Result<T, Rejection> {
+    proffer_proto::expansion::check_json(body)?;
+    serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not valid ({error})"), accepted))
 }
 
 async fn send(State(scheduler): Scheduler, caller: Caller, action: Action) -> Reply {

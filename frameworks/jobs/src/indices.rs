@@ -1,4 +1,4 @@
-//! Sets of task indices, written as ranges: `1-100,250`.
+//! Sets of task indices, written as ranges: `1-100,250`. As input, a range may have a step: `1-99:2`.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -7,10 +7,13 @@ use std::str::FromStr;
 use proffer_proto::resources::Ranges;
 use serde::{Deserialize, Serialize};
 
+/// The maximum number of indices that ranges with a step expand to.
+const STEPPED_MAX: usize = 100_000;
+
 /// A set of task indices. Its size in memory and as text depends only on the number of ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub(crate) struct Indices(Ranges);
+pub struct Indices(Ranges);
 
 impl Indices {
     pub(crate) fn range(range: RangeInclusive<u32>) -> Self {
@@ -22,12 +25,16 @@ impl Indices {
         Self(Ranges::of(index.into()))
     }
 
-    pub(crate) fn len(&self) -> u64 {
+    pub fn len(&self) -> u64 {
         self.0.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub fn contains(&self, index: u32) -> bool {
+        self.0.contains_value(index.into())
     }
 
     pub(crate) fn ranges(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u32>> {
@@ -35,7 +42,7 @@ impl Indices {
         self.0.intervals().map(|(first, last)| first as u32..=last as u32)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = u32> {
+    pub fn iter(&self) -> impl Iterator<Item = u32> {
         self.ranges().flatten()
     }
 
@@ -47,12 +54,21 @@ impl Indices {
         self.0 = self.0.difference(&other.0);
     }
 
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        Self(self.0.difference(&other.0))
+    }
+
+    #[must_use]
+    pub fn intersection(&self, other: &Self) -> Self {
+        Self(self.0.intersection(&other.0))
+    }
+
     pub(crate) fn within(&self, range: RangeInclusive<u32>) -> Self {
-        Self(self.0.intersection(&Self::range(range).0))
+        self.intersection(&Self::range(range))
     }
 
     /// The first ranges as text, with an ellipsis if there are more.
-    pub(crate) fn abridged(&self, ranges_max: usize) -> String {
+    pub fn abridged(&self, ranges_max: usize) -> String {
         let shown: Self = self.ranges().take(ranges_max).collect();
         let ellipsis = if self.ranges().len() > ranges_max { ",..." } else { "" };
         format!("{shown}{ellipsis}")
@@ -67,17 +83,39 @@ impl FromIterator<RangeInclusive<u32>> for Indices {
     }
 }
 
+impl FromIterator<u32> for Indices {
+    fn from_iter<T: IntoIterator<Item = u32>>(indices: T) -> Self {
+        indices.into_iter().map(|index| index..=index).collect()
+    }
+}
+
 impl FromStr for Indices {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let number = |text: &str| text.trim().parse::<u32>().map_err(|_| "has an invalid number");
-        let range = |part: &str| {
-            let (first, last) = part.split_once('-').unwrap_or((part, part));
+        if text.contains('%') {
+            return Err("has a `%` limit in place of the field `parallel`");
+        }
+        let (mut ranges, mut stepped) = (Vec::new(), 0);
+        for part in text.split_terminator(',') {
+            let (range, step) = part.split_once(':').unwrap_or((part, "1"));
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
             let range = number(first)?..=number(last)?;
-            (!range.is_empty()).then_some(range).ok_or("has a descending range")
-        };
-        text.split_terminator(',').map(range).collect()
+            match number(step)? {
+                _ if range.is_empty() => return Err("has a descending range"),
+                0 => return Err("has the step 0"),
+                1 => ranges.push(range),
+                step => {
+                    stepped += ((range.end() - range.start()) / step) as usize + 1;
+                    if stepped > STEPPED_MAX {
+                        return Err("has too many indices in ranges with a step");
+                    }
+                    ranges.extend(range.step_by(step as usize).map(|index| index..=index));
+                }
+            }
+        }
+        Ok(ranges.into_iter().collect())
     }
 }
 
@@ -118,14 +156,28 @@ mod tests {
         let indices: Indices = "9, 3-5,1-3,4294967295".parse().unwrap();
         assert_eq!((indices.to_string().as_str(), indices.len()), ("1-5,9,4294967295", 7));
         assert_eq!(indices.abridged(2), "1-5,9,...");
-        for text in ["5-1", "1-", "-1", "1,,2", "a", "4294967296", "1-2-3"] {
+        assert_eq!("1-8:3,9-10:1".parse::<Indices>().unwrap().to_string(), "1,4,7,9-10");
+        let huge = "0-4294967295:2";
+        for text in [
+            "5-1",
+            "1-",
+            "-1",
+            "1,,2",
+            "a",
+            "4294967296",
+            "1-2-3",
+            "1-5:0",
+            "1-5:",
+            "1-5%2",
+            huge,
+        ] {
             assert!(text.parse::<Indices>().is_err(), "{text}");
         }
     }
 
     proptest! {
         #[test]
-        fn any_text_is_rejected_or_survives_a_round_trip(text in "([0-9]{1,10}|[-, +é]){0,9}") {
+        fn any_text_is_rejected_or_survives_a_round_trip(text in "([0-9]{1,10}|[-,: +é]){0,9}") {
             if let Ok(indices) = text.parse::<Indices>() {
                 prop_assert_eq!(indices.to_string().parse(), Ok(indices));
             }

@@ -11,6 +11,7 @@
 //! | `progress` | pure: the tasks of one step, and their retries |
 //! | `agent_failures` | pure: the failed attempts of a run, by agent |
 //! | `run`, `schedule` | pure: the state of one run, and of one schedule |
+//! | [`selection`], `retry` | pure: requests for some tasks of a run, and the state of a run after a retry |
 //! | `queue` | pure: all runs and schedules, their limits and their stored form |
 //! | [`status`] | the responses of the API |
 //! | `store` | commits to the masters' replicated state |
@@ -37,9 +38,11 @@ mod program;
 mod progress;
 mod queue;
 mod request;
+mod retry;
 mod run;
 mod schedule;
 mod scheduler;
+pub mod selection;
 pub mod spec;
 pub mod status;
 mod store;
@@ -47,6 +50,7 @@ pub mod task_id;
 mod uploads;
 mod web_ui;
 
+pub use indices::Indices;
 pub use program::{Args, main_with};
 
 /// Milliseconds since the Unix epoch.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use anyhow::Context as _;
 use proffer_sdk::fenced_store::FencedStore;
@@ -86,12 +87,15 @@ impl Program for JobsProgram {
         let queue = Queue::load(unix_time::milliseconds(unix_time::now()), entries)?;
         let framework = term.framework().revocable();
         let roles = Roles::new(&self.default_role, framework, term.masters().clone());
-        let driver = Jobs::driver(queue, store, self.uploads.clone(), roles, term.options());
+        let is_connected = Arc::new(AtomicBool::new(false));
+        let uploads = self.uploads.clone();
+        let driver = Jobs::driver(queue, store, uploads, roles, term.options(), is_connected.clone());
         let sender = driver.sender();
         term.answer(http_api::router(
             sender.clone(),
             self.uploads.clone(),
             term.masters().clone(),
+            is_connected,
         ));
         Ok((driver, sender))
     }

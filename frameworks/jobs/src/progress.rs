@@ -7,6 +7,7 @@
 //! write does not depend on the size of the step. A chunk is first stored when one of its tasks starts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use proffer_sdk::restart_backoff::delay_ms;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,8 @@ const _: () = assert!(GANG_MAX <= CHUNK_TASKS);
 
 /// A task fails after this many dropped launches in a row, because the cause is then probably permanent.
 const DROPS_MAX: u32 = 20;
+
+const DROP_DELAY_MAX_MS: u64 = 1000;
 
 /// While this many tasks wait for a retry, no unstarted task is launched. This bounds the state of a step whose tasks
 /// all fail.
@@ -43,9 +46,15 @@ pub(crate) struct Progress {
     /// The task id suffix and the agent id of the attempt that succeeded, if the step has outputs.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sandboxes: BTreeMap<u32, (String, String)>,
+    /// The checksums of the outputs of those attempts. Older agents report none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) manifests: BTreeMap<u32, String>,
     /// Sorted by cause.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) failed: Vec<(Cause, Indices)>,
+    /// The cancelled tasks that were never launched, if the step has `at_most_once`.
+    #[serde(skip_serializing_if = "Indices::is_empty")]
+    unlaunched: Indices,
 }
 
 /// A launched task.
@@ -56,6 +65,9 @@ pub(crate) struct Attempt {
     pub(crate) agent_id: String,
     #[serde(flatten)]
     pub(crate) used: AttemptCounts,
+    /// True if the task was cancelled by its index.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_cancelled: bool,
     /// True if this scheduler process has asked the master to kill the task.
     #[serde(skip)]
     pub(crate) is_killed: bool,
@@ -88,6 +100,10 @@ pub(crate) fn chunks_of(indices: &Indices) -> BTreeSet<u32> {
         .collect()
 }
 
+fn within<T: Clone>(map: &BTreeMap<u32, T>, range: RangeInclusive<u32>) -> BTreeMap<u32, T> {
+    map.range(range).map(|(index, value)| (*index, value.clone())).collect()
+}
+
 impl Progress {
     /// Builds a step's state from its stored chunks.
     pub(crate) fn new(spec: &StepSpec, chunks: Vec<Self>) -> Self {
@@ -101,10 +117,12 @@ impl Progress {
             retrying: chunks.iter().flat_map(|chunk| chunk.retrying.clone()).collect(),
             succeeded: chunks.iter().flat_map(|chunk| chunk.succeeded.ranges()).collect(),
             sandboxes: chunks.iter().flat_map(|chunk| chunk.sandboxes.clone()).collect(),
+            manifests: chunks.iter().flat_map(|chunk| chunk.manifests.clone()).collect(),
             failed: failed
                 .into_iter()
                 .map(|(cause, ranges)| (cause, ranges.into_iter().collect()))
                 .collect(),
+            unlaunched: chunks.iter().flat_map(|chunk| chunk.unlaunched.ranges()).collect(),
         };
         let pending = progress
             .active
@@ -126,23 +144,13 @@ impl Progress {
             .map(|(cause, indices)| (*cause, indices.within(range())));
         Self {
             unstarted: Indices::default(),
-            active: self
-                .active
-                .range(range())
-                .map(|(index, attempt)| (*index, attempt.clone()))
-                .collect(),
-            retrying: self
-                .retrying
-                .range(range())
-                .map(|(index, retry)| (*index, *retry))
-                .collect(),
+            active: within(&self.active, range()),
+            retrying: within(&self.retrying, range()),
             succeeded: self.succeeded.within(range()),
-            sandboxes: self
-                .sandboxes
-                .range(range())
-                .map(|(index, sandbox)| (*index, sandbox.clone()))
-                .collect(),
+            sandboxes: within(&self.sandboxes, range()),
+            manifests: within(&self.manifests, range()),
             failed: failed.filter(|(_, indices)| !indices.is_empty()).collect(),
+            unlaunched: self.unlaunched.within(range()),
         }
     }
 
@@ -154,6 +162,29 @@ impl Progress {
     /// The number of tasks that are unstarted or wait for a retry.
     pub(crate) fn waiting(&self) -> u64 {
         self.unstarted.len() + self.retrying.len() as u64
+    }
+
+    pub(crate) fn waiting_indices(&self) -> Indices {
+        let retrying = self.retrying.keys().map(|index| *index..=*index);
+        self.unstarted.ranges().chain(retrying).collect()
+    }
+
+    /// The number of tasks that have finally failed, without the cancelled ones.
+    pub(crate) fn failure_count(&self) -> u64 {
+        let failed = self.failed.iter().filter(|(cause, _)| *cause != Cause::Cancelled);
+        failed.map(|(_, indices)| indices.len()).sum()
+    }
+
+    /// The finished tasks whose command may have started.
+    pub(crate) fn may_have_run(&self) -> Indices {
+        let failed = self.failed.iter().filter(|(cause, _)| !cause.never_ran());
+        let failed = failed.flat_map(|(_, indices)| indices.ranges());
+        Indices::from_iter(failed.chain(self.succeeded.ranges())).without(&self.unlaunched)
+    }
+
+    /// The chunks that must be stored.
+    pub(crate) fn stored_chunks(&self, spec: &StepSpec) -> BTreeSet<u32> {
+        chunks_of(&spec.indices().without(&self.unstarted))
     }
 
     /// The number of tasks that may be launched now. For a gang, that is all or none.
@@ -187,6 +218,7 @@ impl Progress {
                 suffix,
                 agent_id,
                 used,
+                is_cancelled: false,
                 is_killed: false,
             },
         );
@@ -212,7 +244,7 @@ impl Progress {
             }
             Err(cause) => match next(&[cause]).filter(|_| spec.gang.is_none()) {
                 Some(retry) => drop(self.retrying.insert(index, retry)),
-                None => self.fail(index, cause),
+                None => self.fail(&Indices::one(index), cause),
             },
         }
         if spec.gang.is_some() && self.active.is_empty() {
@@ -227,36 +259,62 @@ impl Progress {
         }
     }
 
-    fn fail(&mut self, index: u32, cause: Cause) {
+    fn fail(&mut self, indices: &Indices, cause: Cause) {
         match self.failed.binary_search_by_key(&cause, |(cause, _)| *cause) {
-            Ok(position) => self.failed[position].1.add(&Indices::one(index)),
-            Err(position) => self.failed.insert(position, (cause, Indices::one(index))),
+            Ok(position) => self.failed[position].1.add(indices),
+            Err(position) => self.failed.insert(position, (cause, indices.clone())),
         }
+    }
+
+    pub(crate) fn has_failed(&self, index: u32, cause: Cause) -> bool {
+        let mut failed = self.failed.iter();
+        failed.any(|(failed, indices)| *failed == cause && indices.contains(index))
     }
 
     pub(crate) fn has_failed_with(&self, cause: Cause) -> bool {
         self.failed.iter().any(|(failed, _)| *failed == cause)
     }
 
-    /// Makes the failed tasks unstarted, except those that `at_most_once` forbids. Returns the changed indices.
-    pub(crate) fn reset_failed(&mut self, spec: &StepSpec) -> Indices {
-        let mut reset = Indices::default();
-        if spec.gang.is_some() && !self.failed.is_empty() {
-            reset = std::mem::take(&mut self.succeeded);
-            self.sandboxes.clear();
+    /// Cancels those of the tasks that have not finished, and returns them. Active ones stay active until they are killed.
+    pub(crate) fn cancel(&mut self, spec: &StepSpec, indices: &Indices) -> Indices {
+        let mut cancelled = self.waiting_indices().intersection(indices);
+        if !cancelled.is_empty() {
+            self.unstarted.remove(&cancelled);
+            self.retrying.retain(|index, _| !cancelled.contains(*index));
+            self.fail(&cancelled, Cause::Cancelled);
         }
-        let may_rerun = |(cause, _): &mut (Cause, Indices)| !spec.at_most_once || cause.never_ran();
-        for (_, indices) in self.failed.extract_if(.., may_rerun) {
-            reset.add(&indices);
+        if spec.at_most_once {
+            self.unlaunched.add(&cancelled);
         }
-        reset.add(
-            &std::mem::take(&mut self.retrying)
-                .into_keys()
-                .map(|index| index..=index)
-                .collect(),
-        );
-        self.unstarted.add(&reset);
-        reset
+        let active = self.active.iter_mut().filter(|(index, _)| indices.contains(**index));
+        let active = active.map(|(index, attempt)| {
+            attempt.is_cancelled = true;
+            *index
+        });
+        cancelled.add(&active.collect());
+        cancelled
+    }
+
+    /// Makes tasks unstarted, and forgets their results and used retries. None of them may be active.
+    pub(crate) fn reset(&mut self, indices: &Indices) {
+        self.retrying.retain(|index, _| !indices.contains(*index));
+        self.sandboxes.retain(|index, _| !indices.contains(*index));
+        self.manifests.retain(|index, _| !indices.contains(*index));
+        self.succeeded.remove(indices);
+        self.unlaunched.remove(indices);
+        self.failed.retain_mut(|(_, failed)| {
+            failed.remove(indices);
+            !failed.is_empty()
+        });
+        self.unstarted.add(indices);
+    }
+
+    /// Moves retries forward that are due later than their whole delay from now, because the clock has been set back.
+    pub(crate) fn limit_retry_delays(&mut self, spec: &StepSpec, now: Millis) {
+        for retry in self.retrying.values_mut() {
+            let delay_ms = spec.retry_delay_ms(retry.used.retries).max(DROP_DELAY_MAX_MS);
+            retry.due_ms = retry.due_ms.min(now + delay_ms as Millis);
+        }
     }
 }
 
@@ -268,7 +326,8 @@ fn retry(spec: &StepSpec, now: Millis, used: AttemptCounts, causes: &[Cause]) ->
     };
     if causes.contains(&Cause::Dropped) {
         let drops = used.drops + 1;
-        return (drops < DROPS_MAX).then(|| after(delay_ms(used.drops, 50, 2.0, 1000), used.retries, drops));
+        return (drops < DROPS_MAX)
+            .then(|| after(delay_ms(used.drops, 50, 2.0, DROP_DELAY_MAX_MS), used.retries, drops));
     }
     if spec.at_most_once {
         return None;

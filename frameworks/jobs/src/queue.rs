@@ -2,6 +2,7 @@
 //!
 //! Each change marks the stored keys that it affects as dirty. The scheduler writes them before it acts on the change.
 
+mod clock;
 mod describe;
 mod history;
 mod overview;
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) use overview::{Failure, Overview};
-pub(crate) use requests::Target;
+pub(crate) use requests::{SubmissionUndo, Target};
 pub(crate) use stored::{Key, MUTABLE_PREFIXES, SPEC_PREFIX};
 
 use crate::Millis;
@@ -28,7 +29,7 @@ use crate::spec::{JobSpec, Overlap, StepSpec, UploadId};
 use crate::status::StepState;
 use crate::task_id::AttemptId;
 
-/// The sequence number of a run among all runs of the scheduler, in order of submission.
+/// The sequence number of a run among all runs of the scheduler, in order of submission. A retry assigns a new one.
 pub(crate) type RunKey = u64;
 
 #[derive(Debug, Default)]
@@ -41,6 +42,9 @@ pub(crate) struct Queue {
     last_key: RunKey,
     /// The time of the next check for expired history.
     prune_at: Millis,
+    clock: clock::ClockWatch,
+    /// The roles that have no room for more results. Their steps with outputs wait.
+    pub(crate) full_roles: BTreeSet<String>,
     pub(crate) dirty: BTreeSet<Key>,
 }
 
@@ -81,7 +85,7 @@ impl Queue {
             .expect("every run key in the job queue refers to a run")
     }
 
-    fn unfinished(&self) -> impl Iterator<Item = (RunKey, &Run)> {
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = (RunKey, &Run)> {
         self.unfinished.iter().map(|key| (*key, &self.runs[key]))
     }
 
@@ -91,6 +95,10 @@ impl Queue {
             .get(name)
             .into_iter()
             .flat_map(|runs| runs.values().copied())
+    }
+
+    fn key_of(&self, name: &str, number: u64) -> Option<RunKey> {
+        self.by_name.get(name)?.get(&number).copied()
     }
 
     fn unfinished_of(&self, name: &str) -> Vec<RunKey> {
@@ -152,7 +160,7 @@ impl Queue {
                 continue;
             }
             for (step, state) in run.step_states().into_iter().enumerate() {
-                if matches!(state, StepState::Waiting | StepState::Running) {
+                if matches!(state, StepState::Waiting | StepState::Running) && !run.has_too_many_failures(step) {
                     all.extend(self.launchable_step(now, key, step));
                 }
             }
@@ -166,7 +174,8 @@ impl Queue {
         let run = &self.runs[&key];
         let (progress, spec) = (&run.steps[step], &run.spec.steps[step]);
         let count = progress.launchable(spec, now);
-        (count > 0).then(|| Launchable {
+        let has_room = spec.outputs.is_empty() || !self.full_roles.contains(run.spec.role());
+        (count > 0 && has_room).then(|| Launchable {
             key,
             step,
             count,
@@ -191,7 +200,7 @@ impl Queue {
     /// The run, step and index of an active attempt.
     fn find_attempt(&self, task_id: &str) -> Option<(RunKey, usize, u32)> {
         let id = AttemptId::parse(task_id)?;
-        let key = *self.by_name.get(id.job)?.get(&id.run)?;
+        let key = self.key_of(id.job, id.run)?;
         let run = &self.runs[&key];
         let step = run.spec.steps.iter().position(|step| step.name == id.step)?;
         (run.steps[step].active.get(&id.index)?.suffix == id.suffix).then_some((key, step, id.index))
@@ -201,11 +210,12 @@ impl Queue {
         self.find_attempt(task_id).is_some()
     }
 
-    /// The step id and the agent id of an active attempt, unless its run is cancelled or its gang has failed.
+    /// The step id and the agent id of an active attempt, unless it is being stopped.
     pub(crate) fn undisturbed_attempt(&self, task_id: &str) -> Option<(String, String)> {
         let (key, step, index) = self.find_attempt(task_id)?;
         let run = &self.runs[&key];
-        (!run.is_stopping(step)).then(|| (step_id(key, step), run.steps[step].active[&index].agent_id.clone()))
+        let attempt = &run.steps[step].active[&index];
+        (!run.is_stopping(step) && !attempt.is_cancelled).then(|| (step_id(key, step), attempt.agent_id.clone()))
     }
 
     /// Counts the failure of an active attempt against its agent.
@@ -228,6 +238,13 @@ impl Queue {
             }
         }
         all
+    }
+
+    /// Records the checksum of the outputs of an active attempt that is about to succeed.
+    pub(crate) fn record_manifest(&mut self, task_id: &str, manifest: String) {
+        if let Some((key, step, index)) = self.find_attempt(task_id) {
+            self.run_mut(key).steps[step].manifests.insert(index, manifest);
+        }
     }
 
     /// Records the outcome of an attempt, unless it is not active. If the attempt was kept as the [`SampleFailure`] of
@@ -255,7 +272,7 @@ impl Queue {
     fn finish_run_if_done(&mut self, now: Millis, key: RunKey) {
         let run = self.run_mut(key);
         if let Some(result) = run.result() {
-            run.record.finished = Some((result, now));
+            run.record.finished = Some((result, now.max(run.record.submitted_ms)));
             self.unfinished.remove(&key);
             self.dirty.insert(Key::Run(key));
             self.prune_at = now;
@@ -276,24 +293,38 @@ impl Queue {
         for key in &self.unfinished {
             let Some(run) = self.runs.get_mut(key) else { continue };
             for step in 0..run.steps.len() {
-                if run.is_stopping(step) {
-                    let active = run.steps[step].active.iter_mut();
-                    let new = active.filter_map(|(index, attempt)| {
-                        (!std::mem::replace(&mut attempt.is_killed, true)).then_some(*index)
-                    });
-                    let new: Vec<u32> = new.collect();
-                    task_ids.extend(new.into_iter().map(|index| run.task_id(step, index)));
-                }
+                let is_stopping = run.is_stopping(step);
+                let active = run.steps[step].active.iter_mut();
+                let new = active.filter_map(|(index, attempt)| {
+                    let must_stop = is_stopping || attempt.is_cancelled;
+                    (must_stop && !std::mem::replace(&mut attempt.is_killed, true)).then_some(*index)
+                });
+                let new: Vec<u32> = new.collect();
+                task_ids.extend(new.into_iter().map(|index| run.task_id(step, index)));
             }
         }
         task_ids
     }
 
-    /// Starts the scheduled runs that are due, and deletes expired history.
-    pub(crate) fn tick(&mut self, now: Millis) {
+    /// Returns true if the clock has run for an hour without a step, so that data may be deleted for its age.
+    pub(crate) fn is_clock_steady(&self, now: Millis) -> bool {
+        self.clock.is_steady(now)
+    }
+
+    /// Starts the scheduled runs that are due, and deletes expired history. Returns true if the clock may have gone back.
+    pub(crate) fn tick(&mut self, now: Millis) -> bool {
+        let is_set_back = self.clock.observe(now);
+        if is_set_back {
+            self.prune_at = now;
+            for run in self.runs.values_mut() {
+                let steps = run.steps.iter_mut().zip(&run.spec.steps);
+                steps.for_each(|(progress, spec)| progress.limit_retry_delays(spec, now));
+            }
+        }
         self.start_due_runs(now);
         if now >= self.prune_at {
             self.prune(now);
         }
+        is_set_back
     }
 }

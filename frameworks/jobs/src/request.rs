@@ -1,10 +1,13 @@
 //! Requests from the HTTP API to the scheduler, and their errors.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use proffer_sdk::{Caller, Forbidden};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
+use crate::selection::{RetryOptions, Selection};
 use crate::spec::JobSpec;
 
 #[derive(Debug)]
@@ -20,12 +23,25 @@ pub(crate) enum Action {
     List,
     Show(String),
     Runs(String),
+    Tasks(String),
+    Spec(String),
     /// The response is a string in the format of Prometheus.
     Metrics,
     Plan(Box<JobSpec>),
     Submit(Box<JobSpec>),
     Cancel(String),
-    Retry(String),
+    CancelTasks(String, Selection),
+    /// Lists the outputs that a retry must check.
+    PlanRetry(String),
+    /// The last argument has the ids of the attempts whose outputs are gone.
+    Retry(String, Box<RetryOptions>, BTreeSet<String>),
+    Start(String),
+    Pause(String),
+    Resume(String),
+    /// Locates the results that `job clean` removes.
+    PlanRemoval(String),
+    /// Reports that the results of this group were removed.
+    Removed(String),
     ListOutputs(String),
     /// Locates the sandbox of one task, given the id, the step's name and the task's index.
     LocateOutputs((String, String, u32)),

@@ -1,5 +1,6 @@
 //! One run of a job: the states of its steps, its cancellation and its result.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -20,8 +21,8 @@ const MESSAGE_BYTES_MAX: usize = 512;
 /// The approximate stored size of a sample failure.
 const EXAMPLE_BYTES: u64 = 2048;
 
-/// The approximate stored size of the location of a task's outputs.
-const SANDBOX_BYTES: u64 = 64;
+/// The approximate stored size of the location and the checksum of a task's outputs.
+const SANDBOX_BYTES: u64 = 88;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
@@ -47,6 +48,9 @@ pub(crate) struct RunRecord {
     pub(crate) examples: Vec<SampleFailure>,
     #[serde(default, skip_serializing_if = "AgentFailures::is_empty")]
     pub(crate) agent_failures: AgentFailures,
+    /// By step, the failed tasks that the latest retry has left. They do not count towards `max_failures`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) earlier_failures: BTreeMap<usize, u64>,
 }
 
 /// The first task of a step that failed with a given cause.
@@ -74,19 +78,37 @@ impl Run {
         }
     }
 
+    pub(crate) fn set_spec(&mut self, spec: JobSpec) {
+        self.base_size = size_of_spec(&spec);
+        self.spec = Arc::new(spec);
+    }
+
     pub(crate) fn id(&self) -> String {
         format!("{}.{}", self.spec.name, self.record.number)
     }
 
+    /// The id of a task's active attempt.
     pub(crate) fn task_id(&self, step: usize, index: u32) -> String {
+        self.attempt_id(step, index, &self.steps[step].active[&index].suffix)
+    }
+
+    fn attempt_id(&self, step: usize, index: u32, suffix: &str) -> String {
         let id = AttemptId {
             job: &self.spec.name,
             run: self.record.number,
             step: &self.spec.steps[step].name,
             index,
-            suffix: &self.steps[step].active[&index].suffix,
+            suffix,
         };
         id.to_string()
+    }
+
+    /// The index, task id and agent id of each attempt of a step that has succeeded with outputs.
+    pub(crate) fn stored_outputs(&self, step: usize) -> impl Iterator<Item = (u32, String, &str)> {
+        self.steps[step]
+            .sandboxes
+            .iter()
+            .map(move |(index, (suffix, agent_id))| (*index, self.attempt_id(step, *index, suffix), agent_id.as_str()))
     }
 
     /// The run's estimated stored size in bytes, which counts towards the limits of its team (its top-level role).
@@ -113,19 +135,24 @@ impl Run {
 
     pub(crate) fn step_states(&self) -> Vec<StepState> {
         let mut states: Vec<StepState> = Vec::with_capacity(self.steps.len());
-        for (spec, progress) in self.spec.steps.iter().zip(&self.steps) {
+        for (step, (spec, progress)) in self.spec.steps.iter().zip(&self.steps).enumerate() {
+            let by_dependencies = state_by_dependencies(&spec.dependencies.resolved, &states);
             let state = if !progress.active.is_empty() {
                 StepState::Running
             } else if progress.is_complete() && progress.failed.is_empty() {
                 StepState::Succeeded
-            } else if progress.is_complete() && !progress.has_failed_with(Cause::Cancelled) {
+            } else if progress.is_complete() && !progress.has_failed_with(Cause::Cancelled)
+                || self.has_too_many_failures(step)
+            {
                 StepState::Failed
             } else if self.record.is_cancelled {
                 StepState::Cancelled
-            } else if progress.is_complete() {
-                StepState::Failed
+            } else if !progress.is_complete() || by_dependencies == StepState::Blocked {
+                by_dependencies
+            } else if progress.failure_count() == 0 {
+                StepState::Cancelled
             } else {
-                state_by_dependencies(&spec.dependencies.resolved, &states)
+                StepState::Failed
             };
             states.push(state);
         }
@@ -141,14 +168,27 @@ impl Run {
             .then(|| match self.record.is_cancelled {
                 true if states.contains(&StepState::Cancelled) => RunState::Cancelled,
                 // A step may have been skipped after some of its tasks had failed.
-                _ if self.steps.iter().any(|step| !step.failed.is_empty()) => RunState::Failed,
+                _ if self.steps.iter().any(|step| step.failure_count() > 0) => RunState::Failed,
+                _ if self.steps.iter().any(|step| !step.failed.is_empty()) => RunState::Cancelled,
                 _ => RunState::Succeeded,
             })
     }
 
-    /// Returns true if the active tasks of a step must be killed.
+    pub(crate) fn has_too_many_failures(&self, step: usize) -> bool {
+        self.spec.steps[step].max_failures.is_some_and(|max| {
+            let earlier = self.record.earlier_failures.get(&step).unwrap_or(&0);
+            self.steps[step].failure_count() > earlier + u64::from(max)
+        })
+    }
+
+    /// Returns true if the unfinished tasks of a step are cancelled: with their run, or by `max_failures`.
+    pub(crate) fn is_cancelled(&self, step: usize) -> bool {
+        self.record.is_cancelled || self.has_too_many_failures(step)
+    }
+
+    /// Returns true if all active tasks of a step must be killed.
     pub(crate) fn is_stopping(&self, step: usize) -> bool {
-        self.record.is_cancelled || self.spec.steps[step].gang.is_some() && !self.steps[step].failed.is_empty()
+        self.is_cancelled(step) || self.spec.steps[step].gang.is_some() && !self.steps[step].failed.is_empty()
     }
 
     /// Records the outcome of an active task. Returns true if the examples changed.
@@ -160,20 +200,23 @@ impl Run {
         outcome: Outcome,
         message: &str,
     ) -> bool {
+        let is_cancelled = self.is_cancelled(step) || self.steps[step].active[&index].is_cancelled;
         let outcome = outcome.map_err(|cause| match cause {
-            Cause::Killed if self.record.is_cancelled => Cause::Cancelled,
+            Cause::Killed if is_cancelled => Cause::Cancelled,
             Cause::Killed if self.is_stopping(step) => Cause::GangFailed,
             cause => cause,
         });
-        let progress = &mut self.steps[step];
-        let had_cause = outcome.is_err_and(|cause| progress.has_failed_with(cause));
-        progress.finish(&self.spec.steps[step], now, index, outcome, !self.record.is_cancelled);
+        self.steps[step].finish(&self.spec.steps[step], now, index, outcome, !is_cancelled);
         let is_changed = self.remove_stale_examples();
+        let has_example = |cause| {
+            let mut examples = self.record.examples.iter();
+            examples.any(|example| (example.step, example.cause) == (step, cause))
+        };
         match outcome {
             Err(Cause::Cancelled | Cause::GangFailed) => is_changed,
             Err(cause)
-                if !had_cause
-                    && self.steps[step].has_failed_with(cause)
+                if !has_example(cause)
+                    && self.steps[step].has_failed(index, cause)
                     && self.record.examples.len() < EXAMPLES_MAX =>
             {
                 let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
@@ -194,7 +237,7 @@ impl Run {
     pub(crate) fn remove_stale_examples(&mut self) -> bool {
         let examples = &mut self.record.examples;
         let before = examples.len();
-        examples.retain(|example| self.steps[example.step].has_failed_with(example.cause));
+        examples.retain(|example| self.steps[example.step].has_failed(example.index, example.cause));
         examples.len() < before
     }
 }
@@ -204,7 +247,8 @@ pub(crate) fn size_of_spec(spec: &JobSpec) -> u64 {
     spec.encode().len() as u64 + spec.task_count() + spec.output_task_count() * SANDBOX_BYTES
 }
 
-fn state_by_dependencies(dependencies: &[(Condition, usize)], states: &[StepState]) -> StepState {
+/// The state of an unstarted step, given the states of the steps before it.
+pub(crate) fn state_by_dependencies(dependencies: &[(Condition, usize)], states: &[StepState]) -> StepState {
     let of = |wanted| {
         let named = dependencies.iter().filter(move |(condition, _)| *condition == wanted);
         named.map(|(_, step)| states[*step])

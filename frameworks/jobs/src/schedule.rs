@@ -12,11 +12,21 @@ use crate::spec::{JobSpec, MissedRunPolicy, ScheduleSpec};
 /// causes no missed runs.
 const START_DEADLINE_MS: Millis = 60_000;
 
+/// If the clock goes back by more than this, a schedule follows it. Less is skew between the hosts of schedulers, and
+/// must not repeat a run.
+const INTERVAL_REWIND_MS: Millis = 60_000;
+
+/// The same for schedules with fixed times, as in cronie.
+const FIXED_TIME_REWIND_MS: Millis = 3 * 3_600_000;
+
+/// The number of rewinds that a schedule remembers.
+const REWINDS_MAX: usize = 4;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
     pub(crate) spec: Arc<JobSpec>,
     pub(crate) record: ScheduleRecord,
-    /// The first scheduled time after `record.handled_ms`.
+    /// The first scheduled time after `record.handled_ms`; `None` while the schedule is paused.
     pub(crate) next_ms: Option<Millis>,
     /// The estimated stored size of each run, in bytes.
     pub(crate) size: u64,
@@ -33,13 +43,20 @@ pub(crate) struct ScheduleRecord {
     pub(crate) last_run: u64,
     /// The scheduled time of the latest run that the `overlap` or `missed` policy skipped.
     pub(crate) skipped_ms: Option<Millis>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_paused: bool,
+    /// The values of `handled_ms` before the clock went back. If the clock jumps past one again, it was the earlier time
+    /// that was wrong, and the runs up to that value are not missed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rewound_from_ms: Vec<Millis>,
 }
 
 impl Schedule {
     /// Returns `None` if the job has no schedule.
     pub(crate) fn new(spec: Arc<JobSpec>, record: ScheduleRecord) -> Option<Self> {
+        let next_ms = spec.schedule.as_ref()?.times.after(record.handled_ms);
         Some(Self {
-            next_ms: spec.schedule.as_ref()?.times.after(record.handled_ms),
+            next_ms: next_ms.filter(|_| !record.is_paused),
             size: size_of_spec(&spec),
             spec,
             record,
@@ -60,6 +77,11 @@ impl Schedule {
     /// Handles the next due time. Returns the time of the run to start, or `None` if times were only skipped.
     pub(crate) fn advance(&mut self, now: Millis) -> Option<Millis> {
         let next = self.next_ms.filter(|next| *next <= now)?;
+        let passed = self.record.rewound_from_ms.iter().copied().filter(|time| *time <= now);
+        if let Some(time) = passed.max().filter(|_| now - next > START_DEADLINE_MS) {
+            self.mark_handled_until(time);
+            return None;
+        }
         let last_before = |time| self.rules().times.at_or_before(time).unwrap_or(next).max(next);
         let (time, should_start) = match self.rules().missed {
             _ if now - next <= START_DEADLINE_MS => (next, true),
@@ -77,7 +99,33 @@ impl Schedule {
     }
 
     pub(crate) fn mark_handled_until(&mut self, time: Millis) {
-        self.record.handled_ms = self.record.handled_ms.max(time);
-        self.next_ms = self.rules().times.after(self.record.handled_ms);
+        let record = &mut self.record;
+        record.handled_ms = record.handled_ms.max(time);
+        record.rewound_from_ms.retain(|time| *time > record.handled_ms);
+        let next_ms = self.rules().times.after(self.record.handled_ms);
+        self.next_ms = next_ms.filter(|_| !self.record.is_paused);
+    }
+
+    /// Pauses or resumes the schedule. The times that pass during a pause are not missed runs.
+    pub(crate) fn set_paused(&mut self, now: Millis, is_paused: bool) {
+        if std::mem::replace(&mut self.record.is_paused, is_paused) != is_paused {
+            self.mark_handled_until(if is_paused { self.record.handled_ms } else { now });
+        }
+    }
+
+    /// Continues from `now` if the clock has gone far back. Returns by how much.
+    pub(crate) fn rewind(&mut self, now: Millis) -> Option<Millis> {
+        let threshold = match self.rules().times.is_fixed_time {
+            true => FIXED_TIME_REWIND_MS,
+            false => INTERVAL_REWIND_MS,
+        };
+        let record = &mut self.record;
+        let step = Some(record.handled_ms - now).filter(|step| *step > threshold)?;
+        record.rewound_from_ms.insert(0, record.handled_ms);
+        record.rewound_from_ms.truncate(REWINDS_MAX);
+        record.handled_ms = now;
+        record.skipped_ms = record.skipped_ms.filter(|time| *time <= now);
+        self.mark_handled_until(now);
+        Some(step)
     }
 }

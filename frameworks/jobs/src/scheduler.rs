@@ -7,11 +7,13 @@ mod demand;
 mod files;
 mod launching;
 mod requests;
+mod results;
 mod task;
 mod wait_reasons;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::Call;
@@ -45,9 +47,12 @@ pub(crate) struct Jobs {
     /// True if offers were declined that a step could have used.
     needs_revive: bool,
     upload_transfers: UploadTransfers,
+    results: results::Results,
     web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
     store_error: Option<String>,
+    /// True while the scheduler is subscribed. `/health` reads it, and so does not wait for the event loop.
+    is_connected: Arc<AtomicBool>,
 }
 
 fn now() -> Millis {
@@ -62,6 +67,7 @@ impl Jobs {
         uploads: Arc<Uploads>,
         mut roles: Roles,
         mut options: Options,
+        is_connected: Arc<AtomicBool>,
     ) -> Driver<Self> {
         let attempts = queue.attempts().into_iter();
         let known = attempts.map(|(task_id, agent_id)| KnownTask::new(task_id.into(), Some(agent_id.into())));
@@ -81,7 +87,9 @@ impl Jobs {
             needs_revive: false,
             web_ui: WebUi::default(),
             upload_transfers: UploadTransfers::new(uploads),
+            results: results::Results::default(),
             store_error: None,
+            is_connected,
         };
         Driver::new(jobs, options)
     }
@@ -110,6 +118,9 @@ impl Jobs {
         for task_id in self.queue.take_kills() {
             context.kill(&task_id.into());
         }
+        if context.is_connected() {
+            self.check_room().await;
+        }
         self.declare_demand(context);
     }
 
@@ -133,7 +144,7 @@ impl Jobs {
         match outcome {
             None if status.state() == TaskState::TaskRunning => history.record_running(&step_id, &agent_id),
             Some(Ok(())) => history.record_success(&step_id, &agent_id),
-            Some(Err(cause)) if cause.may_be_agent_fault() => {
+            Some(Err(cause)) if cause.may_be_agent_fault() || results::is_refusal(status) => {
                 history.record_failure(now().unsigned_abs(), &step_id, &agent_id);
                 let hostname = self.cluster.hostname(&agent_id).await;
                 self.queue.count_agent_failure(task_id, cause, hostname);
@@ -143,6 +154,7 @@ impl Jobs {
     }
 
     async fn subscribed(&mut self, context: &mut Context<Request>) {
+        self.is_connected.store(true, Ordering::Relaxed);
         // Once the SDK manages the demand, it keeps new roles suppressed until theirs is declared.
         self.declare_demand(context);
         self.update_roles(context).await;
@@ -170,6 +182,7 @@ impl Scheduler for Jobs {
     }
 
     async fn disconnected(&mut self, context: &mut Context<Request>) {
+        self.is_connected.store(false, Ordering::Relaxed);
         self.roles.disconnected(context, &self.roles_in_use());
         // As at the start, offers must not precede the demand: later steps would take what the first one waits for.
         context.suppress();
@@ -193,9 +206,10 @@ impl Scheduler for Jobs {
             return;
         }
         if status.state() == TaskState::TaskStarting {
-            self.deliver_upload(context, &status).await;
+            self.deliver_files(context, &status).await;
         }
-        let status = self.cluster.original_status(context.framework_id(), status).await;
+        let mut status = self.cluster.original_status(context.framework_id(), status).await;
+        self.observe_results(&mut status);
         let outcome = cause::outcome(&status);
         self.observe_agent(&status, outcome).await;
         let Some(outcome) = outcome else { return };
@@ -207,6 +221,9 @@ impl Scheduler for Jobs {
                 reason,
                 "a task attempt was lost; its outcome is unknown"
             );
+        }
+        if let Some(manifest) = crate::outputs::manifest(&status).filter(|_| outcome.is_ok()) {
+            self.queue.record_manifest(&task_id.value, manifest);
         }
         if let Some(example) = self.queue.finish(now(), &task_id.value, outcome, status.message())
             && example.cause.has_output()
@@ -228,13 +245,17 @@ impl Scheduler for Jobs {
     async fn tick(&mut self, context: &mut Context<Request>) {
         // A write while disconnected could reach masters that were restored from a backup, before the repair.
         if context.is_connected() {
-            self.queue.tick(now());
+            if self.queue.tick(now()) {
+                // Its pauses would last until the clock catches up.
+                self.avoidance = Avoidance::default();
+            }
             self.avoidance.prune(now(), &self.queue);
             if self.avoidance.history.next_expiry(now().unsigned_abs()).is_some() {
                 // An agent is avoided only as long as others can take its place.
                 self.cluster.refresh_agents().await;
             }
             self.check_uploads(context);
+            self.renew_results(context);
             self.update_roles(context).await;
             self.sync(context).await;
             self.web_ui.publish(now(), &self.queue, context.publisher());

@@ -1,12 +1,15 @@
 //! The job specification, which users write in YAML or JSON.
 //!
 //! A parsed [`JobSpec`] is valid, and its steps are in an order in which each follows its dependencies. A job with one
-//! step may have that step's fields at the top level.
+//! step may have that step's fields at the top level. With `steps`, such fields are defaults for all steps.
 
 mod array;
+mod changes;
 mod dependencies;
 pub mod file;
+pub mod overrides;
 mod schedule;
+mod selected_step;
 mod step;
 mod task;
 #[cfg(test)]
@@ -18,7 +21,7 @@ use proffer_task_spec::fields::FieldReader;
 use proffer_task_spec::problems::Problems;
 use proffer_task_spec::values::{check_count, check_label, check_range};
 use serde::{Deserialize, Deserializer, Serialize, de};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 pub(crate) use dependencies::Condition;
 pub(crate) use schedule::{MissedRunPolicy, Overlap, ScheduleSpec};
@@ -62,7 +65,20 @@ impl JobSpec {
     ///
     /// # Errors
     /// The rejection lists the problems, and has the path of the first.
-    pub fn from_value(value: Value) -> Result<Self, Rejection> {
+    pub fn from_value(mut value: Value) -> Result<Self, Rejection> {
+        if let Value::Object(job) = &mut value {
+            overrides::apply_defaults(job)?;
+        }
+        let spec = Self::from_stored(value)?;
+        if let Some(schedule) = &spec.schedule {
+            let occurs = schedule.times.check_occurs(&schedule.cron);
+            occurs.map_err(|rejection| rejection.within("schedule"))?;
+        }
+        Ok(spec)
+    }
+
+    /// Like [`Self::from_value`], without the checks that a job of an older release may fail.
+    fn from_stored(value: Value) -> Result<Self, Rejection> {
         let mut fields = FieldReader::new(value)?;
         let has_steps = fields.has("steps");
         if let Some(Value::Array(steps)) = fields.peek("steps") {
@@ -141,6 +157,24 @@ impl JobSpec {
         steps.map(|step| step.indices().len()).sum()
     }
 
+    /// The positions of the steps in a step's `inputs`.
+    pub(crate) fn inputs_of(&self, step: usize) -> impl Iterator<Item = usize> {
+        let names = self.steps[step].inputs.iter();
+        names.filter_map(|name| self.steps.iter().position(|other| other.name == *name))
+    }
+
+    /// The specification as a job file would have it.
+    pub(crate) fn to_file(&self) -> Map<String, Value> {
+        let mut job: Map<String, Value> = serde_json::from_slice(&self.encode()).expect("a job is encoded as a map");
+        if matches!(&self.steps[..], [only] if only.name == ONLY_STEP)
+            && let Some(Value::Array(mut steps)) = job.remove("steps")
+            && let Some(Value::Object(step)) = steps.pop()
+        {
+            job.extend(step.into_iter().filter(|(field, _)| field != "name"));
+        }
+        job
+    }
+
     pub(crate) fn upload_id(&self) -> Option<UploadId> {
         Some(UploadId {
             checksum: self.upload.clone()?,
@@ -160,6 +194,6 @@ pub(crate) fn too_large(problem: &str) -> Rejection {
 
 impl<'de> Deserialize<'de> for JobSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::from_value(Value::deserialize(deserializer)?).map_err(de::Error::custom)
+        Self::from_stored(Value::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 use crate::cause::Cause;
+use crate::indices::Indices;
 
 /// The status of one run (execution) of a job, or of a schedule that starts such runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -92,6 +93,9 @@ pub struct StepStatus {
     pub tasks: TaskCounts,
     /// Why no task is running.
     pub reason: Option<String>,
+    /// The step's `max_failures`, if more failures have stopped it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exceeded_max_failures: Option<u32>,
     /// The largest group first.
     pub failures: Vec<FailureGroup>,
     /// The agents with the most failed attempts first.
@@ -118,7 +122,7 @@ pub struct FailureGroup {
     /// The cause as text, such as `exit code 3`.
     pub description: String,
     pub count: u64,
-    /// Up to 100 ranges, such as `3,7-9`, followed by `,...` if there are more.
+    /// All indices as ranges, such as `3,7-9`. Older schedulers return 100 ranges, followed by `,...` if there are more.
     pub indices: String,
     /// The first task that failed with this cause. It needs the permission `read`.
     pub example: Option<FailureExample>,
@@ -137,9 +141,46 @@ pub struct FailureExample {
 pub struct ScheduleStatus {
     pub cron: String,
     pub time_zone: String,
+    /// Empty while the schedule is paused.
     pub next_ms: Vec<Millis>,
+    /// The same times in the schedule's time zone, as RFC 3339.
+    #[serde(default)]
+    pub next_local: Vec<String>,
+    #[serde(default)]
+    pub paused: bool,
     /// The latest time that was skipped because of `overlap` or `missed`.
     pub skipped_ms: Option<Millis>,
+}
+
+/// All tasks of a step.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StepTasks {
+    pub name: String,
+    /// The items by index. Empty if the step has none, or the caller lacks the permission `read`.
+    pub items: Vec<String>,
+    /// Each task is in one group.
+    pub groups: Vec<TaskGroup>,
+}
+
+/// The tasks of a step that have one state and one cause of failure.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TaskGroup {
+    pub state: TaskState,
+    pub cause: Option<Cause>,
+    pub indices: Indices,
+}
+
+/// The state of a task of a job, as [`TaskCounts`] counts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskState {
+    Waiting,
+    Running,
+    Succeeded,
+    Failed,
+    Unknown,
+    Skipped,
+    Cancelled,
 }
 
 impl StepState {
@@ -152,6 +193,18 @@ impl TaskCounts {
     /// The number of tasks that are neither waiting nor running.
     pub fn done(&self) -> u64 {
         self.total - self.waiting - self.running
+    }
+
+    pub(crate) fn add(&mut self, state: TaskState, count: u64) {
+        *match state {
+            TaskState::Waiting => &mut self.waiting,
+            TaskState::Running => &mut self.running,
+            TaskState::Succeeded => &mut self.succeeded,
+            TaskState::Failed => &mut self.failed,
+            TaskState::Unknown => &mut self.unknown,
+            TaskState::Skipped => &mut self.skipped,
+            TaskState::Cancelled => &mut self.cancelled,
+        } += count;
     }
 
     pub(crate) fn by_state(&self) -> [(u64, &'static str); 7] {
@@ -190,6 +243,12 @@ impl fmt::Display for TaskCounts {
 }
 
 impl fmt::Display for RunState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl fmt::Display for TaskState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }

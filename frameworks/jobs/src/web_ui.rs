@@ -52,13 +52,14 @@ pub(crate) fn workload(job: &Overview<'_>) -> Subject {
         RunState::Failed => (Condition::Away, "has failed"),
         RunState::Cancelled => (Condition::Away, "was cancelled"),
     };
+    let pause = if job.is_paused { " The schedule is paused." } else { "" };
     let summary = Subject {
         kind: KIND.to_owned(),
         name: name.to_owned(),
         role: Some(job.role.to_owned()),
         condition: Some(condition.into()),
         state: Some(state.to_string()),
-        text: Some(format!("{} {phrase}.", run.map_or(name, |run| &run.id))),
+        text: Some(format!("{} {phrase}.{pause}", run.map_or(name, |run| &run.id))),
         since: run.and_then(|run| run.finished_ms).map(time),
         figures: metrics(job),
         path: Some(format!("/v1/jobs/{name}")),

@@ -3,6 +3,8 @@
 //!
 //! Problems are collected until the end, so that all are reported at once.
 
+use std::collections::BTreeMap;
+
 use proffer_proto::Rejection;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -63,6 +65,31 @@ impl FieldReader {
             self.reject(Rejection::new(name, format!("is {found}"), accepted));
         }
         parsed
+    }
+
+    /// Takes a list of strings, or one string in its place.
+    pub fn strings(&mut self, name: &'static str, accepted: &str) -> Vec<String> {
+        match self.peek(name) {
+            Some(Value::String(_)) => Vec::from_iter(self.optional::<String>(name, accepted)),
+            _ => self.optional(name, accepted).unwrap_or_default(),
+        }
+    }
+
+    /// Takes a map of strings. A problem names the first entry that has another value.
+    pub fn string_map(&mut self, name: &'static str) -> BTreeMap<String, String> {
+        let entries: Map<String, Value> = self.optional(name, "a map of strings").unwrap_or_default();
+        let read = entries.into_iter().map(|(key, value)| {
+            let (problem, accepted) = match value {
+                Value::String(text) => return Ok((key, text)),
+                Value::Null => ("has no value".to_owned(), "a string; write an empty one as \"\""),
+                other => (format!("is {}", describe_value(&other)), "a string; quote numbers"),
+            };
+            Err(Rejection::new(format!("{name}.{key}"), problem, accepted))
+        });
+        read.collect::<Result<_, _>>().unwrap_or_else(|rejection| {
+            self.reject(rejection);
+            BTreeMap::new()
+        })
     }
 
     /// Takes a number of seconds.

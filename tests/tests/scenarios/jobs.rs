@@ -5,7 +5,9 @@ mod failover;
 mod files;
 mod placement;
 mod python;
+mod results;
 mod scale;
+mod sweep;
 
 use anyhow::{Context as _, ensure};
 use proffer_tests::cluster::Builder;
@@ -48,10 +50,15 @@ async fn the_examples_of_the_manual_run_on_a_local_cluster() -> anyhow::Result<(
     let (token, _) = crate::administer(&dev.master, &["access", "add", "anna", "--role=a", "--user=nobody"]).await?;
     let anna = proffer_tests::Caller::new("anna", &dev.master, Some(&token))?;
     let directory = tempfile::tempdir()?;
+    let pages = [
+        include_str!("../../../docs/jobs.md"),
+        include_str!("../../../docs/jobs-files.md"),
+        include_str!("../../../docs/jobs-failures.md"),
+        include_str!("../../../docs/jobs-schedules.md"),
+    ]
+    .concat();
     let blocks = |language: &str| {
-        let starts: Vec<&str> = include_str!("../../../docs/jobs.md")
-            .split(&format!("```{language}\n"))
-            .collect();
+        let starts: Vec<&str> = pages.split(&format!("```{language}\n")).collect();
         starts.into_iter().skip(1).filter_map(|rest| rest.split("```").next())
     };
     for example in blocks("yaml") {
@@ -83,6 +90,8 @@ async fn the_examples_of_the_manual_run_on_a_local_cluster() -> anyhow::Result<(
         "step alert: skipped",
         "step clean: succeeded",
         "double.1\n6\n",
+        "exit code 1",
+        "nightly.1\n",
     ] {
         ensure!(stdout.contains(expected), "{expected}: {stdout}");
     }
@@ -91,6 +100,8 @@ async fn the_examples_of_the_manual_run_on_a_local_cluster() -> anyhow::Result<(
         logs,
         "count.0 | counting north\ncount.1 | counting south\npublish.0 | published\nclean.0 | cleaned\n"
     );
+    let logs = anna.succeed(&["job", "logs", "greet"]).await?;
+    assert_eq!(logs, "main.1 | hello 1\nmain.3 | hello 3\n");
     // Each member's own port is at its rank in the list of peers.
     let ring = anna.succeed(&["job", "logs", "ring"]).await?;
     ensure!(ring.lines().count() == 3, "{ring}");
@@ -150,6 +161,7 @@ async fn failures_are_retried_grouped_and_run_again_on_request() -> anyhow::Resu
     anna.succeed(&["job", "retry", "convert", "--wait"]).await?;
     assert_eq!(lines(&teams, "runs")[7..], ["bad $(one)", "bad two", "slow"]);
     assert_eq!(anna.run(&["job", "retry", "convert"]).await?.code, 5);
+    assert_eq!(anna.succeed(&["job", "status", "convert"]).await?, "success\n");
     teams.stop().await
 }
 
@@ -197,6 +209,12 @@ async fn waiting_jobs_are_explained_ordered_by_priority_and_cancelled() -> anyho
     submit("gang", json!({ "command": command, "cpus": 1, "gang": 3 })).await?;
     submit("low", json!({ "command": command, "cpus": 2 })).await?;
     submit("high", json!({ "command": command, "cpus": 2, "priority": 1 })).await?;
+    anna.succeed(&["job", "cancel", "blocker", "--index=2-999999"]).await?;
+    let left = anna
+        .json(&["job", "tasks", "blocker", "--state=running,waiting"])
+        .await?;
+    let summary = json!([left[0]["state"], left[0]["attempts"], left[1]["index"], left[2]]);
+    assert_eq!(summary, json!(["running", 1, 1_000_000, null]));
     anna.succeed(&["job", "cancel", "blocker"]).await?;
     let cancelled = anna.run(&["job", "wait", "blocker"]).await?;
     ensure!(

@@ -12,6 +12,9 @@ use crate::output::{self, Format, columns, or_dash};
 /// The number of agents whose failures a step lists. The JSON has more.
 const AGENTS_MAX: usize = 5;
 
+/// The number of index ranges in a line of text. The JSON has all.
+pub(super) const RANGES_MAX: usize = 30;
+
 columns!(job: JobStatus {
     "ID" => job.id,
     "ROLE" => job.role,
@@ -19,6 +22,7 @@ columns!(job: JobStatus {
     "SUBMITTED" => time(job.submitted_ms),
     "DURATION" => or_dash(duration(job)),
     "TASKS" => match &job.schedule {
+        Some(schedule) if schedule.paused => "paused".to_owned(),
         Some(schedule) => format!("next run at {}", or_dash(schedule.next_ms.first().copied().map(time))),
         None => job.tasks.to_string(),
     },
@@ -37,9 +41,15 @@ pub(super) fn duration(job: &JobStatus) -> Option<String> {
     job.run.map(|_| format_duration(elapsed))
 }
 
-pub(super) fn next_times(schedule: &ScheduleStatus) -> String {
-    let times: Vec<String> = schedule.next_ms.iter().copied().map(time).collect();
-    times.join(", ")
+/// The next times of a job's schedule, in its time zone.
+pub(super) fn next_times(name: &str, schedule: &ScheduleStatus) -> String {
+    if schedule.paused {
+        format!("none, because the schedule is paused; `proffer job resume {name}` resumes it")
+    } else if schedule.time_zone == "UTC" || schedule.next_local.is_empty() {
+        Vec::from_iter(schedule.next_ms.iter().copied().map(time)).join(", ")
+    } else {
+        schedule.next_local.join(", ")
+    }
 }
 
 pub(super) fn show(format: Format, job: &JobStatus) -> Result<(), Failure> {
@@ -57,11 +67,10 @@ pub(super) fn show(format: Format, job: &JobStatus) -> Result<(), Failure> {
     ];
     lines.extend(job.scheduled_ms.map(|scheduled| field("scheduled", time(scheduled))));
     lines.extend(duration(job).map(|duration| field("duration", duration)));
-    lines.extend(job.schedule.iter().flat_map(schedule_lines));
+    lines.extend(schedule_lines(job));
     for step in &job.steps {
         lines.extend(step_lines(step, job.state != RunState::Scheduled));
-        lines.extend(step.failures.iter().flat_map(failure_lines));
-        lines.extend(agent_failure_lines(step));
+        lines.extend(failure_lines(&job.id, step));
     }
     Ok(output::lines(lines).map(drop)?)
 }
@@ -77,7 +86,7 @@ pub(super) fn plan(format: Format, job: &JobStatus) -> Result<(), Failure> {
         job.role,
         tasks(job.tasks.total)
     )];
-    lines.extend(job.schedule.iter().flat_map(schedule_lines));
+    lines.extend(schedule_lines(job));
     lines.extend(job.steps.iter().flat_map(|step| step_lines(step, false)));
     Ok(output::lines(lines).map(drop)?)
 }
@@ -90,10 +99,13 @@ pub(super) fn tasks(count: u64) -> String {
     format!("{count} task{}", if count == 1 { "" } else { "s" })
 }
 
-fn schedule_lines(schedule: &ScheduleStatus) -> Vec<String> {
+fn schedule_lines(job: &JobStatus) -> Vec<String> {
+    let Some(schedule) = &job.schedule else {
+        return Vec::new();
+    };
     let mut lines = vec![
         field("schedule", format!("{} in {}", schedule.cron, schedule.time_zone)),
-        field("next runs", next_times(schedule)),
+        field("next runs", next_times(&job.name, schedule)),
     ];
     lines.extend(schedule.skipped_ms.map(|skipped| field("last skipped", time(skipped))));
     lines
@@ -117,7 +129,16 @@ fn step_lines(step: &StepStatus, has_state: bool) -> Vec<String> {
     lines
 }
 
-pub(super) fn agent_failure_lines(step: &StepStatus) -> Vec<String> {
+/// The failures of a step by cause and by agent.
+pub(super) fn failure_lines(id: &str, step: &StepStatus) -> Vec<String> {
+    let mut lines = Vec::from_iter(step.failures.iter().flat_map(|group| group_lines(id, group)));
+    let stopped = |max| format!("  stopped, because more tasks have failed than its `max_failures` of {max}");
+    lines.extend(step.exceeded_max_failures.map(stopped));
+    lines.extend(agent_failure_lines(step));
+    lines
+}
+
+fn agent_failure_lines(step: &StepStatus) -> Vec<String> {
     let groups = &step.failures_by_agent;
     let title = (!groups.is_empty()).then(|| "  failed attempts by agent:".to_owned());
     let listed = groups.iter().take(AGENTS_MAX).map(|group| {
@@ -128,8 +149,15 @@ pub(super) fn agent_failure_lines(step: &StepStatus) -> Vec<String> {
     title.into_iter().chain(listed).chain(others).collect()
 }
 
-pub(super) fn failure_lines(group: &FailureGroup) -> Vec<String> {
-    let mut lines = vec![format!("  {}: {} ({})", group.cause, tasks(group.count), group.indices)];
+fn group_lines(id: &str, group: &FailureGroup) -> Vec<String> {
+    let indices = match group.indices.match_indices(',').nth(RANGES_MAX - 1) {
+        Some((end, _)) => format!(
+            "{},...; `proffer job tasks {id} --state failed,unknown` lists all",
+            &group.indices[..end]
+        ),
+        None => group.indices.clone(),
+    };
+    let mut lines = vec![format!("  {}: {} ({indices})", group.cause, tasks(group.count))];
     if let Some(example) = &group.example {
         let item = example.item.as_ref().map_or(String::new(), |item| format!(" ({item})"));
         lines.push(format!("    task {}{item}: {}", example.index, example.message));

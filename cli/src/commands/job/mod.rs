@@ -1,24 +1,26 @@
 //! `proffer job`: batch and scheduled jobs, through the API of their scheduler.
 
+mod clean;
 mod download;
 mod listing;
 mod logs;
+mod retry;
 mod spec;
+mod tasks;
 mod upload;
 mod wait;
 mod why;
 
-use std::path::{Path, PathBuf};
-
+use proffer_jobs::Indices;
+use proffer_jobs::selection::Selection;
 use proffer_jobs::status::{JobStatus, RunState};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
-use super::archive::Archive;
 use super::workload::{SchedulerArgs, percent_encoded};
 use super::{ClusterArgs, FormatArgs, OutputArgs};
-use crate::exit::Failure;
-use crate::output;
+use crate::exit::{Failure, FailureKind};
+use crate::output::{self, Format};
 pub(crate) use spec::TaskFlags;
 use spec::{LocalJob, SpecArgs};
 pub(crate) use why::why;
@@ -61,6 +63,22 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// List the tasks of a run with their items, states, hosts, attempts, times and peak memory.
+    Tasks {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        args: tasks::TasksArgs,
+    },
+    /// Print `running`, `success` or `failed`, for a workflow engine that polls a run.
+    Status(Target),
+    /// Print the specification of a schedule or a run as a job file.
+    Spec {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        format: FormatArgs,
+    },
     /// Print the output of the tasks of a run.
     Logs {
         #[command(flatten)]
@@ -75,24 +93,41 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         args: download::DownloadArgs,
     },
+    /// Delete the outputs of a finished run, and the logs of its failed tasks.
+    Clean(Target),
     /// Wait until a run has finished, and exit with 0 only if all tasks succeeded.
     Wait(Target),
-    /// Cancel one run, or all runs of a job and its schedule.
-    Cancel(Target),
-    /// Run the failed, cancelled and skipped tasks of a finished run.
+    /// Cancel some tasks, one run, or all runs of a job and its schedule.
+    Cancel {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        selection: SelectionArgs,
+    },
+    /// Run again the tasks of a finished run that have not succeeded or have lost their outputs, and all steps after them.
+    ///
+    /// --index selects other tasks. The flags for resources and code change the steps at which the retry starts.
     Retry {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        args: Box<retry::RetryArgs>,
+    },
+    /// Start a run of a schedule now, and print its id.
+    Start {
         #[command(flatten)]
         target: Target,
         /// Wait until it has finished, and exit with 0 only if all tasks succeeded.
         #[arg(long)]
         wait: bool,
-        /// Send the run's upload again, if the scheduler has lost it. The contents must be the same.
-        #[arg(long, value_name = "DIR")]
-        upload: Option<PathBuf>,
     },
+    /// Stop a schedule from starting runs.
+    Pause(Target),
+    /// Let a paused schedule start runs again, from its next time.
+    Resume(Target),
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct JobScheduler {
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -110,6 +145,25 @@ pub(crate) struct Target {
     job: String,
     #[command(flatten)]
     scheduler: JobScheduler,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SelectionArgs {
+    /// Only the tasks of this step.
+    #[arg(long, value_name = "NAME")]
+    step: Option<String>,
+    /// Only the tasks with these indices, such as 7 or 1-10,20.
+    #[arg(long, value_name = "RANGES")]
+    index: Option<Indices>,
+}
+
+impl SelectionArgs {
+    fn to_selection(&self) -> Selection {
+        Selection {
+            step: self.step.clone(),
+            indices: self.index.clone(),
+        }
+    }
 }
 
 impl JobScheduler {
@@ -151,10 +205,30 @@ impl Target {
         }
     }
 
+    fn with_id(&self, id: &str) -> Self {
+        Self {
+            job: id.to_owned(),
+            scheduler: self.scheduler.clone(),
+        }
+    }
+
+    async fn spec(&self) -> Result<Map<String, Value>, Failure> {
+        self.request("GET", "spec", None).await
+    }
+
     async fn post<T: DeserializeOwned>(&self, action: &str) -> Result<T, Failure> {
-        self.scheduler
-            .request("POST", &format!("{}/{action}", path(&self.job)), None)
-            .await
+        self.request("POST", action, None).await
+    }
+
+    /// Sends a request to a route below the job's.
+    async fn request<T: DeserializeOwned>(&self, method: &str, route: &str, body: Option<Value>) -> Result<T, Failure> {
+        let route = format!("{}/{route}", path(&self.job));
+        match self.scheduler.request(method, &route, body).await {
+            Err(failure) if failure.kind == FailureKind::NotFound && self.status().await.is_ok() => Err(
+                Failure::failed("the scheduler of batch jobs is too old for this request; upgrade it"),
+            ),
+            response => response,
+        }
     }
 }
 
@@ -185,19 +259,22 @@ pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
         JobCommand::Show { target, output } => listing::show(output.output, &target.status().await?),
         JobCommand::Logs { target, args } => logs::run(&target, &args).await,
         JobCommand::Download { target, args } => download::run(&target, &args).await,
+        JobCommand::Clean(target) => clean::run(&target).await,
         JobCommand::Wait(target) => wait::until_finished(&target.scheduler, &target.run_status().await?).await,
-        JobCommand::Cancel(target) => cancel(&target).await,
-        JobCommand::Retry { target, wait, upload } => {
-            if let Some(directory) = upload {
-                restore_upload(&target, &directory).await?;
-            }
-            let status: JobStatus = target.post("retry").await?;
-            eprintln!("retrying {}: {}", status.id, status.tasks);
-            match wait {
-                true => wait::until_finished(&target.scheduler, &status).await,
-                false => Ok(()),
-            }
+        JobCommand::Tasks { target, args } => tasks::run(&target, &args).await,
+        JobCommand::Status(target) => wait::print_status(&target).await,
+        JobCommand::Spec { target, format } => {
+            let format = Some(format.output).filter(|format| *format != Format::Table);
+            Ok(output::document(format.unwrap_or(Format::Yaml), &target.spec().await?)?)
         }
+        JobCommand::Cancel { target, selection } => match selection.to_selection() {
+            all if all == Selection::default() => cancel(&target).await,
+            some => cancel_tasks(&target, &some).await,
+        },
+        JobCommand::Retry { target, args } => retry::run(&target, &args).await,
+        JobCommand::Start { target, wait } => started(&target.scheduler, &target.post("start").await?, wait).await,
+        JobCommand::Pause(target) => set_paused(&target, "pause").await,
+        JobCommand::Resume(target) => set_paused(&target, "resume").await,
     }
 }
 
@@ -222,26 +299,45 @@ async fn submit(scheduler: &JobScheduler, LocalJob { spec, archive }: LocalJob, 
         upload::send(scheduler, plan.role, &archive).await?;
     }
     let status: JobStatus = scheduler.request("POST", "/v1/jobs", Some(spec)).await?;
+    started(scheduler, &status, wait).await
+}
+
+/// Prints the id of a new run or schedule.
+async fn started(scheduler: &JobScheduler, status: &JobStatus, wait: bool) -> Result<(), Failure> {
     output::lines([status.id.clone()])?;
-    if let Some(schedule) = &status.schedule {
-        eprintln!("next runs: {}", listing::next_times(schedule));
+    if let (Some(schedule), None) = (&status.schedule, status.run) {
+        eprintln!("next runs: {}", listing::next_times(&status.name, schedule));
     }
     match wait {
-        true => wait::until_finished(scheduler, &status).await,
+        true => wait::until_finished(scheduler, status).await,
         false => Ok(()),
     }
 }
 
-async fn restore_upload(target: &Target, directory: &Path) -> Result<(), Failure> {
-    let (status, archive) = (target.run_status().await?, Archive::create(directory)?);
-    if status.upload.as_ref() != Some(&archive.checksum) {
-        return Err(Failure::rejected(format!(
-            "{} differs from the upload of {}; to run changed files, submit the job again",
-            directory.display(),
-            status.id
-        )));
+async fn set_paused(target: &Target, action: &str) -> Result<(), Failure> {
+    let status: JobStatus = target.post(action).await?;
+    if let Some(schedule) = &status.schedule {
+        eprintln!("next runs: {}", listing::next_times(&status.name, schedule));
     }
-    upload::send(&target.scheduler, status.role, &archive).await
+    Ok(())
+}
+
+async fn cancel_tasks(target: &Target, selection: &Selection) -> Result<(), Failure> {
+    #[derive(serde::Deserialize)]
+    struct Response {
+        id: String,
+        cancelled: Indices,
+    }
+    let Response { id, cancelled } = target.request("POST", "tasks/cancel", Some(json!(selection))).await?;
+    match cancelled.len() {
+        0 => eprintln!("the selected tasks of {id} have already finished"),
+        count => eprintln!(
+            "cancelled {} of {id} ({})",
+            listing::tasks(count),
+            cancelled.abridged(listing::RANGES_MAX)
+        ),
+    }
+    Ok(())
 }
 
 async fn cancel(target: &Target) -> Result<(), Failure> {

@@ -8,9 +8,10 @@ use proffer_pages::text::plain;
 use proffer_units::format_duration;
 use tokio::time::Instant;
 
-use super::{JobScheduler, decode, listing, path};
+use super::{JobScheduler, Target, decode, listing, path};
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
+use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -40,8 +41,7 @@ pub(super) async fn until_finished(scheduler: &JobScheduler, start: &JobStatus) 
     progress.clear();
     for step in status.steps.iter().filter(|step| !step.failures.is_empty()) {
         eprintln!("step {}:", step.name);
-        let by_cause = step.failures.iter().flat_map(listing::failure_lines);
-        for line in by_cause.chain(listing::agent_failure_lines(step)) {
+        for line in listing::failure_lines(&status.id, step) {
             eprintln!("{}", plain(&line));
         }
     }
@@ -52,6 +52,19 @@ pub(super) async fn until_finished(scheduler: &JobScheduler, start: &JobStatus) 
     }
     eprintln!("{result}");
     Ok(())
+}
+
+/// Prints one of the three words that Snakemake expects of a status command.
+pub(super) async fn print_status(target: &Target) -> Result<(), Failure> {
+    let progress = Progress::new(TaskCounts::default());
+    let status = poll(&target.scheduler, &mut None, &target.job, &progress).await?;
+    let word = match status.state {
+        RunState::Scheduled => return Err(Failure::not_found(format!("the job `{}` has not run yet", status.name))),
+        RunState::Waiting | RunState::Running | RunState::Cancelling => "running",
+        RunState::Succeeded => "success",
+        RunState::Failed | RunState::Cancelled => "failed",
+    };
+    Ok(output::lines([word.to_owned()]).map(drop)?)
 }
 
 /// Gets the status, and retries during a failover of the masters or the scheduler.

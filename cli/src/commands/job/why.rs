@@ -37,7 +37,10 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
         return Ok(output::print(output.output, &rows)?);
     }
     let mut lines = vec![format!("{}: {} ({})", job.id, job.state, job.tasks)];
-    let next_runs = job.schedule.as_ref().map(listing::next_times);
+    let next_runs = job
+        .schedule
+        .as_ref()
+        .map(|schedule| listing::next_times(&job.name, schedule));
     lines.extend(next_runs.map(|times| format!("next runs: {times}")));
     Ok(output::lines(lines).map(drop)?)
 }

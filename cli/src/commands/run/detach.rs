@@ -20,7 +20,6 @@ pub(super) async fn submit(cluster: &ClusterArgs, args: &RunArgs) -> Result<(), 
         "image": args.image,
         "time_limit": args.time_limit.map(|limit| limit.as_secs_f64()),
         "constraints": constraints,
-        "volumes": args.volume,
         command: args.command,
     });
     let flags = TaskFlags {
@@ -28,6 +27,7 @@ pub(super) async fn submit(cluster: &ClusterArgs, args: &RunArgs) -> Result<(), 
         secret: args.secret.clone(),
         fetch: args.fetch.clone(),
         attribute: Vec::new(),
+        volume: args.volume.clone(),
         upload: args.upload.clone(),
     };
     job::submit_command(cluster, [fields, json!(args.resources.to_spec())], &flags).await

@@ -15,6 +15,7 @@ mod requirements;
 mod resources;
 mod scheduler;
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -244,7 +245,7 @@ impl RunArgs {
     }
 }
 
-fn host_volume(text: &str) -> Result<VolumeSpec, &'static str> {
+pub(super) fn host_volume(text: &str) -> Result<VolumeSpec, &'static str> {
     let (host, path, mode) = match text.split(':').collect::<Vec<_>>()[..] {
         [host, path] | [host, path, "ro"] => (host, path, Mode::Ro),
         [host, path, "rw"] => (host, path, Mode::Rw),
@@ -252,6 +253,21 @@ fn host_volume(text: &str) -> Result<VolumeSpec, &'static str> {
     };
     let (source, path) = (VolumeSource::Host(host.to_owned()), path.to_owned());
     Ok(VolumeSpec { source, path, mode })
+}
+
+/// Rejects an uploaded script whose `#!` line ends with CRLF. The kernel would report only that a file does not exist.
+pub(super) fn check_uploaded_script(directory: &Path, program: &str) -> Result<(), Failure> {
+    let (path, mut start) = (directory.join(program), Vec::new());
+    if program.contains('/') && !program.starts_with('/') && path.is_file() {
+        std::fs::File::open(&path)?.take(256).read_to_end(&mut start)?;
+    }
+    match start.split(|byte| *byte == b'\n').next() {
+        Some([b'#', b'!', .., b'\r']) => Err(Failure::rejected(format!(
+            "{} has Windows line endings (CRLF), so its interpreter would not be found; save it with LF",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// The reason that the command stopped waiting for the task.
@@ -275,6 +291,9 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
     let role = own_framework::role(cluster, args.role.as_deref()).await?;
     let requirements = args.requirements(cluster, &role).await;
     let archive = args.upload.as_deref().map(Archive::create).transpose()?;
+    if let (Some(directory), Some((program, _))) = (&args.upload, args.program()) {
+        check_uploaded_script(directory, program)?;
+    }
     let mut signals = Signals::new()?;
     let (events, mut received) = mpsc::unbounded_channel();
     let scheduler = RunScheduler {

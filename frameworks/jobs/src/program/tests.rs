@@ -12,9 +12,7 @@ use super::*;
 use crate::request::{Action, RequestError};
 use crate::spec::JobSpec;
 
-/// Starts a scheduler and submits jobs. It runs as long as the second result lives.
-async fn start(specs: &[Value]) -> (FakeMaster, impl Sized + use<>) {
-    let mut master = FakeMaster::start().await;
+async fn listen(master: &FakeMaster) -> (program::Standby<JobsProgram>, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let jobs = JobsProgram {
         default_role: "*".to_owned(),
@@ -23,7 +21,14 @@ async fn start(specs: &[Value]) -> (FakeMaster, impl Sized + use<>) {
         is_standby: watch::channel(false).0,
     };
     let config = program::Config::new(master.masters(), "jobs");
-    let handle = program::listen(config, jobs).await.unwrap().lead().await.unwrap();
+    (program::listen(config, jobs).await.unwrap(), directory)
+}
+
+/// Starts a scheduler and submits jobs. It runs as long as the second result lives.
+async fn start(specs: &[Value]) -> (FakeMaster, impl Sized + use<>) {
+    let mut master = FakeMaster::start().await;
+    let (standby, directory) = listen(&master).await;
+    let handle = standby.lead().await.unwrap();
     assert_eq!(master.subscribe().await.suppressed_roles, ["*"]);
     for mut spec in specs.iter().cloned() {
         // With an image, the scheduler does not ask the masters for its Unix user.
@@ -127,6 +132,27 @@ async fn an_agent_that_violates_a_constraint_is_not_requested_again() {
     master.offers(vec![dedicated(offer("a", 1.0), &id)]);
     master.decline().await;
     requested(&mut master, |options| options[0].avoid == [AgentId::from("a")]).await;
+}
+
+#[tokio::test]
+async fn the_scheduler_is_healthy_only_while_it_is_subscribed() {
+    let mut master = FakeMaster::start().await;
+    let (standby, _directory) = listen(&master).await;
+    let control = standby.control().to_string();
+    let _handle = standby.lead().await.unwrap();
+    let until_health_is = async |status: u16| {
+        let request = || proffer_http::client::Request::get(&control, "/health").send();
+        let poll = async { while request().await.unwrap().status != status {} };
+        tokio::time::timeout(std::time::Duration::from_secs(60), poll)
+            .await
+            .unwrap();
+    };
+    master.subscribe().await;
+    until_health_is(200).await;
+    master.follow(None);
+    until_health_is(503).await;
+    master.lead();
+    until_health_is(200).await;
 }
 
 #[tokio::test]

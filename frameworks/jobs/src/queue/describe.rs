@@ -9,22 +9,20 @@ use proffer_proto::permissions::shell_word;
 use proffer_sdk::HIDDEN;
 use proffer_task_spec::run::Run as Command;
 
-use super::{Queue, Target};
+use super::{Queue, RunKey, Target};
 use crate::Millis;
 use crate::cause::Cause;
 use crate::indices::Indices;
 use crate::run::{Run, RunRecord};
-use crate::schedule::{Schedule, ScheduleRecord};
+use crate::schedule::Schedule;
 use crate::spec::JobSpec;
 use crate::status::{
-    FailureExample, FailureGroup, JobStatus, RunState, ScheduleStatus, StepState, StepStatus, TaskCounts,
+    FailureExample, FailureGroup, JobStatus, RunState, ScheduleStatus, StepState, StepStatus, StepTasks, TaskCounts,
+    TaskGroup, TaskState,
 };
 
 /// The number of upcoming times in the status of a schedule.
 const NEXT_TIMES: usize = 3;
-
-/// The number of index ranges in a group of failures.
-const RANGES_MAX: usize = 100;
 
 impl Queue {
     /// The schedules and then the runs of the visible roles, without their steps.
@@ -66,17 +64,36 @@ impl Queue {
         status
     }
 
+    /// All tasks of a run, as ranges of indices.
+    pub(crate) fn tasks(&self, key: RunKey, can_read: bool) -> Vec<StepTasks> {
+        let run = &self.runs[&key];
+        let steps = run.step_states().into_iter().enumerate();
+        let steps = steps.map(|(step, state)| {
+            let (spec, progress) = (&run.spec.steps[step], &run.steps[step]);
+            let group = |state, cause, indices| TaskGroup { state, cause, indices };
+            let mut groups = vec![
+                group(TaskState::Succeeded, None, progress.succeeded.clone()),
+                group(TaskState::Running, None, progress.active.keys().copied().collect()),
+                group(waiting_state(run, step, state), None, progress.waiting_indices()),
+            ];
+            let failed = progress.failed.iter();
+            groups.extend(failed.map(|(cause, indices)| group(failed_state(*cause), Some(*cause), indices.clone())));
+            groups.retain(|group| !group.indices.is_empty());
+            let array = spec.array.as_ref().filter(|_| can_read);
+            StepTasks {
+                name: spec.name.clone(),
+                items: array.map(|array| array.items().to_vec()).unwrap_or_default(),
+                groups,
+            }
+        });
+        steps.collect()
+    }
+
     /// The status that a job would have after its submission.
     pub(crate) fn preview(&self, now: Millis, spec: &Arc<JobSpec>, caller: Option<&str>) -> JobStatus {
         let submitted_by = caller.map(str::to_owned);
-        let record = ScheduleRecord {
-            submitted_by: submitted_by.clone(),
-            submitted_ms: now,
-            handled_ms: now,
-            ..ScheduleRecord::default()
-        };
         let can_read = true;
-        if let Some(schedule) = Schedule::new(spec.clone(), record) {
+        if let Some(schedule) = self.new_schedule(now, spec, caller) {
             return describe_schedule(&schedule, can_read);
         }
         let record = RunRecord {
@@ -106,12 +123,14 @@ fn describe_schedule(schedule: &Schedule, can_read: bool) -> JobStatus {
 
 fn times(schedule: &Schedule) -> ScheduleStatus {
     let rules = schedule.rules();
+    let next = std::iter::successors(schedule.next_ms, |time| rules.times.after(*time));
+    let next_ms: Vec<Millis> = next.take(NEXT_TIMES).collect();
     ScheduleStatus {
         cron: rules.cron.clone(),
         time_zone: rules.time_zone.clone(),
-        next_ms: std::iter::successors(schedule.next_ms, |time| rules.times.after(*time))
-            .take(NEXT_TIMES)
-            .collect(),
+        next_local: next_ms.iter().filter_map(|time| rules.times.format(*time)).collect(),
+        next_ms,
+        paused: schedule.record.is_paused,
         skipped_ms: schedule.record.skipped_ms,
     }
 }
@@ -157,19 +176,28 @@ fn counts(run: &Run, step: usize, state: StepState) -> TaskCounts {
         succeeded: progress.succeeded.len(),
         ..TaskCounts::default()
     };
-    *match state {
-        _ if run.record.is_cancelled => &mut counts.cancelled,
-        StepState::Skipped => &mut counts.skipped,
-        _ => &mut counts.waiting,
-    } += progress.waiting();
+    counts.add(waiting_state(run, step, state), progress.waiting());
     for (cause, indices) in &progress.failed {
-        *match cause {
-            Cause::Cancelled => &mut counts.cancelled,
-            Cause::Unknown => &mut counts.unknown,
-            _ => &mut counts.failed,
-        } += indices.len();
+        counts.add(failed_state(*cause), indices.len());
     }
     counts
+}
+
+/// The state of the tasks of a step that are unstarted or wait for a retry.
+fn waiting_state(run: &Run, step: usize, state: StepState) -> TaskState {
+    match state {
+        _ if run.is_cancelled(step) => TaskState::Cancelled,
+        StepState::Skipped => TaskState::Skipped,
+        _ => TaskState::Waiting,
+    }
+}
+
+fn failed_state(cause: Cause) -> TaskState {
+    match cause {
+        Cause::Cancelled => TaskState::Cancelled,
+        Cause::Unknown => TaskState::Unknown,
+        _ => TaskState::Failed,
+    }
 }
 
 fn describe_step(run: &Run, step: usize, state: StepState, can_read: bool) -> StepStatus {
@@ -201,6 +229,7 @@ fn describe_step(run: &Run, step: usize, state: StepState, can_read: bool) -> St
         resources: spec.task.scalars(),
         tasks: counts(run, step, state),
         reason: None,
+        exceeded_max_failures: spec.max_failures.filter(|_| run.has_too_many_failures(step)),
         failures,
         failures_by_agent: run.record.agent_failures.of_step(step),
     }
@@ -217,7 +246,7 @@ fn failure_group(run: &Run, step: usize, cause: Cause, indices: &Indices, can_re
         cause,
         description: cause.to_string(),
         count: indices.len(),
-        indices: indices.abridged(RANGES_MAX),
+        indices: indices.to_string(),
         example: example.filter(|_| can_read).map(|example| FailureExample {
             index: example.index,
             item: array.and_then(|array| array.item(example.index)).map(str::to_owned),

@@ -65,13 +65,17 @@ impl Queue {
             .iter()
             .filter_map(|(key, run)| Some((run.record.finished?.1, *key, run)));
         let mut finished: Vec<_> = finished.collect();
-        finished.sort_by_key(|(time, key, _)| Reverse((*time, *key)));
+        // A time in the future is from a wrong clock, and must not displace later runs.
+        let is_past = |time: Millis| time <= now + RESULT_GRACE_MS;
+        finished.sort_by_key(|(time, key, _)| Reverse((is_past(*time).then_some(*time), *key)));
+        let is_clock_steady = self.is_clock_steady(now);
         let (mut teams, mut jobs) = (BTreeMap::<&str, (usize, u64)>::new(), BTreeMap::<&str, usize>::new());
         let mut expired = Vec::new();
         for (time, key, run) in finished {
             let of_job = jobs.entry(&run.spec.name).or_default();
             *of_job += 1;
-            if now - time > RETENTION_MS || *of_job > FINISHED_PER_JOB_MAX && now - time > RESULT_GRACE_MS {
+            let is_surplus = *of_job > FINISHED_PER_JOB_MAX && (now - time).abs() > RESULT_GRACE_MS;
+            if is_surplus || is_clock_steady && now - time > RETENTION_MS {
                 expired.push(key);
                 continue;
             }
@@ -86,7 +90,8 @@ impl Queue {
         let Some(run) = self.runs.remove(&key) else { return };
         self.unfinished.remove(&key);
         if let Some(runs) = self.by_name.get_mut(&run.spec.name) {
-            runs.remove(&run.record.number);
+            // After a retry, the number belongs to another key.
+            runs.retain(|_, other| *other != key);
             if runs.is_empty() {
                 self.by_name.remove(&run.spec.name);
             }

@@ -18,6 +18,7 @@ pub(crate) struct Overview<'a> {
     pub(crate) run: Option<JobStatus>,
     pub(crate) unfinished_runs: usize,
     pub(crate) has_schedule: bool,
+    pub(crate) is_paused: bool,
     pub(crate) next_ms: Option<Millis>,
     pub(crate) last_success_ms: Option<Millis>,
     /// True if the job has a schedule, or a run that is unfinished or has finished recently.
@@ -59,7 +60,11 @@ impl Queue {
         let spec = latest
             .map(|run| &run.spec)
             .or(schedule.map(|schedule| &schedule.spec))?;
-        let is_recent = |run: &&Run| run.record.finished.is_some_and(|(_, time)| now - time < RECENT_MS);
+        let is_recent = |run: &&Run| {
+            run.record
+                .finished
+                .is_some_and(|(_, time)| (now - time).abs() < RECENT_MS)
+        };
         let reported_run = match schedule {
             Some(_) => newest_first().find(|run| matches!(run.state(), RunState::Succeeded | RunState::Failed)),
             None => latest.filter(is_recent),
@@ -72,6 +77,7 @@ impl Queue {
             run: unfinished.first().map(|key| self.run(*key)).or(latest).map(summary),
             unfinished_runs: unfinished.len(),
             has_schedule: schedule.is_some(),
+            is_paused: schedule.is_some_and(|schedule| schedule.record.is_paused),
             next_ms: schedule.and_then(|schedule| schedule.next_ms),
             last_success_ms: successes.map(|(_, time)| time).max(),
             is_current: schedule.is_some() || !unfinished.is_empty() || reported_run.is_some(),
@@ -87,6 +93,7 @@ fn failure(run: &Run) -> Failure<'_> {
     });
     Failure {
         run: summary(run),
-        largest_group: groups.max_by_key(|(_, cause, count)| (*cause != Cause::GangFailed, *count)),
+        largest_group: groups
+            .max_by_key(|(_, cause, count)| (!matches!(cause, Cause::GangFailed | Cause::Cancelled), *count)),
     }
 }

@@ -1,16 +1,20 @@
 //! Submission, cancellation and retry of jobs. Permissions are checked earlier, in `scheduler::requests`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use proffer_proto::Rejection;
 
 use super::{Key, Queue, RunKey};
 use crate::Millis;
-use crate::agent_failures::AgentFailures;
+use crate::indices::Indices;
 use crate::progress::chunks_of;
 use crate::request::RequestError;
-use crate::run::{RunRecord, size_of_spec};
+use crate::retry::retry;
+use crate::run::{Run, RunRecord, size_of_spec};
 use crate::schedule::{Schedule, ScheduleRecord};
+use crate::selection::{RetryOptions, Selection};
 use crate::spec::JobSpec;
-use crate::status::RunState;
 
 /// The job or run that an id names.
 #[derive(Clone, Debug)]
@@ -21,6 +25,14 @@ pub(crate) struct Target {
     pub(crate) run: Option<RunKey>,
     /// True if the id has no run number.
     is_whole_job: bool,
+}
+
+impl Target {
+    /// The key of the run. Fails for a schedule that has none yet.
+    pub(crate) fn run_key(&self) -> Result<RunKey, RequestError> {
+        let no_run = || RequestError::Conflict(format!("the job `{}` has not run yet", self.spec.name));
+        self.run.ok_or_else(no_run)
+    }
 }
 
 /// The undo record of a submission, for a rollback if the commit fails.
@@ -34,7 +46,7 @@ impl Queue {
     /// Looks up `NAME` or `NAME.RUN`.
     pub(crate) fn find(&self, id: &str) -> Option<Target> {
         let run = match id.split_once('.') {
-            Some((name, number)) => Some(*self.by_name.get(name)?.get(&number.parse().ok()?)?),
+            Some((name, number)) => Some(self.key_of(name, number.parse().ok()?)?),
             None => self.runs_of(id).next_back(),
         };
         let spec = match run {
@@ -68,7 +80,7 @@ impl Queue {
         Ok(self.check_capacity(spec.role(), size_of_spec(spec), name)?)
     }
 
-    fn check_idle(&self, name: &str) -> Result<(), RequestError> {
+    pub(super) fn check_idle(&self, name: &str) -> Result<(), RequestError> {
         let Some(key) = self.unfinished_of(name).pop() else {
             return Ok(());
         };
@@ -88,21 +100,7 @@ impl Queue {
         self.check(&spec)?;
         let (spec, submitted_by) = (Arc::new(spec), caller.map(str::to_owned));
         let (name, number) = (spec.name.clone(), self.next_number(&spec.name));
-        let mut record = ScheduleRecord {
-            submitted_by: submitted_by.clone(),
-            submitted_ms: now,
-            handled_ms: now,
-            last_run: number - 1,
-            skipped_ms: None,
-        };
-        // If the cron rule and time zone are unchanged, keep the old schedule's progress, so that a due run is not
-        // lost.
-        if let (Some(old), Some(new)) = (self.schedules.get(&name), &spec.schedule)
-            && (&old.rules().cron, &old.rules().time_zone) == (&new.cron, &new.time_zone)
-        {
-            record.handled_ms = old.record.handled_ms;
-        }
-        let Some(schedule) = Schedule::new(spec.clone(), record) else {
+        let Some(schedule) = self.new_schedule(now, &spec, caller) else {
             let record = RunRecord {
                 number,
                 submitted_by,
@@ -114,6 +112,26 @@ impl Queue {
         self.dirty.insert(Key::Schedule(name.clone()));
         let replaced = self.schedules.insert(name.clone(), schedule);
         Ok(SubmissionUndo::Schedule(name, replaced))
+    }
+
+    /// The schedule after a submission; `None` if the job has none.
+    pub(super) fn new_schedule(&self, now: Millis, spec: &Arc<JobSpec>, caller: Option<&str>) -> Option<Schedule> {
+        let mut record = ScheduleRecord {
+            submitted_by: caller.map(str::to_owned),
+            submitted_ms: now,
+            handled_ms: now,
+            last_run: self.next_number(&spec.name) - 1,
+            ..ScheduleRecord::default()
+        };
+        if let (Some(old), Some(new)) = (self.schedules.get(&spec.name), &spec.schedule) {
+            record.is_paused = old.record.is_paused;
+            // Keeping the progress of the same times ensures that a due run is not lost.
+            if (&old.rules().cron, &old.rules().time_zone) == (&new.cron, &new.time_zone) {
+                record.handled_ms = old.record.handled_ms;
+                record.rewound_from_ms.clone_from(&old.record.rewound_from_ms);
+            }
+        }
+        Schedule::new(spec.clone(), record)
     }
 
     pub(crate) fn undo(&mut self, submission: SubmissionUndo) {
@@ -141,37 +159,61 @@ impl Queue {
         ids
     }
 
-    /// Resumes a finished run, with its failed, cancelled and skipped tasks.
-    pub(crate) fn retry(&mut self, target: &Target) -> Result<(), RequestError> {
-        let name = &target.spec.name;
-        let no_run = || RequestError::Conflict(format!("the job `{name}` has not run yet"));
-        let key = target.run.ok_or_else(no_run)?;
+    /// Cancels the selected tasks, or all members of a selected gang. Returns those that had not finished.
+    pub(crate) fn cancel_tasks(
+        &mut self,
+        now: Millis,
+        key: RunKey,
+        selection: &Selection,
+    ) -> Result<Indices, RequestError> {
+        let run = self.run_mut(key);
+        let missing = || Rejection::new("step", "is missing", "`step`, `indices` or both");
+        let step = run.spec.selected_step(selection)?.ok_or_else(missing)?;
+        if run.is_finished() {
+            return Ok(Indices::default());
+        }
+        let spec = &run.spec.steps[step];
+        let indices = selection.indices.clone().filter(|_| spec.gang.is_none());
+        let cancelled = run.steps[step].cancel(spec, &indices.unwrap_or_else(|| spec.indices()));
+        let chunks = chunks_of(&cancelled).into_iter();
+        self.dirty.extend(chunks.map(|chunk| Key::Tasks(key, step, chunk)));
+        self.finish_run_if_done(now, key);
+        Ok(cancelled)
+    }
+
+    /// Returns a finished run as it would be after a retry. `lost` has the ids of the attempts whose outputs are gone.
+    pub(crate) fn prepare_retry(
+        &self,
+        key: RunKey,
+        options: &RetryOptions,
+        lost: &BTreeSet<String>,
+    ) -> Result<Run, RequestError> {
+        let name = &self.runs[&key].spec.name;
         self.check_idle(name)?;
-        let mut run = self.runs[&key].clone();
-        if run.state() == RunState::Succeeded {
-            return Err(RequestError::Conflict(format!(
-                "the run `{}` has succeeded, so there is nothing to retry",
-                run.id()
-            )));
-        }
+        let run = retry(&self.runs[&key], options, lost)?;
         self.check_capacity(run.spec.role(), run.size(), name)?;
-        let mut dirty = vec![Key::Run(key)];
-        for (step, (progress, spec)) in run.steps.iter_mut().zip(&run.spec.steps).enumerate() {
-            let chunks = chunks_of(&progress.reset_failed(spec)).into_iter();
-            dirty.extend(chunks.map(|chunk| Key::Tasks(key, step, chunk)));
+        Ok(run)
+    }
+
+    /// Adds a retried run under a new key. The old key stays until [`Self::finish_retry`], so that a crash or a rejected
+    /// write leaves the run either unchanged or completely retried.
+    pub(crate) fn begin_retry(&mut self, run: Run) -> RunKey {
+        self.last_key += 1;
+        let key = self.last_key;
+        self.dirty.extend([Key::Spec(key), Key::Run(key)]);
+        for (step, (progress, spec)) in run.steps.iter().zip(&run.spec.steps).enumerate() {
+            let chunks = progress.stored_chunks(spec).into_iter();
+            self.dirty.extend(chunks.map(|chunk| Key::Tasks(key, step, chunk)));
         }
-        (run.record.finished, run.record.is_cancelled) = (None, false);
-        run.remove_stale_examples();
-        run.record.agent_failures = AgentFailures::default();
-        if run.result().is_some() {
-            let text = format!(
-                "the failed tasks of `{}` have `at_most_once`; submit a new job to run them again",
-                run.id()
-            );
-            return Err(RequestError::Conflict(text));
-        }
-        self.dirty.extend(dirty);
         self.insert(key, run);
-        Ok(())
+        key
+    }
+
+    /// Keeps one of the two keys of a retried run: the new one if it was stored, and otherwise the old one.
+    pub(crate) fn finish_retry(&mut self, old: RunKey, new: RunKey, is_stored: bool) {
+        self.delete_run(if is_stored { old } else { new });
+        if !is_stored && let Some(run) = self.runs.remove(&old) {
+            self.insert(old, run);
+        }
     }
 }

@@ -10,6 +10,8 @@
 //! There are no transactions, so keys are written in the order of this table, and `run/` is deleted first. Loading
 //! repairs the effects of a crash between two writes. It deletes the keys of runs that lack `run/` or `spec/`, finishes
 //! runs whose tasks have finished, and advances each schedule past the runs that it has already started.
+//!
+//! A retry stores the whole run under a new key, and deletes the old key afterwards. If both exist, the new one is valid.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -139,6 +141,9 @@ impl Queue {
                         .ok_or_else(|| unreadable(key, "its specification is missing"))?;
                     let record: RunRecord = decode(key, value)?;
                     let chunks = |step| chunks.remove(&(*run, step)).unwrap_or_default();
+                    if let Some(replaced) = queue.key_of(&spec.name, record.number) {
+                        queue.delete_run(replaced);
+                    }
                     queue.insert(*run, Run::new(Arc::new(spec), record, chunks));
                 }
                 Key::Schedule(_) => {

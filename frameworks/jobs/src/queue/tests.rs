@@ -1,6 +1,10 @@
+mod clock;
+mod retries;
+
 use std::collections::HashMap;
 
 use proffer_units::random::SplitMix64;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::cause::Cause;
@@ -87,6 +91,25 @@ impl World {
         self.queue.tick(now);
     }
 
+    /// Ticks once a minute.
+    fn pass(&mut self, minutes: Millis) {
+        (0..minutes).for_each(|_| self.tick_at(self.now + MINUTE));
+    }
+
+    /// Retries a run. `lost` has the attempts whose outputs are gone.
+    fn retry_with(&mut self, id: &str, options: Value, lost: &[String]) -> Result<(), String> {
+        let (old, options) = (self.target(id).run.unwrap(), serde_json::from_value(options).unwrap());
+        let run = self.queue.prepare_retry(old, &options, &lost.iter().cloned().collect());
+        let new = self.queue.begin_retry(run.map_err(|error| error.to_string())?);
+        self.commit(usize::MAX);
+        self.queue.finish_retry(old, new, true);
+        Ok(())
+    }
+
+    fn retry(&mut self, id: &str) -> Result<(), String> {
+        self.retry_with(id, json!({}), &[])
+    }
+
     fn target(&self, id: &str) -> Target {
         self.queue.find(id).unwrap()
     }
@@ -160,12 +183,12 @@ fn at_most_once_repeats_only_a_launch_that_never_arrived() {
     });
     assert_eq!(world.round(|_| Ok(())), "main.2");
     assert_eq!(world.summary("a"), "failed: 1 succeeded, 1 failed, 1 unknown");
-    let refused = world.queue.retry(&world.target("a")).unwrap_err();
-    assert!(refused.to_string().contains("at_most_once"), "{refused}");
+    let refused = world.retry("a").unwrap_err();
+    assert!(refused.contains("at_most_once"), "{refused}");
 }
 
 #[test]
-fn steps_follow_their_conditions_and_a_retry_runs_only_the_rest() {
+fn steps_follow_their_conditions_and_a_retry_evaluates_them_again() {
     let steps =
         "{name: a, command: x, array: 0-1}, {name: b, command: x, after: [a]}, {name: c, command: x, after: [b]},
                  {name: alert, command: x, after_failure: [a, b]}, {name: clean, command: x, always_after: [c]}";
@@ -176,9 +199,12 @@ fn steps_follow_their_conditions_and_a_retry_runs_only_the_rest() {
     );
     assert_eq!(world.round(|_| Ok(())), "alert.0 clean.0");
     assert_eq!(world.summary("j"), "failed: 3 succeeded, 1 failed, 2 skipped");
-    world.queue.retry(&world.target("j")).unwrap();
-    assert_eq!([(); 4].map(|()| world.round(|_| Ok(()))), ["a.1", "b.0", "c.0", ""]);
-    assert_eq!(world.summary("j"), "succeeded: 6 succeeded");
+    world.retry("j").unwrap();
+    assert_eq!(
+        [(); 4].map(|()| world.round(|_| Ok(()))),
+        ["a.1", "b.0", "c.0", "clean.0"]
+    );
+    assert_eq!(world.summary("j"), "succeeded: 5 succeeded, 1 skipped");
 
     world.submit(&format!("name: j, steps: [{steps}]"));
     assert_eq!(
@@ -214,7 +240,7 @@ fn a_cancellation_survives_a_failover_and_can_be_resumed() {
     assert_eq!(world.status("a").state, RunState::Cancelling);
     world.finish(&ids[1], Err(Cause::Killed));
     assert_eq!(world.summary("a"), "cancelled: 1 succeeded, 4 cancelled");
-    world.queue.retry(&world.target("a")).unwrap();
+    world.retry("a").unwrap();
     assert_eq!(world.round(|_| Ok(())), "main.2 main.3");
 }
 
@@ -230,7 +256,7 @@ fn a_gang_is_stopped_and_retried_as_a_whole() {
         world.finish(&ids[2], Err(Cause::Killed));
     }
     assert_eq!(world.summary("a"), "failed: 1 succeeded, 2 failed");
-    world.queue.retry(&world.target("a")).unwrap();
+    world.retry("a").unwrap();
     assert_eq!(world.round(|_| Ok(())), "main.0 main.1 main.2");
 }
 
@@ -330,7 +356,7 @@ fn history_and_unfinished_runs_are_bounded() {
     }
     world.tick_at(2 * MINUTE);
     assert!(world.queue.find("a.10").is_none() && world.queue.find("a.11").is_some());
-    world.tick_at(7 * 24 * 60 * MINUTE + 1);
+    world.pass(7 * 24 * 60);
     world.commit(usize::MAX);
     assert_eq!(world.stored, BTreeMap::new());
 
@@ -389,8 +415,7 @@ fn random_outcomes_and_crashes_finish_every_task_once() {
 
 #[test]
 fn the_first_stored_format_is_read() {
-    let fixture: BTreeMap<String, serde_json::Value> =
-        serde_json::from_str(include_str!("../../fixtures/state-1.json")).unwrap();
+    let fixture: BTreeMap<String, Value> = serde_json::from_str(include_str!("../../fixtures/state-1.json")).unwrap();
     let stored = fixture
         .into_iter()
         .map(|(key, value)| (key, value.to_string().into_bytes()));
@@ -430,7 +455,7 @@ fn failures_by_agent_are_stored_until_the_run_is_retried() {
     let groups = world.status("a").steps.remove(0).failures_by_agent.into_iter();
     let groups: Vec<_> = groups.map(|group| (group.agent_id, group.attempts)).collect();
     assert_eq!(groups, [("agent-1".to_owned(), 4), ("a1".to_owned(), 1)]);
-    world.queue.retry(&world.target("a")).unwrap();
+    world.retry("a").unwrap();
     assert!(world.status("a").steps[0].failures_by_agent.is_empty());
 }
 

@@ -1,7 +1,7 @@
 //! Queries to masters and agents, to explain why tasks have failed or are waiting. The queries block the event loop, so
 //! each has a short timeout. A failed query only makes the explanation less detailed.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use proffer_proto::v1::master::response::get_agents::Agent;
@@ -31,7 +31,7 @@ pub(super) struct ClusterView {
     agents: Vec<Agent>,
     agents_requested_at: Option<Instant>,
     snapshot: Option<(Instant, Option<ClusterSnapshot>)>,
-    /// The last statuses of failed and killed tasks, from the latest list of tasks.
+    /// The last statuses of finished tasks, from the latest list of tasks.
     statuses: HashMap<String, TaskStatus>,
 }
 
@@ -73,6 +73,17 @@ impl ClusterView {
         self.snapshot.as_ref()?.1.as_ref()
     }
 
+    /// The `disk` limits of the quotas in bytes, by role.
+    pub(super) async fn disk_limits(&mut self) -> Option<BTreeMap<String, u64>> {
+        let configs = self.operator.get_quota().await.ok()?.configs.into_iter();
+        let limits = configs.filter_map(|config| Some((config.role, config.limits.get("disk")?.value)));
+        Some(
+            limits
+                .map(|(role, mebibytes)| (role, (mebibytes * 1_048_576.0) as u64))
+                .collect(),
+        )
+    }
+
     fn cached_agent(&self, agent_id: &str) -> Option<&Agent> {
         let is_wanted = |agent: &&Agent| agent.agent_info.id.as_ref().is_some_and(|id| id.value == agent_id);
         self.agents.iter().find(is_wanted)
@@ -97,15 +108,20 @@ impl ClusterView {
         self.cached_agent(agent_id).map(agent_address)
     }
 
-    /// Replaces a failure that reconciliation reported with the agent's original status update. Only the original has
-    /// the exit status and the reason, which decide whether the task is retried.
+    /// Replaces a result that reconciliation reported with the agent's original status update. Only the original has
+    /// the checksum of the outputs, and the exit status and the reason, which decide whether the task is retried.
     pub(super) async fn original_status(
         &mut self,
         framework_id: Option<&FrameworkId>,
         status: TaskStatus,
     ) -> TaskStatus {
-        let is_failure = |status: &TaskStatus| matches!(status.state(), TaskState::TaskFailed | TaskState::TaskKilled);
-        if status.reason() != Reason::Reconciliation || !is_failure(&status) {
+        let is_result = |status: &TaskStatus| {
+            matches!(
+                status.state(),
+                TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskKilled
+            )
+        };
+        if status.reason() != Reason::Reconciliation || !is_result(&status) {
             return status;
         }
         if !self.statuses.contains_key(&status.task_id.value)
@@ -113,7 +129,7 @@ impl ClusterView {
         {
             let tasks = listed.tasks.into_iter().chain(listed.completed_tasks);
             let own = tasks.filter(|task| Some(&task.framework_id) == framework_id);
-            let last = own.filter_map(|mut task| Some((task.task_id.value, task.statuses.pop().filter(is_failure)?)));
+            let last = own.filter_map(|mut task| Some((task.task_id.value, task.statuses.pop().filter(is_result)?)));
             self.statuses = last.collect();
         }
         match self.statuses.remove(&status.task_id.value) {

@@ -24,6 +24,13 @@ impl Jobs {
     ) {
         let obstacle = self.store_error.clone().or(self.roles.missing_permission(spec.role()));
         for (position, (step, step_spec)) in status.steps.iter_mut().zip(&spec.steps).enumerate() {
+            let may_wait = run.is_none() || step.state == StepState::Waiting;
+            if may_wait
+                && !step_spec.outputs.is_empty()
+                && let Some(reason) = self.explain_room(spec.role()).await
+            {
+                step.reason = Some(reason);
+            }
             if step.reason.is_some() || run.is_some() && step.state != StepState::Waiting {
                 continue;
             }
@@ -64,10 +71,5 @@ fn reason(
             })
         });
     let reason = snapshot.explain(&tasks);
-    let suffix = if reason.exceeds_every_agent {
-        "; no agent is that large"
-    } else {
-        ""
-    };
-    (reason.cause != WaitCause::Offer).then(|| format!("{reason}{suffix}"))
+    (reason.cause != WaitCause::Offer).then(|| reason.describe())
 }

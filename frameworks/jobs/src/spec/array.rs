@@ -12,9 +12,9 @@ pub(super) const ITEMS_MAX: usize = 100_000;
 const ITEM_BYTES_MAX: usize = 8192;
 const RANGES_MAX: usize = 1000;
 
-const ACCEPTED: &str = "ranges such as `1-100,250`, a list of items, or in a job file `{lines: FILE}`";
+const ACCEPTED: &str = "ranges such as `1-100,250` or `1-99:2`, a list of items, or in a job file `{lines: FILE}`";
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Array {
     Indices(Indices),
@@ -28,7 +28,12 @@ impl Array {
             Value::String(text) => {
                 let invalid = |problem| Rejection::new("", format!("is {text:?}, which {problem}"), ACCEPTED);
                 let indices: Indices = text.parse().map_err(invalid)?;
-                check_count("", indices.ranges().len(), RANGES_MAX)?;
+                if indices.ranges().len() > RANGES_MAX {
+                    let problem = format!("has {} separate ranges or indices", indices.ranges().len());
+                    let accepted =
+                        format!("up to {RANGES_MAX}; for more, use items, or multiply JOB_INDEX in the task");
+                    return Err(Rejection::new("", problem, accepted));
+                }
                 Self::Indices(indices)
             }
             Value::Array(items) => {
@@ -53,11 +58,15 @@ impl Array {
         }
     }
 
-    pub(crate) fn item(&self, index: u32) -> Option<&str> {
+    pub(crate) fn items(&self) -> &[String] {
         match self {
-            Self::Indices(_) => None,
-            Self::Items(items) => items.get(index as usize).map(String::as_str),
+            Self::Indices(_) => &[],
+            Self::Items(items) => items,
         }
+    }
+
+    pub(crate) fn item(&self, index: u32) -> Option<&str> {
+        self.items().get(index as usize).map(String::as_str)
     }
 }
 

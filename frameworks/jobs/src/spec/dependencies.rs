@@ -36,7 +36,7 @@ pub(crate) enum Condition {
 impl Dependencies {
     pub(super) fn read(fields: &mut FieldReader) -> Self {
         let mut names = |field| {
-            let names: Vec<String> = fields.optional(field, "a list of step names").unwrap_or_default();
+            let names = fields.strings(field, "the name of a step, or a list of them");
             fields.reject(check_count(field, names.len(), STEPS_MAX));
             names
         };
@@ -45,6 +45,13 @@ impl Dependencies {
             after_failure: names("after_failure"),
             always_after: names("always_after"),
             resolved: Vec::new(),
+        }
+    }
+
+    /// Adds a step to `after`, unless a field names it already.
+    pub(super) fn require(&mut self, step: &str) {
+        if self.iter().all(|(.., name)| name != step) {
+            self.after.push(step.to_owned());
         }
     }
 
@@ -93,6 +100,14 @@ fn check_names(steps: &[StepSpec]) -> Problems {
     let mut seen = BTreeSet::new();
     problems.push_each("steps", steps, |step| {
         check_unique(&mut seen, "name", &step.name, "a unique name for each step")?;
+        let mut inputs = BTreeSet::new();
+        for name in &step.inputs {
+            if position(steps, name).is_none_or(|input| steps[input].outputs.is_empty()) {
+                let accepted = "the names of steps of this job that have `outputs`";
+                return Err(Rejection::new("inputs", format!("has {name:?}"), accepted));
+            }
+            check_unique(&mut inputs, "inputs", name, "each step once")?;
+        }
         let mut named = BTreeSet::new();
         for (field, _, name) in step.dependencies.iter() {
             if position(steps, name).is_none() {

@@ -5,14 +5,19 @@
 use std::io;
 
 use proffer_proto::Rejection;
+use proffer_proto::permissions::shell_word;
 use proffer_task_spec::document::Document;
 use proffer_task_spec::fields::FieldReader;
 use proffer_task_spec::problems::Problems;
 use proffer_task_spec::values::check_count;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::array::ITEMS_MAX;
+use super::upload::check_checksum;
 use super::{BYTES_MAX, too_large};
+
+/// The path in the sandbox of a script that is submitted as a job.
+const SCRIPT_PATH: &str = "job-script";
 
 /// Reads a local file. It need not return more than [`BYTES_MAX`] + 1 bytes.
 pub type FileReader<'a> = dyn FnMut(&str) -> io::Result<Vec<u8>> + 'a;
@@ -23,14 +28,53 @@ pub type FileReader<'a> = dyn FnMut(&str) -> io::Result<Vec<u8>> + 'a;
 /// The file is too large, or is not a map in YAML or JSON.
 pub fn parse(bytes: Vec<u8>) -> Result<Map<String, Value>, Rejection> {
     let value = Document::parse_expecting(&text(bytes)?, "one job in YAML or JSON")?.with_source_text();
-    Ok(FieldReader::new(value)?.rest().0)
+    let accepted = "a job in YAML or JSON; `proffer job run` also takes a script that begins with `#!`";
+    match value {
+        Value::Object(job) => Ok(job),
+        _ => Err(Rejection::new("", "is not a map of fields", accepted)),
+    }
 }
 
-/// Removes the field `upload`, and returns the directory that it names.
+/// Returns the fields of a job that runs a script; `None` if the file is not a script.
+///
+/// # Errors
+/// The script is too large, or is not text.
+pub fn from_script(bytes: &[u8], arguments: &[String]) -> Result<Option<Map<String, Value>>, Rejection> {
+    // A job file may be executable too.
+    let is_job = |job: Map<String, Value>| {
+        ["command", "argv", "image", "steps"]
+            .iter()
+            .any(|field| job.contains_key(*field))
+    };
+    if !bytes.starts_with(b"#!") || parse(bytes.to_vec()).is_ok_and(is_job) {
+        return Ok(None);
+    }
+    let mut script = text(bytes.to_vec())?;
+    if script.split('\n').next().is_some_and(|line| line.ends_with('\r')) {
+        script = script.replace("\r\n", "\n");
+    }
+    // The working directory of an image need not be the sandbox.
+    let mut command = format!("exec \"$MESOS_SANDBOX/{SCRIPT_PATH}\"");
+    command.extend(arguments.iter().map(|word| format!(" {}", shell_word(word))));
+    let files = json!([{ "path": SCRIPT_PATH, "content": script, "mode": "0555" }]);
+    Ok(Some(Map::from_iter([
+        ("command".to_owned(), command.into()),
+        ("files".to_owned(), files),
+    ])))
+}
+
+/// Removes the field `upload`, and returns the directory that it names. The checksum of an earlier upload stays.
 ///
 /// # Errors
 /// The field is not a path.
 pub fn take_upload(job: &mut Map<String, Value>) -> Result<Option<String>, Rejection> {
+    if job
+        .get("upload")
+        .and_then(Value::as_str)
+        .is_some_and(|text| check_checksum(text).is_ok())
+    {
+        return Ok(None);
+    }
     match job.remove("upload") {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(path)) if !path.is_empty() => Ok(Some(path)),

@@ -10,6 +10,7 @@ use proffer_task_spec::values::{check_count, check_label, check_range, check_san
 use serde::Serialize;
 use serde_json::Value;
 
+use super::STEPS_MAX;
 use super::array::Array;
 use super::dependencies::Dependencies;
 use super::task::TaskSpec;
@@ -35,6 +36,9 @@ pub(crate) struct StepSpec {
     /// The maximum number of tasks that run at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) parallel: Option<u32>,
+    /// If more tasks than this have finally failed, the others are cancelled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_failures: Option<u32>,
     /// The number of tasks that start, fail and are retried together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gang: Option<u32>,
@@ -55,6 +59,9 @@ pub(crate) struct StepSpec {
     /// The files and directories of each sandbox that can be downloaded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) outputs: Vec<String>,
+    /// The steps whose outputs each task gets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) inputs: Vec<String>,
 }
 
 impl StepSpec {
@@ -62,9 +69,16 @@ impl StepSpec {
     pub(super) fn read_named(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
         let name = fields.required("name", "a string");
-        let dependencies = Dependencies::read(&mut fields);
+        let mut dependencies = Dependencies::read(&mut fields);
+        let inputs = fields.strings("inputs", "the name of a step, or a list of them");
+        fields.reject(check_count("inputs", inputs.len(), STEPS_MAX));
+        inputs
+            .iter()
+            .take(STEPS_MAX)
+            .for_each(|input| dependencies.require(input));
         let step = Self {
             dependencies,
+            inputs,
             ..Self::read(name, &mut fields)
         };
         fields.finish(step)
@@ -78,6 +92,7 @@ impl StepSpec {
             task: TaskSpec::read(fields),
             array: fields.nested("array", Array::read),
             parallel: fields.optional("parallel", "a positive integer"),
+            max_failures: fields.optional("max_failures", "a non-negative integer"),
             gang: fields.optional("gang", "the number of members"),
             retries: fields.optional("retries", "a non-negative integer").unwrap_or(0),
             retry_on: fields
@@ -90,7 +105,12 @@ impl StepSpec {
             time_limit: fields.nested("time_limit", read_seconds),
             at_most_once: fields.optional("at_most_once", "true or false").unwrap_or(false),
             revocable: fields.optional("revocable", "true or false").unwrap_or(false),
-            outputs: fields.optional("outputs", "a list of paths").unwrap_or_default(),
+            outputs: fields
+                .strings("outputs", "a path, or a list of them")
+                .into_iter()
+                .map(normalize)
+                .collect(),
+            inputs: Vec::new(),
         }
     }
 
@@ -128,6 +148,7 @@ impl StepSpec {
             ("retries", "at_most_once", self.retries > 0 && self.at_most_once),
             ("array", "gang", self.array.is_some() && is_gang),
             ("parallel", "gang", self.parallel.is_some() && is_gang),
+            ("max_failures", "gang", self.max_failures.is_some() && is_gang),
             ("at_most_once", "gang", self.at_most_once && is_gang),
             ("revocable", "gang", self.revocable && is_gang),
         ] {
@@ -158,6 +179,15 @@ impl StepSpec {
             Some(array) => array.indices(),
             None => Indices::range(0..=self.gang.unwrap_or(1).saturating_sub(1)),
         }
+    }
+}
+
+/// Removes `./` and surplus slashes from a relative path, unless nothing would remain.
+fn normalize(path: String) -> String {
+    let parts = Vec::from_iter(path.split('/').filter(|part| !matches!(*part, "" | ".")));
+    match parts.is_empty() || path.starts_with('/') {
+        true => path.clone(),
+        false => parts.join("/"),
     }
 }
 

@@ -61,7 +61,7 @@ impl TaskSpec {
             run: Run::read(fields, image.as_ref()),
             image,
             resources: TaskResources::read(fields, 1.0, 256.0),
-            env: fields.optional("env", "a map of strings").unwrap_or_default(),
+            env: fields.string_map("env"),
             artifacts: fields.list("artifacts", Artifact::read),
             files: fields.list("files", FileSpec::read),
             volumes: fields.list("volumes", VolumeSpec::read),

@@ -21,6 +21,12 @@ fn a_bad_specification_is_rejected_with_its_field() {
         ("role: 'a b'", "role"),
         ("array: 9-1", "array"),
         ("array: ''", "array"),
+        ("array: 1-9%2", "array"),
+        ("array: 1-9999:2", "array"),
+        ("gang: 2, max_failures: 1", "max_failures"),
+        ("env: {A: }", "env.A"),
+        ("outputs: [./]", "outputs[0]"),
+        ("outputs: [/etc/]", "outputs[0]"),
         ("array: []", "array"),
         ("array: 0-1000000", "array"),
         ("array: [a, [b]]", "array[1]"),
@@ -59,12 +65,38 @@ fn a_bad_specification_is_rejected_with_its_field() {
         ("{name: a}", "steps[0].command"),
         ("{name: a, command: x}, {name: a, command: x}", "steps[1].name"),
         ("{name: a, command: x, after_failure: [b]}", "steps[0].after_failure"),
+        ("{name: a, command: x, inputs: b}", "steps[0].inputs"),
+        (
+            "{name: a, command: x}, {name: b, command: x, inputs: a}",
+            "steps[1].inputs",
+        ),
     ] {
         assert_eq!(
             read(&format!("{{name: a, steps: [{steps}]}}"), b"").unwrap_err().field,
             field
         );
     }
+}
+
+#[test]
+fn short_forms_are_stored_in_full() {
+    let text = "{name: a, mem: 64, steps: [{name: a, command: x, array: '1-5:2', outputs: [./out, dir//b/]},
+        {name: b, command: x, outputs: all, inputs: a}, {name: c, command: x, always_after: b, inputs: [a, b]}]}";
+    let stored = json!(read(text, b"").unwrap());
+    let [a, b, c] = [0, 1, 2].map(|step| &stored["steps"][step]);
+    assert_eq!(
+        json!([a["array"], a["outputs"], a["mem"]]),
+        json!(["1,3,5", ["out", "dir/b"], 64.0])
+    );
+    assert_eq!(json!([b["after"], b["outputs"]]), json!([["a"], ["all"]]));
+    assert_eq!(json!([c["after"], c["always_after"]]), json!([["a"], ["b"]]));
+}
+
+#[test]
+fn a_stored_schedule_that_no_longer_occurs_still_opens() {
+    let job = json!({ "name": "a", "command": "x", "schedule": "0 0 30 2 */2" });
+    assert!(JobSpec::from_value(job.clone()).is_err());
+    serde_json::from_value::<JobSpec>(job).unwrap();
 }
 
 #[test]
@@ -106,7 +138,12 @@ fn items_are_the_same_however_the_file_was_saved() {
 
 #[test]
 fn the_examples_of_the_manual_are_valid() {
-    let examples = include_str!("../../../../docs/jobs.md").split("```yaml\n").skip(1);
+    let pages = [
+        include_str!("../../../../docs/jobs.md"),
+        include_str!("../../../../docs/jobs-schedules.md"),
+    ]
+    .concat();
+    let examples = pages.split("```yaml\n").skip(1);
     let examples: Vec<&str> = examples.filter_map(|rest| rest.split("```").next()).collect();
     assert!(examples.len() >= 3);
     for example in examples {
@@ -123,6 +160,7 @@ proptest! {
         if let Ok(spec) = read(&format!("{{{fields}name: a, command: x}}"), b"item") {
             let loaded: JobSpec = serde_json::from_slice(&spec.encode()).unwrap();
             prop_assert_eq!(json!(loaded), json!(spec));
+            prop_assert_eq!(json!(JobSpec::from_value(spec.to_file().into()).unwrap()), json!(spec));
         }
     }
 }

@@ -1,7 +1,7 @@
 """Batch jobs and pools of workers on a Proffer cluster. `proffer.dask` builds on pools."""
 
 from .events import Ended, Error, Event, Leave, Running, Waiting
-from .jobs import Failure, Job, JobError, JobFailed, JobOptions, JobStatus, TaskCounts
+from .jobs import Failure, Job, JobError, JobFailed, JobOptions, JobStatus, Task, TaskCounts
 from .pool import Pool, PoolError, PoolOptions, Volume, WorkerOptions
 
 __all__ = [
@@ -19,6 +19,7 @@ __all__ = [
     "PoolError",
     "PoolOptions",
     "Running",
+    "Task",
     "TaskCounts",
     "Volume",
     "Waiting",

@@ -3,16 +3,23 @@
 import json
 import os
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any, Literal, Self, TypedDict, Unpack
 
-__all__ = ["Failure", "Job", "JobError", "JobFailed", "JobOptions", "JobStatus", "State", "TaskCounts"]
+__all__ = ["Failure", "Job", "JobError", "JobFailed", "JobOptions", "JobStatus", "State", "Task", "TaskCounts"]
 
 State = Literal["scheduled", "waiting", "running", "cancelling", "succeeded", "failed", "cancelled"]
+TaskState = Literal["waiting", "running", "succeeded", "failed", "unknown", "skipped", "cancelled"]
+
+# Indices of tasks: one, several, or ranges such as `1-10,20`.
+Indices = int | str | Iterable[int]
 
 # The exit code of `proffer job wait` for a run that has not succeeded, and for unclassified errors.
 _FAILED = 1
+
+# The number of index ranges in the message of an exception.
+_MESSAGE_RANGES = 30
 
 
 class JobOptions(TypedDict, total=False):
@@ -47,10 +54,30 @@ class Failure:
     step: str
     cause: str
     count: int
-    # Up to 100 ranges, such as `3,7-9`, followed by `,...` if there are more.
+    # All indices as ranges, such as `3,7-9`.
     indices: str
     # The last lines of the first task's output, if they are available.
     output: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """A row of `proffer job tasks`. The fields from `task_id` on describe the last attempt, if an agent reports it."""
+
+    step: str
+    index: int
+    item: str | None
+    state: TaskState
+    # The cause of a failure, such as `exit code 3`.
+    cause: str | None
+    attempts: int
+    task_id: str | None
+    host: str | None
+    started_ms: int | None
+    finished_ms: int | None
+    elapsed_seconds: float | None
+    cpu_seconds: float | None
+    memory_peak_bytes: int | None
 
 
 @dataclass(frozen=True)
@@ -76,7 +103,7 @@ class JobFailed(JobError):
     """A run has failed or was cancelled."""
 
     def __init__(self, status: JobStatus) -> None:
-        causes = "".join(f"; step {failure.step}: {failure.cause} ({failure.indices})" for failure in status.failures)
+        causes = "".join(f"; step {each.step}: {each.cause} ({_abridge(each.indices)})" for each in status.failures)
         super().__init__(f"{status.id} {status.state}{causes}", _FAILED)
         self.status = status
 
@@ -132,13 +159,55 @@ class Job:
         flags = [f"--{name}={value}" for name, value in (("step", step), ("index", index)) if value is not None]
         return self._run("logs", *flags, "--", self.id)
 
-    def cancel(self) -> None:
-        """Cancels the run. For a job's name, cancels all its runs and deletes its schedule."""
-        self._run("cancel", "--", self.id)
+    def tasks(
+        self, step: str | None = None, indices: Indices | None = None, states: Iterable[TaskState] = ()
+    ) -> list[Task]:
+        """Returns all selected tasks, in the order of their steps and indices."""
+        flags = [*_select(step, indices), *(f"--state={state}" for state in states)]
+        lines = self._run("tasks", "--output=jsonl", *flags, "--", self.id).split("\n")[:-1]
+        rows = (row | {"cause": row["description"]} for row in map(json.loads, lines))
+        return [Task(**{field.name: row[field.name] for field in fields(Task)}) for row in rows]
 
-    def retry(self) -> None:
-        """Resumes a finished run with its failed, cancelled and skipped tasks."""
-        self._run("retry", "--", self.id)
+    def spec(self) -> dict[str, Any]:
+        """Returns the specification of the run or the schedule, in the form that `submit` takes."""
+        return json.loads(self._run("spec", "--output=json", "--", self.id))
+
+    def cancel(self, step: str | None = None, indices: Indices | None = None) -> None:
+        """Cancels the selected tasks, or else the run. For a job's name, cancels all runs and deletes the schedule."""
+        self._run("cancel", *_select(step, indices), "--", self.id)
+
+    def retry(
+        self,
+        step: str | None = None,
+        indices: Indices | None = None,
+        *,
+        force: bool = False,
+        command: Sequence[str] = (),
+        env: Mapping[str, str] | None = None,
+        **flags: str | float | os.PathLike[str],
+    ) -> None:
+        """Runs again the tasks of a finished run that have not succeeded, or the selected ones, and all later steps.
+
+        `flags` are those of `proffer job retry`, such as `upload="src"`, `mem="1GiB"` or `time_limit="2h"`.
+        """
+        if self.id.startswith("-"):
+            raise JobError(f"no job or run is named `{self.id}`")
+        words = [f"--{name.replace('_', '-')}={value}" for name, value in flags.items()]
+        words += [f"--env={name}={value}" for name, value in (env or {}).items()]
+        words += ["--force"] if force else []
+        self._run("retry", self.id, *_select(step, indices), *words, "--", *command)
+
+    def start(self) -> Self:
+        """Starts a run of the schedule now, and returns it."""
+        return type(self)(self._run("start", "--", self.id).strip(), **self._options)
+
+    def pause(self) -> None:
+        """Stops the schedule from starting runs."""
+        self._run("pause", "--", self.id)
+
+    def resume(self) -> None:
+        """Lets a paused schedule start runs again."""
+        self._run("resume", "--", self.id)
 
     def _run(self, verb: str, *arguments: str, stdin: str = "", timeout: float | None = None) -> str:
         options = self._options
@@ -162,6 +231,23 @@ class Job:
             message = ("\n" + result.stderr.decode(errors="replace")).rpartition("\nproffer: ")[2].strip()
             raise JobError(message or f"proffer job {verb} exited with status {result.returncode}", result.returncode)
         return result.stdout.decode(errors="replace")
+
+
+def _select(step: str | None, indices: Indices | None) -> list[str]:
+    if isinstance(indices, Iterable) and not isinstance(indices, str):
+        ranges: list[list[int]] = []
+        for index in sorted(set(indices)):
+            if ranges and ranges[-1][1] == index - 1:
+                ranges[-1][1] = index
+            else:
+                ranges.append([index, index])
+        indices = ",".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges)
+    return [f"--{name}={value}" for name, value in (("step", step), ("index", indices)) if value is not None]
+
+
+def _abridge(indices: str) -> str:
+    ranges = indices.split(",", _MESSAGE_RANGES)
+    return indices if len(ranges) <= _MESSAGE_RANGES else ",".join([*ranges[:-1], "..."])
 
 
 def _decode(raw: Mapping[str, Any]) -> JobStatus:

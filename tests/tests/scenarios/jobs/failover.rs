@@ -41,6 +41,7 @@ async fn a_lost_agent_uses_no_retry_and_makes_an_outcome_unknown() -> anyhow::Re
         (lines(&teams, "again"), lines(&teams, "once").len()),
         (vec!["1".to_owned(); 2], 1)
     );
+    teams.a.succeed(&["job", "retry", "once", "--force", "--wait"]).await?;
     teams.stop().await
 }
 

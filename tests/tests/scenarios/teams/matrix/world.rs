@@ -263,6 +263,20 @@ impl World {
                 self.published("/ui/jobs", &name).await?;
             }
         }
+        if has("$new-schedule") {
+            let cpus = format!("--cpus={UNPLACEABLE_CPUS}");
+            let run = [
+                "job",
+                "run",
+                "--name",
+                &name,
+                &cpus,
+                "--schedule=0 0 1 1 *",
+                "--",
+                "true",
+            ];
+            self.teams.a.succeed(&run).await?;
+        }
         if has("$subscribed") {
             self.subscribe(&name).await?;
         }
@@ -272,6 +286,7 @@ impl World {
             "$new-package",
             "$new-job",
             "$new-batch",
+            "$new-schedule",
             "$unused",
         ];
         self.values.extend(names.map(|placeholder| (placeholder, name.clone())));
