@@ -91,6 +91,18 @@ impl Bench {
             .update(testing::status(&task.task_id, task.agent_id.as_str(), state));
     }
 
+    /// Lets an instance and its retry fail, which shows that the version is at fault.
+    async fn crash_twice(&mut self, offer: &str, retry_offer: &str) {
+        let first = self.launch_on(vec![big(offer, "a1")]).await.remove(0);
+        self.says(&first, TaskState::TaskRunning);
+        self.master.calls_so_far(call::Type::Revive);
+        self.says(&first, TaskState::TaskFailed);
+        self.master.call(call::Type::Revive).await;
+        let retry = self.launch_on(vec![big(retry_offer, "a1")]).await.remove(0);
+        self.says(&retry, TaskState::TaskRunning);
+        self.says(&retry, TaskState::TaskFailed);
+    }
+
     async fn running(&self, service: &str, count: u32) {
         let running = |catalogue: &proffer_services::Catalogue| {
             catalogue
@@ -927,9 +939,7 @@ async fn only_a_version_that_has_run_is_reported_as_deployed_and_only_once() {
     spec.update.min_ready_seconds = Some(3_600.0);
     bench.put(spec.clone()).await;
     bench.put(ServiceSpec { instances: 1, ..spec }).await;
-    let crashing = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
-    bench.says(&crashing, TaskState::TaskRunning);
-    bench.says(&crashing, TaskState::TaskFailed);
+    bench.crash_twice("o1", "retry").await;
     silence::waits(&bench, is_in(UpdateState::Paused)).await;
     assert_eq!(remote.versions("web").await.unwrap().unwrap().stable, None);
     let reported = async |bench: &mut Bench| bench.master.call(call::Type::Report).await.report.unwrap();
@@ -959,9 +969,7 @@ async fn a_crashing_update_is_reverted_to_a_first_version_that_is_still_observed
     bench.running("web", 1).await;
     spec.env.insert("NEW".to_owned(), "1".to_owned());
     bench.put(spec).await;
-    let crashing = bench.launch_on(vec![big("o2", "a1")]).await.remove(0);
-    bench.says(&crashing, TaskState::TaskRunning);
-    bench.says(&crashing, TaskState::TaskFailed);
+    bench.crash_twice("o2", "retry").await;
     let catalogue = silence::waits(&bench, |catalogue| {
         catalogue.services["web"].update.rollback_reason.is_some()
     })

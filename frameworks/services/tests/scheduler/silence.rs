@@ -137,7 +137,7 @@ async fn a_pending_instance_reports_its_reason() {
     spec.cpus = 9.0;
     bench.put(spec).await;
     let (status, service) = ask(&bench.services, "GET /v1/services/web", "").await;
-    let expected = "3 agents: 2 have less than 9 cpus free (largest 8), 1 is disconnected";
+    let expected = "3 agents: 2 have less than 9 cpus free (largest 8), 1 is disconnected; no agent is that large";
     assert_eq!(
         (status, service["instances"][1]["waits_for"].as_str()),
         (200, Some(expected))

@@ -10,7 +10,6 @@ fn holding(config: Config) -> World {
         "0ms f1 subscribes roles=a
          0ms a1 registers cpus:4;mem:1024
          1ms f1 accepts o1 launch=t1:cpus,1+t2:cpus,1+t3:cpus,1+t4:cpus,1
-         1ms f1 requests cpus,1/x100
          2ms f2 subscribes roles=b suppressed=b
          2ms f2 requests cpus,3/id:large
          2ms f2 revives
@@ -48,7 +47,10 @@ fn a_role_that_later_tasks_overtake_is_reported() {
     world.line("15000ms a1 updates f1/t3 FINISHED #3");
     world.line("15000ms a1 updates f1/t4 FINISHED #4");
     world.line("15500ms tick");
-    let offers = world.out.lines().rfind(|line| line.contains("f1 <- offers"));
+    let offers = world
+        .out
+        .lines()
+        .rfind(|line| line.contains("f1 <- offers") && line.contains("cpus"));
     let offer = offers
         .and_then(|line| line.split_whitespace().nth(3))
         .expect("an offer");
