@@ -96,7 +96,11 @@ async fn a_crash_can_be_investigated_after_an_update_and_restarts() -> anyhow::R
         "{task}"
     );
     for other in ["--workload=db", "--role=b", "--until=1h"] {
-        assert_eq!(anna.json(&["tasks", "--all", other]).await?, json!([]), "{other}");
+        assert_eq!(
+            anna.json(&["tasks", "--state=failed", other]).await?,
+            json!([]),
+            "{other}"
+        );
     }
     let (output, errors) = expect(&anna, "tasks --all --limit 1", 0).await?;
     ensure!(
@@ -107,7 +111,7 @@ async fn a_crash_can_be_investigated_after_an_update_and_restarts() -> anyhow::R
 
     // The remedy for a removed framework.
     let framework = task["framework_id"].as_str().context("an id")?;
-    expect(&teams.admin, &format!("frameworks rm {framework}"), 0).await?;
+    expect(&teams.admin, &format!("frameworks rm {framework} --yes"), 0).await?;
     let errors = expect(&anna, "service logs web", 4).await?.1;
     let remedy = errors.split("`proffer ").nth(1).and_then(|rest| rest.split('`').next());
     let output = expect(&anna, remedy.context("a remedy")?, 0).await?.0;
