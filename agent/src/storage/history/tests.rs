@@ -197,7 +197,7 @@ fn the_owners_are_those_of_the_executors_existing_sandboxes() {
 fn a_stored_segment_is_read() {
     let mut agent = Agent::new();
     fs::create_dir(agent.layout().history()).unwrap();
-    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/history-1");
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/history/0000000000");
     fs::copy(stored, agent.layout().history().join("0000000000")).unwrap();
     agent.restart();
     let records = agent.search("a");

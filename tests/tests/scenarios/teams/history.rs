@@ -1,5 +1,7 @@
 //! Finished tasks: the search, and access to their sandboxes by their stored role.
 
+use std::time::SystemTime;
+
 use anyhow::{Context as _, ensure};
 use proffer_proto::v1::{ExecutorId, TaskState};
 use proffer_sdk::Framework;
@@ -93,6 +95,27 @@ async fn a_finished_task_is_found_and_read_by_its_role_while_its_sandbox_exists(
     let active = bert.operator().search_tasks(&by_id("server")).await?.tasks;
     ensure!(matches!(&active[..], [only] if only.ended_at.is_none()), "{active:?}");
     ensure!(active[0].sandbox == SandboxState::Available && active[0].agent_address.is_some());
+
+    // A task that exits while its agent is down has the time of its exit.
+    let go = teams.data.join("go");
+    let line = format!("until [ -e {} ]; do sleep 0.05; done", go.display());
+    run(&mut framework, "a", "unseen", &line, TaskState::TaskRunning).await?;
+    let container = framework
+        .updates()
+        .last()
+        .and_then(|status| status.container_status.clone()?.container_id);
+    let exit = format!("run/containers/{}/exit", container.context("a container")?.value);
+    let exit = teams.cluster.agent(0).spec().directory.join(exit);
+    teams.cluster.agent(0).kill();
+    std::fs::write(go, "")?;
+    until("the exit file", async || Ok(exit.exists())).await?;
+    let restarted_at = SystemTime::now();
+    teams.cluster.agent(0).restart()?;
+    let unseen = finished(&anna, "unseen").await?;
+    ensure!(
+        unseen.ended_at <= Some(restarted_at) && unseen.cpu_time().is_some(),
+        "{unseen:?}"
+    );
 
     // The framework is removed, and nothing remembers it but the agent's disk.
     admin.operator().teardown(framework.id().clone()).await?;
