@@ -170,7 +170,7 @@ class Job:
 
     def spec(self) -> dict[str, Any]:
         """Returns the specification of the run or the schedule, in the form that `submit` takes."""
-        return json.loads(self._run("spec", "--output=json", "--", self.id))
+        return dict(json.loads(self._run("spec", "--output=json", "--", self.id)))
 
     def cancel(self, step: str | None = None, indices: Indices | None = None) -> None:
         """Cancels the selected tasks, or else the run. For a job's name, cancels all runs and deletes the schedule."""

@@ -84,7 +84,8 @@ async fn a_sweep_with_bugs_is_finished_and_merged_after_an_election() -> anyhow:
     assert_eq!(teams.a.retry(&failed).await?.lines().count(), 1 + 48);
     let rows = tasks(&teams).await?;
     for (row, number) in rows.iter().zip(numbers.clone()) {
-        let is_expected = row["item"] == number.to_string() && row["description"].as_str() == expected(number).0;
+        let item = number.to_string();
+        let is_expected = row["item"] == item && row["description"].as_str() == expected(number).0;
         ensure!(is_expected && row["attempts"] == 1, "{row}");
     }
     let hosts = BTreeSet::from_iter(rows.iter().map(|row| row["host"].as_str()));
