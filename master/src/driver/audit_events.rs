@@ -271,13 +271,14 @@ fn describe_access_call(body: &access::Body) -> Option<AuditAction> {
 
 /// Formats grants as in a permissions file.
 fn grants_json(grants: &Grants) -> Value {
-    let rights = grants.rights.iter();
-    let mut all: BTreeMap<String, &[String]> = rights
-        .map(|grant| (right_name(grant.right()), &grant.roles[..]))
-        .collect();
+    // A request may name a permission several times.
+    let mut all: BTreeMap<String, Vec<&String>> = BTreeMap::new();
+    for grant in &grants.rights {
+        all.entry(right_name(grant.right())).or_default().extend(&grant.roles);
+    }
     for (name, list) in [("users", &grants.users), ("namespaces", &grants.namespaces)] {
         if !list.is_empty() {
-            all.insert(name.to_owned(), list);
+            all.insert(name.to_owned(), list.iter().collect());
         }
     }
     json!(all)
@@ -291,4 +292,20 @@ fn describe_masters_call(call: &MastersCall) -> Option<AuditAction> {
         MastersCall::Transfer(transfer) => ("TRANSFER_LEADERSHIP", format!("{transfer:?}")),
     };
     Some(AuditAction::new(call, json!(object)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_role_of_a_repeated_permission_is_recorded() {
+        let mut grants = Grants::default();
+        for role in ["a", "b"] {
+            grants.rights.push(Default::default());
+            grants.rights.last_mut().unwrap().roles = vec![role.to_owned()];
+        }
+        let recorded = grants_json(&grants);
+        assert_eq!(recorded[right_name(grants.rights[0].right())], json!(["a", "b"]));
+    }
 }
