@@ -507,7 +507,7 @@ pub struct Exit {
     pub refused_binds: Option<RefusedBinds>,
     /// The time of the exit, if the agent was down then.
     pub ended_at: Option<std::time::SystemTime>,
-    /// What became of the task's declared outputs, if it has some and its program has succeeded.
+    /// The outcome of storing the task's declared outputs, if it has some and its program has succeeded.
     pub outputs: Option<Result<CommittedOutputs, OutputsError>>,
     /// True if the container's shim died before it reported the exit. Its death killed the container. `code` and
     /// `signal` are then unset.

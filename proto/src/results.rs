@@ -26,7 +26,7 @@ pub const LEASE_MAX: Duration = Duration::from_secs(31 * 86_400);
 
 const GROUP_BYTES_MAX: usize = 256;
 
-/// What a task asks its agent to keep.
+/// The results that a task asks its agent to keep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Declaration {

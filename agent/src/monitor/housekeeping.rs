@@ -21,7 +21,7 @@ use crate::storage::results::copies;
 use crate::storage::sandbox::gc;
 
 const GC_INTERVAL: Duration = Duration::from_secs(60);
-/// How long the lease of results must be over before they are released, unless `--gc-delay` is shorter.
+/// The time for which a lease must be over before its results are released, unless `--gc-delay` is shorter.
 const LEASE_GRACE: Duration = Duration::from_secs(3600);
 const VOLUME_INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a disk scan lasts this many times as long as the scan, which bounds the share of time spent

@@ -27,7 +27,7 @@ use crate::storage::checkpoint::state::{SavedState, SavedTask};
 use crate::storage::file_modes::subdirectories;
 use crate::storage::sandbox::is_pod;
 
-/// How long a segment is kept after the last of its sandboxes was collected.
+/// The retention of a segment after the last of its sandboxes was collected.
 const TOMBSTONE_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The size limit of all such segments.
 const TOMBSTONE_BYTES_MAX: usize = 32 << 20;

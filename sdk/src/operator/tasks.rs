@@ -74,13 +74,13 @@ pub struct TaskRecord {
     pub hostname: Option<String>,
     /// The agent's address for [`AgentClient::connect_with`](super::AgentClient::connect_with), while it is connected.
     pub agent_address: Option<String>,
-    /// When the task started, if that is known.
+    /// The task's start time, if it is known.
     pub started_at: Option<SystemTime>,
     /// `None` while the task is active.
     pub ended_at: Option<SystemTime>,
     /// The sandbox's path in the agent's file API, without a trailing slash.
     pub sandbox_path: String,
-    /// Whether the sandbox can be read.
+    /// The availability of the sandbox.
     pub sandbox: SandboxState,
 }
 

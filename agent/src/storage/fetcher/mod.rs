@@ -66,7 +66,7 @@ pub(crate) struct Fetcher {
     cache: Cache,
     pub(crate) uploads: Uploads,
     pub(crate) inputs: Inputs,
-    /// What to remove if evicting the cache does not free enough space.
+    /// The source of further space if evicting the cache does not free enough space.
     other_data: OnceLock<Box<dyn Reclaim>>,
     /// The bytes that were written since the last check of the free space.
     unchecked_bytes: AtomicU64,

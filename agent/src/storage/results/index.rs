@@ -38,12 +38,12 @@ struct Group {
     role: String,
     tasks: usize,
     bytes: u64,
-    /// When the newest task finished.
+    /// The time at which the newest task finished.
     finished_ms: i64,
-    /// When a scheduler last set the lease.
+    /// The time at which a scheduler last set the lease.
     set_ms: Option<i64>,
     until_ms: i64,
-    /// When the lease was first seen to be over.
+    /// The time at which the lease was first seen to be over.
     overdue_since: Option<Instant>,
     is_released: bool,
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::agent::{Endpoints, KnownAgent, known_agents, sandbox_path};
 
-/// How long the agent of an input may be unavailable, as for a restart.
+/// The time for which the agent of an input may be unavailable, as for a restart.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// An agent responds when it has an input. After a timeout it continues, and then asks for the next one.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::Millis;
 
-/// How long results are kept after their run, and after a scheduler has last renewed them.
+/// The retention of results after their run, and after a scheduler has last renewed them.
 pub(crate) const LEASE: Duration = Duration::from_secs(7 * 86_400);
 
 /// A lease is changed if it is wrong by more than this.

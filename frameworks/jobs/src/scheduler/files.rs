@@ -42,7 +42,7 @@ impl UploadTransfers {
     }
 }
 
-/// What a task may be waiting for.
+/// The possible reasons for a task's wait.
 struct Transfer {
     upload: Option<(Destination, PathBuf)>,
     inputs: Option<Inputs>,

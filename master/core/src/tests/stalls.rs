@@ -1,4 +1,4 @@
-//! What operators learn about waiting work: the holders of resources, and roles that starve.
+//! Reports on waiting work: the holders of resources, and roles that starve.
 
 use super::World;
 use crate::Config;
