@@ -48,9 +48,13 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
         }
         FoundContainer::Exited(exit) => Some(Exit {
             refused_binds: inner.refused_binds(id),
-            ended_at: (inner.records.directory(id).join(proffer_shim::record::EXIT_FILE).metadata())
-                .and_then(|file| file.modified())
-                .ok(),
+            ended_at: (inner
+                .records
+                .directory(id)
+                .join(proffer_shim::record::EXIT_FILE)
+                .metadata())
+            .and_then(|file| file.modified())
+            .ok(),
             ..exit
         }),
         FoundContainer::Unknown => None,
