@@ -63,6 +63,11 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
         run.record.earlier_failures.extend((left > 0).then_some((step, left)));
     }
     if first_steps.is_empty() {
+        // Only steps had been cancelled that are now skipped.
+        if finished.state() != RunState::Succeeded && run.result() == Some(RunState::Succeeded) {
+            run.record.finished = finished.record.finished.map(|(_, time)| (RunState::Succeeded, time));
+            return Ok(run);
+        }
         return Err(nothing_to_retry(finished, selected, is_restricted));
     }
     run.remove_stale_examples();

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use proffer_proto::results::GROUP;
+use proffer_proto::v1::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 use crate::cause::Cause;
 use crate::indices::Indices;
+use crate::outputs::ledger;
 
 /// The status of one run (execution) of a job, or of a schedule that starts such runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -181,6 +184,16 @@ pub enum TaskState {
     Unknown,
     Skipped,
     Cancelled,
+}
+
+impl JobStatus {
+    /// Returns false for a task of an earlier run with the same id. Numbers start again at 1 once a job has left the
+    /// history. Older schedulers do not mark their tasks.
+    pub fn may_own(&self, task: &Task) -> bool {
+        let labels = task.labels.iter().flat_map(|labels| &labels.labels);
+        let mut groups = labels.filter(|label| label.key == GROUP);
+        groups.all(|label| label.value() == ledger::group(&self.id, self.submitted_ms))
+    }
 }
 
 impl StepState {

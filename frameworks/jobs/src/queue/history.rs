@@ -75,6 +75,10 @@ impl Queue {
             let of_job = jobs.entry(&run.spec.name).or_default();
             *of_job += 1;
             let is_surplus = *of_job > FINISHED_PER_JOB_MAX && (now - time).abs() > RESULT_GRACE_MS;
+            // The latest result of a schedule is its health, however seldom it runs.
+            if *of_job == 1 && self.schedules.contains_key(&run.spec.name) {
+                continue;
+            }
             if is_surplus || is_clock_steady && now - time > RETENTION_MS {
                 expired.push(key);
                 continue;

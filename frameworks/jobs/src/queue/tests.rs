@@ -366,6 +366,24 @@ fn history_and_unfinished_runs_are_bounded() {
     assert!(world.queue.check(&job("a", 20)).is_err() && world.queue.check(&job("b", 20)).is_ok());
 }
 
+#[test]
+fn a_run_does_not_own_the_tasks_of_an_earlier_run_with_its_id() {
+    let status = World::with("name: a, command: x").status("a.1");
+    let owns = |submitted_ms: Option<Millis>| {
+        let group = submitted_ms.map(|time| crate::outputs::ledger::group("a.1", time));
+        let declaration =
+            group.map(|group| proffer_proto::results::Declaration::new(vec![], group, Default::default()));
+        status.may_own(&proffer_proto::v1::Task {
+            labels: declaration.map(|declaration| proffer_proto::v1::Labels {
+                labels: declaration.labels().collect(),
+            }),
+            ..Default::default()
+        })
+    };
+    let times = [Some(status.submitted_ms), Some(status.submitted_ms - 1), None];
+    assert_eq!(times.map(owns), [true, false, true]);
+}
+
 /// Updates that were not stored are delivered again, as the agents do with unacknowledged ones.
 #[test]
 fn random_outcomes_and_crashes_finish_every_task_once() {

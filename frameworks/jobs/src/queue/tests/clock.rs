@@ -21,6 +21,14 @@ fn scheduled(cron: &str, missed: &str) -> String {
 }
 
 #[test]
+fn the_latest_run_of_a_schedule_outlasts_the_history() {
+    let mut world = World::with(&scheduled("1 0 1 * *", "latest"));
+    assert_eq!(world.run_at(MINUTE), [1]);
+    world.pass(8 * 24 * 60);
+    assert_eq!(world.summary("a.1"), "succeeded: 1 succeeded");
+}
+
+#[test]
 fn a_schedule_continues_after_its_clock_was_ahead() {
     let mut world = World::with(&scheduled("* * * * *", "latest"));
     for (now, expected) in [(1, &[1][..]), (360, &[360]), (1, &[]), (2, &[2]), (3, &[3])] {

@@ -55,6 +55,16 @@ fn a_retry_repeats_the_tasks_whose_outputs_are_gone() {
 }
 
 #[test]
+fn a_retry_skips_a_cancelled_step_whose_condition_is_not_met() {
+    let mut world = World::with("name: j, steps: [{name: a, command: x}, {name: alert, command: x, after_failure: a}]");
+    world.cancel_tasks("j", json!({ "step": "alert" }));
+    assert_eq!(world.drain(""), "a.0");
+    assert_eq!(world.summary("j"), "cancelled: 1 succeeded, 1 cancelled");
+    world.retry("j").unwrap();
+    assert_eq!(world.summary("j"), "succeeded: 1 succeeded, 1 skipped");
+}
+
+#[test]
 fn a_retry_of_some_indices_leaves_the_others() {
     let mut world = World::with(PIPELINE);
     world.drain("a.1 a.2 other.0");
