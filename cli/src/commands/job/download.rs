@@ -1,5 +1,6 @@
 //! `proffer job download`: copies the declared outputs of the tasks that have succeeded, and verifies them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const PARALLEL: usize = 4;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DownloadArgs {
-    /// Destination; by default a directory named after the run. Existing files are replaced.
+    /// Destination; by default a directory named after the run. Existing files are replaced, and none is deleted.
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
     /// Only the tasks of this step.
@@ -48,6 +49,8 @@ struct Totals {
     files: u64,
     bytes: u64,
     failures: u64,
+    /// True if a plain retry would repeat a task that has failed to download.
+    has_lost_outputs: bool,
     /// The files without a recorded checksum.
     unverified: u64,
 }
@@ -99,6 +102,7 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
     }
     match (incomplete, totals.failures) {
         (0, 0) => Ok(()),
+        (0, _) if !totals.has_lost_outputs => Err(Failure::failed("the download is incomplete")),
         (0, _) => Err(Failure::failed(format!(
             "the download is incomplete; `proffer job retry {}` repeats the tasks whose outputs are lost",
             status.id
@@ -138,7 +142,10 @@ impl TaskDownload {
                 return Err(failure);
             }
             warn(printable(&format!("task {}: {subject}: {failure}", self.name)));
-            totals.lock().failures += 1;
+            let mut totals = totals.lock();
+            totals.failures += 1;
+            // The command itself reports damaged files and failed writes as `Failed`.
+            totals.has_lost_outputs |= failure.kind != FailureKind::Failed;
             Ok(())
         };
         let outputs: TaskOutputs = match client.request("GET", &self.route, None).await {
@@ -159,6 +166,13 @@ impl TaskDownload {
                 }
                 Err(failure) => report(file, failure)?,
             }
+        }
+        if let Some(file) = find_other_file(&self.destination, &outputs.files) {
+            warn(printable(&format!(
+                "task {}: {} is not among its outputs, and may be from an earlier download",
+                self.name,
+                file.display()
+            )));
         }
         Ok(())
     }
@@ -203,6 +217,24 @@ impl TaskDownload {
     }
 }
 
+/// Returns a file below the directories of these outputs that is not one of them.
+fn find_other_file(destination: &Path, files: &BTreeMap<String, bool>) -> Option<PathBuf> {
+    let paths = files.keys().filter_map(|file| checked_relative_path(file).ok());
+    let expected = BTreeSet::from_iter(paths.clone().map(|path| destination.join(path)));
+    let roots = paths.filter_map(|path| Some(destination.join(path.parent()?.components().next()?)));
+    let mut directories = Vec::from_iter(BTreeSet::from_iter(roots));
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                directories.push(entry.path());
+            } else if !expected.contains(&entry.path()) {
+                return Some(entry.path());
+            }
+        }
+    }
+    None
+}
+
 /// Checks that a path from the cluster stays inside the directory that it is joined to.
 fn checked_relative_path(path: &str) -> Result<&Path, Failure> {
     let is_inside = Path::new(path)
@@ -219,6 +251,20 @@ fn checked_relative_path(path: &str) -> Result<&Path, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_of_an_earlier_download_is_found_beside_the_outputs() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        std::fs::create_dir_all(root.join("out/deep")).unwrap();
+        for file in ["out/new", "total", "notes"] {
+            std::fs::write(root.join(file), "").unwrap();
+        }
+        let files = ["out/new", "total"].map(|file| (file.to_owned(), false)).into();
+        assert_eq!(find_other_file(root, &files), None);
+        std::fs::write(root.join("out/deep/old"), "").unwrap();
+        assert_eq!(find_other_file(root, &files), Some(root.join("out/deep/old")));
+    }
 
     #[test]
     fn a_path_cannot_leave_the_destination() {

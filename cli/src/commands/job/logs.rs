@@ -2,13 +2,14 @@
 
 use std::time::{Duration, SystemTime};
 
-use proffer_jobs::status::{JobStatus, StepStatus};
+use proffer_jobs::status::{JobStatus, StepState, StepStatus};
 use proffer_jobs::task_id::AttemptId;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::operator::{TaskPage, TaskQuery, TaskRecord};
 
 use super::{Target, path};
 use crate::commands::logs::{LogOptions, Printer, Selected, Source, TASKS_MAX};
+use crate::commands::session::stdio::warn;
 use crate::commands::task_search;
 use crate::commands::workload::instances::framework_id;
 use crate::exit::{Failure, FailureKind};
@@ -32,6 +33,12 @@ pub(crate) struct LogsArgs {
 pub(super) async fn run(target: &Target, args: &LogsArgs) -> Result<(), Failure> {
     let mut run = Run::find(target, args).await?;
     let (cluster, options) = (target.scheduler.args().cluster, &args.options);
+    if options.since.is_some() && target.job == run.status.name && run.status.run > Some(1) {
+        let JobStatus { id, name, .. } = &run.status;
+        warn(format!(
+            "only the latest run, {id}, is read; `proffer logs --workload {name}` with --since reads all"
+        ));
+    }
     let mut printer = Printer::new(&cluster, options);
     let query = run.query().await?;
     let mut page = task_search::search(&cluster, &query, TASKS_MAX).await?;
@@ -105,7 +112,7 @@ impl<'a> Run<'a> {
 
     /// Returns the position of a selected attempt's step among the selected steps, and its index.
     fn position(&self, record: &TaskRecord) -> Option<(usize, u32)> {
-        let id = AttemptId::parse(&record.task.task_id.value)?;
+        let id = AttemptId::parse(&record.task.task_id.value).filter(|_| self.status.may_own(&record.task))?;
         let step = self.steps().position(|step| step.name == id.step)?;
         self.args
             .index
@@ -118,7 +125,13 @@ impl<'a> Run<'a> {
         let options = &self.args.options;
         let started = page.tasks.iter().filter(|record| options.has_output(record));
         let mut picked = Vec::new();
-        for attempts in task_search::group(started.cloned(), |record| self.position(record)).into_values() {
+        for ((step, _), attempts) in task_search::group(started.cloned(), |record| self.position(record)) {
+            // The attempts of such a step are from before a `job retry`, which has discarded them.
+            let state = self.steps().nth(step).map(|step| step.state);
+            let is_discarded = matches!(state, Some(StepState::Skipped | StepState::Blocked));
+            if is_discarded && !options.previous && options.since.is_none() {
+                continue;
+            }
             let mut attempts = options.pick(attempts);
             let latest = attempts.pop().and_then(|record| self.select(record));
             let earlier = attempts.into_iter().map(|record| Selected {
@@ -163,7 +176,10 @@ impl<'a> Run<'a> {
         // An agent that has not answered may have a later attempt of a task that failed.
         match tasks.values().filter(is_final).count() as u64 >= expected.max(tasks.len() as u64) {
             true => Ok(()),
-            false => task_search::check_complete(page),
+            false => task_search::check_complete(page).map_err(|mut failure| {
+                failure.message += ". The printed output may be that of an earlier attempt";
+                failure
+            }),
         }
     }
 }

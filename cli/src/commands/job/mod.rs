@@ -198,11 +198,7 @@ impl Target {
 
     /// The status of the run. Fails for a schedule that has none yet.
     async fn run_status(&self) -> Result<JobStatus, Failure> {
-        let status = self.status().await?;
-        match status.state {
-            RunState::Scheduled => Err(Failure::not_found(format!("the job `{}` has not run yet", status.name))),
-            _ => Ok(status),
-        }
+        require_run(self.status().await?)
     }
 
     fn with_id(&self, id: &str) -> Self {
@@ -229,6 +225,13 @@ impl Target {
             ),
             response => response,
         }
+    }
+}
+
+fn require_run(status: JobStatus) -> Result<JobStatus, Failure> {
+    match status.state {
+        RunState::Scheduled => Err(Failure::not_found(format!("the job `{}` has not run yet", status.name))),
+        _ => Ok(status),
     }
 }
 
@@ -260,7 +263,7 @@ pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
         JobCommand::Logs { target, args } => logs::run(&target, &args).await,
         JobCommand::Download { target, args } => download::run(&target, &args).await,
         JobCommand::Clean(target) => clean::run(&target).await,
-        JobCommand::Wait(target) => wait::until_finished(&target.scheduler, &target.run_status().await?).await,
+        JobCommand::Wait(target) => wait::run(&target).await,
         JobCommand::Tasks { target, args } => tasks::run(&target, &args).await,
         JobCommand::Status(target) => wait::print_status(&target).await,
         JobCommand::Spec { target, format } => {

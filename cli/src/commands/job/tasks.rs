@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::{JobScheduler, SelectionArgs, Target};
 use crate::commands::session::stdio::warn;
-use crate::commands::task_search::warn_if_incomplete;
+use crate::commands::task_search::{has_outage, warn_if_incomplete};
 use crate::commands::workload::instances::framework_id;
 use crate::commands::{OrFail as _, OutputArgs};
 use crate::exit::Failure;
@@ -156,7 +156,7 @@ async fn search(scheduler: &JobScheduler, run: &JobStatus, steps: &[StepTasks]) 
     loop {
         let mut page = operator.search_tasks(&query).await.or_fail(&scheduler.cluster)?;
         for record in &page.tasks {
-            if record.role.as_ref() == Some(&run.role) {
+            if record.role.as_ref() == Some(&run.role) && run.may_own(&record.task) {
                 // An attempt that finishes during the search is in two pages.
                 let is_new = !active.contains(&record.task.task_id);
                 active.extend(record.ended_at.is_none().then(|| record.task.task_id.clone()));
@@ -172,6 +172,9 @@ async fn search(scheduler: &JobScheduler, run: &JobStatus, steps: &[StepTasks]) 
         if query.page_token.is_none() {
             page.missing_agents.extend(missing.into_values());
             warn_if_incomplete(&page);
+            if has_outage(&page) {
+                warn("so a row may lack attempts, or describe an earlier one".to_owned());
+            }
             return Ok(attempts);
         }
     }

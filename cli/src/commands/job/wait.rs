@@ -8,7 +8,7 @@ use proffer_pages::text::plain;
 use proffer_units::format_duration;
 use tokio::time::Instant;
 
-use super::{JobScheduler, Target, decode, listing, path};
+use super::{JobScheduler, Target, decode, listing, path, require_run};
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
 use crate::output;
@@ -25,6 +25,16 @@ const REASON_DELAY: Duration = Duration::from_secs(2);
 const OUTAGE_MAX: Duration = Duration::from_secs(600);
 
 const BAR_WIDTH: u64 = 20;
+
+pub(super) async fn run(target: &Target) -> Result<(), Failure> {
+    until_finished(&target.scheduler, &run_status(target).await?).await
+}
+
+/// Gets the status of a run, even if an outage has begun.
+async fn run_status(target: &Target) -> Result<JobStatus, Failure> {
+    let progress = Progress::new(TaskCounts::default());
+    require_run(poll(&target.scheduler, &mut None, &target.job, &progress).await?)
+}
 
 /// Waits for a run. Fails unless all its tasks succeeded.
 pub(super) async fn until_finished(scheduler: &JobScheduler, start: &JobStatus) -> Result<(), Failure> {
@@ -56,11 +66,8 @@ pub(super) async fn until_finished(scheduler: &JobScheduler, start: &JobStatus) 
 
 /// Prints one of the three words that Snakemake expects of a status command.
 pub(super) async fn print_status(target: &Target) -> Result<(), Failure> {
-    let progress = Progress::new(TaskCounts::default());
-    let status = poll(&target.scheduler, &mut None, &target.job, &progress).await?;
-    let word = match status.state {
-        RunState::Scheduled => return Err(Failure::not_found(format!("the job `{}` has not run yet", status.name))),
-        RunState::Waiting | RunState::Running | RunState::Cancelling => "running",
+    let word = match run_status(target).await?.state {
+        RunState::Scheduled | RunState::Waiting | RunState::Running | RunState::Cancelling => "running",
         RunState::Succeeded => "success",
         RunState::Failed | RunState::Cancelled => "failed",
     };

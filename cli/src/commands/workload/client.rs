@@ -307,6 +307,12 @@ async fn no_scheduler_failure(args: &SchedulerArgs, is_registered: bool) -> Fail
         Ok(caller) if !is_registered && !caller.grants.may_all(Right::List) => {
             scheduler_choice::unserved_roles_message(&caller, &args.framework, None)
         }
+        // Only the principal that registered the framework can subscribe to it again.
+        _ if is_registered => format!(
+            "no scheduler of the framework `{}` is connected to {}; restart `{}` with its own credential and flags, or \
+             name its address with --control",
+            args.framework, args.cluster.master, args.program,
+        ),
         _ => {
             let is_default = args.program.rsplit(' ').next() == Some(&args.framework);
             let name = (!is_default).then(|| format!(" --name {}", shell_word(&args.framework)));

@@ -283,6 +283,9 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
             let content = Section::new("output", "Output", Body::Log(log.clone())).note(note);
             sections.push(content.more("All output", output));
         }
+        Some(Ok(_)) if task.has_finished() => {
+            sections.push(Section::new("output", "Output", Body::note("It wrote no output.")));
+        }
         Some(Ok(_)) => sections.push(Section::new("output", "Output", Body::note("It has no output yet."))),
         Some(Err(error)) => sections.push(Section::new("output", "Output", Body::note(error))),
         None => {}

@@ -1,18 +1,49 @@
 //! Batch jobs after the loss of an agent or a scheduler.
 
-use anyhow::ensure;
-use proffer_tests::{Caller, Cluster, Teams, require_isolation, until};
+use std::process::Stdio;
+
+use anyhow::{Context as _, ensure};
+use proffer_tests::{Caller, Cluster, DEADLINE, Teams, require_isolation, until};
 use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::time::timeout;
 
 use super::{job, lines, start, until_lines};
 
 /// Starts a standby, and kills the active scheduler.
 async fn replace_scheduler(teams: &mut Teams) -> anyhow::Result<()> {
+    start_another_scheduler(teams).await?;
+    teams.schedulers.remove(0).kill();
+    Ok(())
+}
+
+async fn start_another_scheduler(teams: &mut Teams) -> anyhow::Result<()> {
     let token = teams.admin.succeed(&["access", "renew", "jobs"]).await?;
     let principal = Caller::new("standby", &teams.cluster.addresses(), Some(&token))?;
     teams.start_scheduler(&principal, &["jobs", "--user=nobody"]).await?;
-    teams.schedulers.remove(0).kill();
     Ok(())
+}
+
+#[tokio::test]
+async fn a_wait_that_begins_without_a_scheduler_outlasts_its_restart() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut teams = start(Cluster::builder("jobs-outage")).await?;
+    let file = job(&teams, "quick", json!({ "command": "true" }))?;
+    teams.a.succeed(&["job", "run", &file, "--wait"]).await?;
+    teams.schedulers.remove(0).kill();
+    let mut command = teams.a.command(&["job", "wait", "quick.1"]);
+    let mut wait = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let mut errors = BufReader::new(wait.stderr.take().context("a pipe")?).lines();
+    let line = timeout(DEADLINE, errors.next_line()).await??.unwrap_or_default();
+    ensure!(line.ends_with("; retrying"), "{line}");
+    let shown = teams.a.run(&["job", "show", "quick"]).await?;
+    ensure!(
+        shown.stderr.contains("restart `proffer jobs` with its own credential"),
+        "{shown:?}"
+    );
+    start_another_scheduler(&mut teams).await?;
+    ensure!(timeout(DEADLINE, wait.wait()).await??.success());
+    teams.stop().await
 }
 
 #[tokio::test]

@@ -93,6 +93,9 @@ async fn inputs_reach_another_agent_and_lost_outputs_are_reported_and_written_ag
     )
     .await?;
     assert_eq!(fs::read_to_string(directory.path().join("part/1/out/number"))?, "1\n");
+    let blocked = format!("--to={}", directory.path().join("merge/all").display());
+    let unwritable = ["job", "download", "flow", "--step=merge", &blocked];
+    fails(&anna, &unwritable, 1, "the download is incomplete\n").await?;
     let merge_again = ["job", "retry", "flow.1", "--step", "merge", "--index", "0", "--wait"];
     fails(&anna, &merge_again, 1, "are gone: the output `out/number` has changed").await?;
     anna.succeed(&["job", "retry", "flow.1", "--step", "part", "--index", "1", "--wait"])
@@ -168,5 +171,35 @@ async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() ->
     anna.succeed(&["job", "clean", "next.1"]).await?;
     anna.succeed(&["job", "wait", "last"]).await?;
     bert.succeed(&["job", "download", "other", &to]).await?;
+    teams.stop().await
+}
+
+#[tokio::test]
+async fn the_logs_of_a_run_leave_out_discarded_steps_and_name_other_runs() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start(Cluster::builder("jobs-discarded")).await?;
+    let steps = json!([
+        { "name": "work", "command": "echo $RESULT; test $RESULT = good", "env": { "RESULT": "bad" } },
+        { "name": "alert", "command": "echo alarm", "after_failure": ["work"] },
+    ]);
+    let (anna, file) = (
+        &teams.a,
+        teams.file("flow.json", &json!({ "name": "flow", "steps": steps }).to_string())?,
+    );
+    fails(anna, &["job", "run", &file, "--wait"], 1, "flow.1 failed").await?;
+    anna.succeed(&["job", "retry", "flow", "--env=RESULT=good", "--wait"])
+        .await?;
+    assert_eq!(anna.succeed(&["job", "logs", "flow"]).await?, "work.0 | good\n");
+
+    fails(anna, &["job", "run", &file, "--wait"], 1, "flow.2 failed").await?;
+    fails(
+        anna,
+        &["job", "logs", "flow", "--since=1h"],
+        0,
+        "`proffer logs --workload flow`",
+    )
+    .await?;
+    let all = anna.succeed(&["logs", "--workload", "flow", "--since=1h"]).await?;
+    assert_eq!(all.matches("alarm").count(), 2, "{all}");
     teams.stop().await
 }
