@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::sql::PlanVersion;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
 use proffer_units::{format_duration, unix_time};
 use serde::{Deserialize as _, Serialize};
@@ -155,7 +155,7 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     line("role", job.versions.spec.role.clone());
     line("user", job.versions.spec.user.clone());
     let planner = job.versions.planner_version;
-    let is_outdated = job.versions.spec.sql.is_some() && planner < PlannerVersion::CURRENT.number();
+    let is_outdated = job.versions.spec.sql.is_some() && planner < PlanVersion::CURRENT.number();
     let outdated = format!(
         "version {planner}, to match the job's state; `run` without state uses the newest planner and its fixes"
     );

@@ -24,6 +24,9 @@ pub(crate) const ROW_TEXT_BYTES_MAX: usize = 4_096;
 /// The type of event times in batches.
 pub const EVENT_TIME: DataType = DataType::Timestamp(TimeUnit::Millisecond, None);
 
+/// The type TIMESTAMP(6): microseconds since the Unix epoch.
+pub const TIMESTAMP_MICROS: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
+
 /// The type TIME: microseconds since midnight, up to and including 24:00:00.
 pub const TIME: DataType = DataType::Time64(TimeUnit::Microsecond);
 
@@ -36,6 +39,7 @@ pub fn type_name(data_type: &DataType) -> String {
         DataType::Float64 => "DOUBLE".into(),
         DataType::Utf8 => "VARCHAR".into(),
         DataType::Timestamp(TimeUnit::Millisecond, None) => "TIMESTAMP".into(),
+        &TIMESTAMP_MICROS => "TIMESTAMP(6)".into(),
         DataType::Decimal128(precision, scale) => format!("DECIMAL({precision}, {scale})"),
         DataType::Duration(TimeUnit::Millisecond) => "INTERVAL".into(),
         DataType::Null => "NULL".into(),

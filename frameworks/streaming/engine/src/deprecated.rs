@@ -8,6 +8,7 @@ use crate::batch::{RecordBatch, Schema};
 use crate::changes::has_operation_column;
 use crate::connect::{BoxError, ConnectError, ReadResult};
 use crate::dataflow::{DroppedRowCounters, DroppedRows, Edge, Graph, OperatorMetrics};
+use crate::expr::compat::PlanVersion;
 use crate::expr::{CallError, Expr, TrimSides};
 use crate::format::{Columns, DecodeError, LinePosition, Lines};
 use crate::local::Handle;
@@ -15,8 +16,10 @@ use crate::operators::Output;
 use crate::operators::join::JoinSpec;
 use crate::operators::join::stream::TimeBounds;
 use crate::plan::{BlockingNode, ChangelogNode, Node};
+use crate::planner;
 use crate::state::Writer;
-use crate::state::manifest::{PartLocation, SnapshotCollector};
+use crate::state::manifest::{Manifest, PartLocation, SnapshotCollector};
+use crate::state::store::{Store, StoreError};
 use crate::typed::{Context, Record, Side};
 
 #[deprecated(note = "renamed to `ReadResult`")]
@@ -236,5 +239,93 @@ impl<K, O: Record> Context<'_, K, O> {
     #[deprecated(note = "renamed to `emit_to`")]
     pub fn give_to<S: Record>(&mut self, side: Side<S>, record: &S) {
         self.emit_to(side, record);
+    }
+}
+
+#[allow(deprecated)]
+pub use self::planner_version::{PlannerVersion, VersionMismatch, for_state, pin_version};
+
+/// The interface of planner versions 1 and 2, whose enum cannot grow. Jobs that use it get no later version.
+#[allow(deprecated)]
+mod planner_version {
+    use super::{Manifest, PlanVersion, Store, StoreError, planner};
+
+    #[deprecated(note = "replaced by `PlanVersion`, which has the later versions")]
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum PlannerVersion {
+        V1 = 1,
+        V2 = 2,
+    }
+
+    impl PlannerVersion {
+        pub const CURRENT: PlannerVersion = PlannerVersion::V2;
+
+        pub fn from_number(number: u32) -> Option<PlannerVersion> {
+            let supported = [PlannerVersion::V1, PlannerVersion::V2];
+            supported.into_iter().find(|version| version.number() == number)
+        }
+
+        pub fn number(self) -> u32 {
+            self as u32
+        }
+
+        fn nearest(version: PlanVersion) -> PlannerVersion {
+            PlannerVersion::from_number(version.number()).unwrap_or(PlannerVersion::V2)
+        }
+
+        fn plan_version(self) -> PlanVersion {
+            match self {
+                PlannerVersion::V1 => PlanVersion::V1,
+                PlannerVersion::V2 => PlanVersion::V2,
+            }
+        }
+    }
+
+    #[deprecated(note = "replaced by `VersionConflict`")]
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct VersionMismatch {
+        pub state: PlannerVersion,
+        pub script: PlannerVersion,
+    }
+
+    impl std::fmt::Display for VersionMismatch {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            let (state, script) = (self.state.plan_version(), self.script.plan_version());
+            planner::VersionConflict { state, script }.fmt(f)
+        }
+    }
+
+    impl std::error::Error for VersionMismatch {}
+
+    #[deprecated(note = "replaced by `pin`")]
+    pub fn pin_version(script: &str, version: PlannerVersion) -> String {
+        planner::pin(script, version.plan_version())
+    }
+
+    #[deprecated(note = "replaced by `with_version`")]
+    pub fn for_state<T>(
+        state: Option<PlannerVersion>,
+        build: impl FnOnce() -> T,
+    ) -> Result<(T, PlannerVersion), VersionMismatch> {
+        match planner::with_version_up_to(PlanVersion::V2, state.map(PlannerVersion::plan_version), build) {
+            Ok((built, version)) => Ok((built, PlannerVersion::nearest(version))),
+            Err(conflict) => Err(VersionMismatch {
+                state: PlannerVersion::nearest(conflict.state),
+                script: PlannerVersion::nearest(conflict.script),
+            }),
+        }
+    }
+
+    impl Store {
+        #[deprecated(note = "replaced by `write_versioned`")]
+        pub fn write_snapshot(&self, manifest: &Manifest, version: PlannerVersion) -> Result<String, StoreError> {
+            self.write_versioned(manifest, version.plan_version())
+        }
+
+        #[deprecated(note = "replaced by `read_versioned`; this reports every later planner version as 2")]
+        pub fn read_snapshot(&self, path: &str) -> Result<(Manifest, PlannerVersion), StoreError> {
+            let (manifest, version) = self.read_versioned(path)?;
+            Ok((manifest, PlannerVersion::nearest(version)))
+        }
     }
 }

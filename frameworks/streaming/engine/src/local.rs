@@ -19,7 +19,7 @@ use crate::dataflow::{
     WorkerCommand, WrittenEpoch,
 };
 use crate::key;
-use crate::sql::{self, PlannerVersion};
+use crate::sql::{self, PlanVersion};
 use crate::state::manifest::{Manifest, Report, SnapshotCollector};
 use crate::state::store::{Store, StoreError};
 
@@ -174,7 +174,7 @@ impl JobStatus {
 /// A message from a worker, or from the snapshot writer, to the coordinating thread.
 enum Message {
     /// The planner version of the graph. It is the first message of each worker.
-    Planned(PlannerVersion),
+    Planned(PlanVersion),
     Event(usize, Event),
     Report(Result<Report, StoreError>),
     Ended(End),
@@ -194,7 +194,7 @@ impl Local {
     }
 
     /// Runs the job until it finishes or is stopped. `graph` must build the same graph for every worker. Its scripts
-    /// get the [planner version of the snapshot](sql::for_state).
+    /// get the [planner version of the snapshot](sql::with_version).
     ///
     /// # Errors
     /// A worker failed, or a snapshot could not be written.
@@ -207,13 +207,13 @@ impl Local {
         store.iter().try_for_each(|store| store.protect(&self.job))?;
         let latest = store.as_ref().zip(self.read_marker(CURRENT_MARKER)?);
         let (snapshot, version) = latest
-            .map(|(store, path)| store.read_snapshot(&path))
+            .map(|(store, path)| store.read_versioned(&path))
             .transpose()?
             .unzip();
         let (graph, sinks) = (Arc::new(graph), OpenedSinks::default());
         let build_graph = {
             let (graph, sinks) = (Arc::clone(&graph), sinks.clone());
-            move || sql::for_state(version, || sinks.watch(graph()))
+            move || sql::with_version(version, || sinks.watch(graph()))
         };
         let mut settings = self.settings.clone();
         settings.attempt = self.next_attempt()?;
@@ -263,7 +263,7 @@ impl Local {
 
     fn start(
         &self,
-        graph: impl Fn() -> Result<(Graph, PlannerVersion), sql::VersionMismatch> + Send + Sync + 'static,
+        graph: impl Fn() -> Result<(Graph, PlanVersion), sql::VersionConflict> + Send + Sync + 'static,
         settings: &Settings,
         restores: Vec<Restore>,
         handle: &Handle,
@@ -334,7 +334,7 @@ impl Local {
         let writer = self.spawn_writer(snapshots, sender.clone(), settings)?;
         let mut running = self.workers;
         let mut outcome = Outcome::Finished;
-        let mut version = PlannerVersion::CURRENT;
+        let mut version = PlanVersion::CURRENT;
         let result = loop {
             if running == 0 {
                 break Ok(outcome);
@@ -407,11 +407,11 @@ impl Local {
         &self,
         handle: &Handle,
         manifest: &Manifest,
-        version: PlannerVersion,
+        version: PlanVersion,
         store: Option<&Store>,
     ) -> Result<(), LocalError> {
         if let Some(store) = store {
-            self.write_marker(CURRENT_MARKER, &store.write_snapshot(manifest, version)?)?;
+            self.write_marker(CURRENT_MARKER, &store.write_versioned(manifest, version)?)?;
             store.sweep(manifest, &[])?;
         }
         let mut status = handle.lock();

@@ -3,13 +3,13 @@
 //! Planning is deterministic and does no I/O, and its time and memory are bounded for any script.
 
 use crate::connect::BuiltinConnectors;
-pub use crate::expr::compat::PlannerVersion;
+#[allow(deprecated)]
+pub use crate::deprecated::{PlannerVersion, VersionMismatch, for_state, pin_version};
+pub use crate::expr::compat::PlanVersion;
 pub use crate::expr::{FunctionError, ScalarFunction};
 use crate::plan::Plan;
 use crate::planner::{self, Mode};
-pub use crate::planner::{
-    RegisterError, SqlError, VersionMismatch, for_state, pin_version, register_function, substitute,
-};
+pub use crate::planner::{RegisterError, SqlError, VersionConflict, pin, register_function, substitute, with_version};
 
 /// Plans the script of a new job.
 ///
@@ -28,8 +28,8 @@ pub fn plan_printed(script: &str) -> Result<Plan, SqlError> {
 }
 
 /// Like [`plan`], for the script of a job that a scheduler accepted earlier. Such a job must be able to restart, so
-/// limits on scripts that were added in later releases do not apply. The script is planned with [`PlannerVersion::V1`]
-/// unless it sets a version: see [`pin_version`].
+/// limits on scripts that were added in later releases do not apply. The script is planned with [`PlanVersion::V1`]
+/// unless it sets a version: see [`pin`].
 ///
 /// # Errors
 /// See [`plan`].

@@ -1,6 +1,6 @@
 //! The persistent record of a job, from which the next scheduler resumes.
 
-use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::attempt_of;
 use serde::{Deserialize, Serialize};
 
@@ -72,7 +72,7 @@ pub struct Versions {
     /// their program is changed.
     #[serde(default)]
     pub updates: bool,
-    /// The [version of the SQL planner](PlannerVersion) that determines the layout of the job's state. Updating the job
+    /// The [version of the SQL planner](PlanVersion) that determines the layout of the job's state. Updating the job
     /// does not change the planner version.
     #[serde(default = "first_planner")]
     pub planner_version: u32,
@@ -84,7 +84,7 @@ pub struct Versions {
 }
 
 fn first_planner() -> u32 {
-    PlannerVersion::V1.number()
+    PlanVersion::V1.number()
 }
 
 /// An earlier version of a job.
@@ -180,7 +180,7 @@ impl Versions {
             at_ms,
             program_version: version,
             updates: true,
-            planner_version: PlannerVersion::CURRENT.number(),
+            planner_version: PlanVersion::CURRENT.number(),
             spec,
             history: Vec::new(),
         }

@@ -6,7 +6,7 @@
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::connect;
 use proffer_stream_engine::plan::{Kind, Node};
-use proffer_stream_engine::sql::{self, PlannerVersion};
+use proffer_stream_engine::sql::{self, PlanVersion};
 
 use super::record::Versions;
 use super::spec::JobSpec;
@@ -38,12 +38,12 @@ pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u3
         let plan = sql::plan(script).map_err(|error| rejected(&error))?;
         plan.graph().map(drop).map_err(|error| rejected(&error))
     };
-    if state_version.is_some_and(|version| version != PlannerVersion::CURRENT.number()) {
+    if state_version.is_some_and(|version| version != PlanVersion::CURRENT.number()) {
         // Also check with the current planner, because an earlier one silently ignores clauses that the current one
         // rejects.
         check()?;
     }
-    let checked = sql::for_state(state_version.and_then(PlannerVersion::from_number), check);
+    let checked = sql::with_version(state_version.and_then(PlanVersion::from_number), check);
     let (checked, version) = checked.map_err(|mismatch| rejected(&mismatch))?;
     checked.map(|()| version.number())
 }
@@ -54,11 +54,11 @@ pub(super) fn program(versions: &Versions) -> Program {
     let Some(script) = &versions.spec.sql else {
         return Program::Own;
     };
-    match PlannerVersion::from_number(versions.planner_version) {
+    match PlanVersion::from_number(versions.planner_version) {
         _ if !versions.updates => Program::Sql(script.clone()),
         // If this scheduler does not know the version, the workers read it from the snapshot.
-        Some(PlannerVersion::V1) | None => Program::UpdatingSql(script.clone()),
-        Some(version) => Program::UpdatingSql(sql::pin_version(script, version)),
+        Some(PlanVersion::V1) | None => Program::UpdatingSql(script.clone()),
+        Some(version) => Program::UpdatingSql(sql::pin(script, version)),
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::mpsc as blocking;
 use std::time::Duration;
 
 use proffer_sdk::state::{Entry, Outcome, State};
-use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::Manifest;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -30,7 +30,7 @@ pub(super) enum CommitRequest {
     /// Commit this snapshot, and retain it if it is a savepoint.
     Snapshot {
         manifest: Manifest,
-        planner: PlannerVersion,
+        planner: PlanVersion,
         savepoint: bool,
     },
     /// Record the job's completion and final counters.
@@ -116,7 +116,7 @@ impl Committer {
     async fn commit_snapshot(
         &mut self,
         manifest: Manifest,
-        planner: PlannerVersion,
+        planner: PlanVersion,
         is_savepoint: bool,
     ) -> Result<Input, CommitError> {
         let (reply, written) = oneshot::channel();

@@ -17,7 +17,7 @@ use proffer_http::HttpError;
 use proffer_sdk::state::State;
 use proffer_stream_engine::dataflow::{End, Event, Graph, WorkerCommand};
 use proffer_stream_engine::job_id;
-use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::Report;
 use proffer_units::unix_time;
 use tokio::sync::mpsc;
@@ -130,7 +130,7 @@ pub(super) struct EventLoop {
     rate_meter: RateMeter,
     /// The inputs of each vertex of the graph, by name.
     edges: BTreeMap<String, Vec<String>>,
-    planner: PlannerVersion,
+    planner: PlanVersion,
     metrics: WorkerMetrics,
     problems: BTreeMap<String, WorkerProblem>,
     committed: u64,
@@ -162,7 +162,7 @@ impl EventLoop {
             last_liveness_check: now,
             rate_meter: RateMeter::new(now),
             edges: BTreeMap::new(),
-            planner: PlannerVersion::CURRENT,
+            planner: PlanVersion::CURRENT,
             metrics: WorkerMetrics::default(),
             problems: BTreeMap::new(),
             committed: assignment.begin.epoch,
@@ -172,7 +172,7 @@ impl EventLoop {
     }
 
     /// Records the job's graph and planner version.
-    pub(super) fn set_graph(&mut self, graph: &Graph, planner: PlannerVersion) {
+    pub(super) fn set_graph(&mut self, graph: &Graph, planner: PlanVersion) {
         self.edges = graph.names().map(str::to_owned).zip(graph.inputs()).collect();
         self.planner = planner;
     }

@@ -159,7 +159,7 @@ pub fn refuse(error: &AssignmentError) -> ExitCode {
 }
 
 /// Runs a worker of the graph from `build`, which must be the same on all workers. SQL scripts in the graph get the
-/// [planner version of the snapshot](sql::for_state). This function blocks, and replaces the panic hook. The process
+/// [planner version of the snapshot](sql::with_version). This function blocks, and replaces the panic hook. The process
 /// should exit with the returned code.
 ///
 /// Logs to stderr at the level in `PROFFER_STREAM_LOG_LEVEL` (default `info`), unless logging is already set up.
@@ -260,7 +260,7 @@ async fn start(
         Start::Outdated(lost_progress) => return Err(event_loop.repair_commit_entry(lost_progress).await),
     };
     let build = move || {
-        let (graph, version) = sql::for_state(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
+        let (graph, version) = sql::with_version(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
         Ok((graph?, version))
     };
     let (graph, planner) = build().map_err(|error: String| Shutdown::fatal(Exit::Program, error))?;

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use proffer_errors::with_causes;
 use proffer_stream_engine::dataflow::Restore;
-use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::Download;
 use proffer_stream_engine::state::manifest::attempt_of;
 use proffer_stream_engine::state::store::{Store, StoreError};
@@ -65,7 +65,7 @@ pub(super) struct LostProgress {
 #[derive(Debug)]
 pub(super) enum Start {
     /// The attempt starts with this state, and the version of the SQL planner that wrote it (`None` for empty state).
-    Restored(Restore, Option<PlannerVersion>),
+    Restored(Restore, Option<PlanVersion>),
     /// The attempt is outdated, and worker 0 must correct the masters' entry.
     Outdated(LostProgress),
 }
@@ -161,6 +161,9 @@ pub(super) fn restore(
                     return Err(unreadable_snapshot(assignment, Exit::Restore, &error));
                 }
             }
+            Err(ref error @ StoreError::Broken { ref path, .. }) if path.ends_with("/committed") => {
+                return Err(corrupt_commit_record(assignment, path, error));
+            }
             Err(error @ StoreError::Broken { .. }) => return Err(unreadable_snapshot(assignment, Exit::Usage, &error)),
             Err(error) if is_permanent(&error) => return Err(Shutdown::fatal(Exit::Restore, with_causes(&error))),
             Err(error) => operation.report(with_causes(&error)),
@@ -172,7 +175,7 @@ pub(super) fn restore(
 fn try_restore(
     assignment: &Assignment,
     store: &Store,
-    download: &mut Option<(Download, PlannerVersion)>,
+    download: &mut Option<(Download, PlanVersion)>,
     operation: &Operation<'_>,
 ) -> Result<Start, StoreError> {
     let Assignment { job, begin, index, .. } = assignment;
@@ -196,7 +199,7 @@ fn try_restore(
         }
     }
     if let (None, Some(path)) = (&download, &begin.manifest) {
-        let (manifest, version) = store.read_snapshot(path)?;
+        let (manifest, version) = store.read_versioned(path)?;
         *download = Some((Download::new(&manifest, *index, peers), version));
     }
     if let Some(recorder) = recorder.filter(|_| *index == 0) {
@@ -222,6 +225,16 @@ fn is_permanent(error: &StoreError) -> bool {
         StoreError::Directory { source, .. } => source.kind() == ErrorKind::PermissionDenied,
         _ => false,
     }
+}
+
+/// Every start reads the commit record, so neither a savepoint nor empty state is a remedy.
+fn corrupt_commit_record(assignment: &Assignment, path: &str, error: &StoreError) -> Shutdown {
+    let (name, store) = (job_id::name(&assignment.job), assignment.store.trim_end_matches('/'));
+    let text = format!(
+        "cannot read the commit record: {error}. Delete {store}/{path} and run `proffer stream restart {name}`. If the \
+         masters were restored from a backup since the job's last commit, results may then be repeated"
+    );
+    Shutdown::fatal(Exit::Usage, text)
 }
 
 fn unreadable_snapshot(assignment: &Assignment, exit: Exit, error: &StoreError) -> Shutdown {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use proffer_errors::with_causes;
 use proffer_faults::Failpoint;
 use proffer_stream_engine::dataflow::WrittenEpoch;
-use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::{Manifest, Report};
 use proffer_stream_engine::state::store::{Store, StoreError};
 use tokio::sync::oneshot;
@@ -80,7 +80,7 @@ pub(super) fn open<'a>(store: &'a mut Option<Store>, location: &str) -> Result<&
 #[derive(Debug)]
 pub(super) enum StoreTask {
     /// Write a manifest, and reply with its path, or with an error if the store is not shared.
-    WriteManifest(Manifest, PlannerVersion, oneshot::Sender<Result<String, String>>),
+    WriteManifest(Manifest, PlanVersion, oneshot::Sender<Result<String, String>>),
     /// Write the *commit record*: a copy of the masters' entry that names the latest committed snapshot.
     Record(Vec<u8>, oneshot::Sender<()>),
     /// Delete the files that neither this snapshot nor the savepoints at these paths need.
@@ -107,7 +107,7 @@ pub(super) fn manifest_writer(
                     let shared = shared_check.verify(&manifest);
                     drop(operation);
                     let _ = reply.send(shared.map(|()| {
-                        let write = || open(&mut store, &location)?.write_snapshot(&manifest, version);
+                        let write = || open(&mut store, &location)?.write_versioned(&manifest, version);
                         retry(&watchdog, write)
                     }));
                 }

@@ -692,7 +692,7 @@ async fn a_job_keeps_the_planner_version_of_its_state() {
     cluster.fail_over().await;
     cluster.wait("its savepoint", |job| !job.savepoints.is_empty()).await;
     let spec = |script: &str| Box::new(JobSpec::sql("clicks", script));
-    let pinned = format!("{SCRIPT}\n;SET planner_version = 2;");
+    let pinned = format!("{SCRIPT}\n;SET planner_version = 3;");
     let refusal = cluster.change(Change::Update(spec(&pinned))).await.unwrap_err();
     assert!(refusal.to_string().contains("state has planner version 1"), "{refusal}");
     let changes = [

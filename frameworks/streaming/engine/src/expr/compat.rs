@@ -9,20 +9,23 @@ use std::cell::Cell;
 
 /// A version of the planner. State is identified by node names, so a job keeps the version that it was submitted with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PlannerVersion {
+#[non_exhaustive]
+pub enum PlanVersion {
     /// Produces the same plans as the releases built from commits 324af63 and 2a75d4a.
     V1 = 1,
     /// Tables keep their key through views, subqueries are decorrelated uniformly, and the planner orders joins.
     V2 = 2,
+    /// `TIMESTAMP(6)` keeps microseconds, and a key must keep its precision.
+    V3 = 3,
 }
 
-impl PlannerVersion {
+impl PlanVersion {
     /// The version of new jobs.
-    pub const CURRENT: PlannerVersion = PlannerVersion::V2;
+    pub const CURRENT: PlanVersion = PlanVersion::V3;
 
     /// Returns the version with this number, if this build supports it.
-    pub fn from_number(number: u32) -> Option<PlannerVersion> {
-        let supported = [PlannerVersion::V1, PlannerVersion::V2];
+    pub fn from_number(number: u32) -> Option<PlanVersion> {
+        let supported = [PlanVersion::V1, PlanVersion::V2, PlanVersion::V3];
         supported.into_iter().find(|version| version.number() == number)
     }
 
@@ -34,13 +37,13 @@ impl PlannerVersion {
 
 thread_local! {
     static STORED: Cell<bool> = const { Cell::new(false) };
-    static VERSION: Cell<PlannerVersion> = const { Cell::new(PlannerVersion::CURRENT) };
+    static VERSION: Cell<PlanVersion> = const { Cell::new(PlanVersion::CURRENT) };
 }
 
 /// Marks the script as that of a stored job. Without `SET planner_version`, it predates versions and gets version 1.
 pub(crate) fn mark_stored_job() {
     STORED.set(true);
-    VERSION.set(PlannerVersion::V1);
+    VERSION.set(PlanVersion::V1);
 }
 
 /// Returns true if a cluster's worker is planning a stored job of planner version 1. Validation that was added in later
@@ -52,15 +55,20 @@ pub(crate) fn is_stored_v1_job() -> bool {
     STORED.get() && is_version_1()
 }
 
-pub(crate) fn set_planner_version(version: PlannerVersion) {
+pub(crate) fn set_planner_version(version: PlanVersion) {
     VERSION.set(version);
 }
 
-pub(crate) fn planner_version() -> PlannerVersion {
+pub(crate) fn planner_version() -> PlanVersion {
     VERSION.get()
 }
 
 /// Returns true if stateful nodes must keep the names, inputs and layouts of planner version 1.
 pub(crate) fn is_version_1() -> bool {
-    VERSION.get() == PlannerVersion::V1
+    VERSION.get() == PlanVersion::V1
+}
+
+/// Returns true if columns must keep the types and values of planner versions 1 and 2.
+pub(crate) fn is_before_version_3() -> bool {
+    VERSION.get() < PlanVersion::V3
 }

@@ -2,7 +2,7 @@
 //! different plans, and state only fits the plan that wrote it.
 //!
 //! A program plans its script before the job's snapshot is read, when the state's version is not known yet. Therefore a
-//! plan carries its script. Inside [`for_state`], `Plan::graph` plans the script again if the state has another
+//! plan carries its script. Inside [`with_version`], `Plan::graph` plans the script again if the state has another
 //! version.
 
 use std::cell::Cell;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::error::PlanError;
 use super::parse::Statement;
 use crate::capabilities::Connectors;
-use crate::expr::compat::{self, PlannerVersion};
+use crate::expr::compat::{self, PlanVersion};
 use crate::plan::{Kind, Plan};
 
 pub(super) const SETTING: &str = "planner_version";
@@ -29,19 +29,22 @@ const ORIGIN_METADATA_KEY: &str = "proffer.origin";
     state = state.number(),
     script = script.number()
 )]
-pub struct VersionMismatch {
+#[non_exhaustive]
+pub struct VersionConflict {
     /// The version of the job's state or, for a job without state, of the first script that the job planned.
-    pub state: PlannerVersion,
+    pub state: PlanVersion,
     /// The version of the script.
-    pub script: PlannerVersion,
+    pub script: PlanVersion,
 }
 
-/// The planner version in effect during a call of [`for_state`], and any mismatch found so far. When planning runs on
+/// The planner version in effect during a call of [`with_version`], and any mismatch found so far. When planning runs on
 /// another thread, that thread gets a copy of the scope, and returns the updated copy.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionScope {
-    version: Option<PlannerVersion>,
-    mismatch: Option<VersionMismatch>,
+    version: Option<PlanVersion>,
+    /// The newest version that the caller can record.
+    newest: PlanVersion,
+    mismatch: Option<VersionConflict>,
 }
 
 thread_local! {
@@ -58,7 +61,7 @@ pub(super) struct PlanOrigin {
 
 /// Appends `SET planner_version` to a script, so that every later release plans it with this version. A version that
 /// the script sets itself takes precedence.
-pub fn pin_version(script: &str, version: PlannerVersion) -> String {
+pub fn pin(script: &str, version: PlanVersion) -> String {
     // Appended, so that errors keep their line and column.
     format!("{script}\n;SET {SETTING} = {};", version.number())
 }
@@ -68,31 +71,41 @@ pub fn pin_version(script: &str, version: PlannerVersion) -> String {
 /// and the version to record in the job's next snapshots.
 ///
 /// ```
-/// use proffer_stream_engine::sql::{self, PlannerVersion};
+/// use proffer_stream_engine::sql::{self, PlanVersion};
 ///
 /// let script = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
 ///               CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s;";
 /// let plan = sql::plan(script)?;
-/// assert_eq!(sql::for_state(None, || plan.graph())?.1, PlannerVersion::CURRENT);
-/// assert_eq!(sql::for_state(Some(PlannerVersion::V1), || plan.graph())?.1, PlannerVersion::V1);
+/// assert_eq!(sql::with_version(None, || plan.graph())?.1, PlanVersion::CURRENT);
+/// assert_eq!(sql::with_version(Some(PlanVersion::V1), || plan.graph())?.1, PlanVersion::V1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
 /// # Errors
 /// A script sets a different version, or a plan of a different version was modified and so cannot be planned again.
-pub fn for_state<T>(
-    state: Option<PlannerVersion>,
+pub fn with_version<T>(
+    state: Option<PlanVersion>,
     build: impl FnOnce() -> T,
-) -> Result<(T, PlannerVersion), VersionMismatch> {
+) -> Result<(T, PlanVersion), VersionConflict> {
+    with_version_up_to(PlanVersion::CURRENT, state, build)
+}
+
+/// Like [`with_version`], for a caller that knows no version after `newest`.
+pub(crate) fn with_version_up_to<T>(
+    newest: PlanVersion,
+    state: Option<PlanVersion>,
+    build: impl FnOnce() -> T,
+) -> Result<(T, PlanVersion), VersionConflict> {
     let outer = VERSION_SCOPE.replace(Some(VersionScope {
         version: state,
+        newest,
         mismatch: None,
     }));
     let built = build();
     let scope = VERSION_SCOPE
         .replace(outer)
-        .expect("the planner version scope stays set during `for_state`");
-    let version = scope.version.unwrap_or(PlannerVersion::CURRENT);
+        .expect("the planner version scope stays set during `with_version`");
+    let version = scope.version.unwrap_or(newest);
     scope.mismatch.map_or(Ok((built, version)), Err)
 }
 
@@ -103,27 +116,28 @@ pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
         Statement::Set(setting) if setting.key == SETTING => Some(setting),
         _ => None,
     });
+    let newest = VERSION_SCOPE.get().map_or(PlanVersion::CURRENT, |scope| scope.newest);
     let requested = setting.map(|setting| {
-        let version = setting.value.parse().ok().and_then(PlannerVersion::from_number);
-        let newest = PlannerVersion::CURRENT.number();
-        version.ok_or_else(|| PlanError::new(setting.at, format!("{SETTING}: expected a number from 1 to {newest}")))
+        let version = setting.value.parse().ok().and_then(PlanVersion::from_number);
+        let message = format!("{SETTING}: expected a number from 1 to {}", newest.number());
+        let version = version.filter(|version| *version <= newest);
+        version.ok_or_else(|| PlanError::new(setting.at, message))
     });
-    if let Some(version) = requested.transpose()?.or_else(state_version) {
-        compat::set_planner_version(version);
-    }
+    let version = requested.transpose()?.or_else(state_version);
+    compat::set_planner_version(version.unwrap_or(compat::planner_version().min(newest)));
     record(compat::planner_version());
     Ok(())
 }
 
-fn state_version() -> Option<PlannerVersion> {
+fn state_version() -> Option<PlanVersion> {
     VERSION_SCOPE.get()?.version
 }
 
-fn record(script: PlannerVersion) {
+fn record(script: PlanVersion) {
     let Some(mut scope) = VERSION_SCOPE.get() else { return };
     let state = *scope.version.get_or_insert(script);
     if state != script {
-        scope.mismatch = Some(VersionMismatch { state, script });
+        scope.mismatch = Some(VersionConflict { state, script });
     }
     VERSION_SCOPE.set(Some(scope));
 }
@@ -148,24 +162,35 @@ impl PlanOrigin {
         serde_json::from_str(text).ok()
     }
 
-    fn plan(&self, version: PlannerVersion, connectors: &'static dyn Connectors) -> Option<Plan> {
-        let planned = for_state(Some(version), || super::plan(&self.script, self.mode, connectors));
+    fn plan(&self, version: PlanVersion, connectors: &'static dyn Connectors) -> Option<Plan> {
+        let planned = with_version(Some(version), || super::plan(&self.script, self.mode, connectors));
         planned.ok()?.0.ok()
     }
 }
 
 /// Returns the plan from which to build the dataflow graph instead of `plan`, if the job's state has another version.
 pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Option<Plan> {
-    VERSION_SCOPE.get()?;
+    let scope = VERSION_SCOPE.get()?;
     let origin = PlanOrigin::of(plan)?;
-    let version = PlannerVersion::from_number(origin.version)?;
-    let target =
-        state_version().filter(|state| *state != version && origin.plan(version, connectors).as_ref() == Some(plan));
-    let replanned = target.and_then(|state| origin.plan(state, connectors));
-    if replanned.is_none() {
-        record(version);
+    let version = PlanVersion::from_number(origin.version)?;
+    let target = scope.version.unwrap_or(version.min(scope.newest));
+    if target != version
+        && let (Some(original), Some(mut replanned)) =
+            (origin.plan(version, connectors), origin.plan(target, connectors))
+    {
+        if original == *plan {
+            record(target);
+            return Some(replanned);
+        }
+        // A modified plan cannot be planned again. It fits the state if both versions plan its script alike.
+        origin.attach(&mut replanned);
+        if replanned == original {
+            record(target);
+            return None;
+        }
     }
-    replanned
+    record(version);
+    None
 }
 
 #[cfg(test)]
@@ -174,32 +199,48 @@ mod tests {
     use crate::sql;
 
     const SCRIPT: &str = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
-                          CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s -- no semicolon";
+                          CREATE SINK o WITH (connector = 'blackhole') AS SELECT CAST(n AS TIMESTAMP(6)) AS t FROM s -- no semicolon";
 
-    fn lowered(plan: &Plan, state: Option<PlannerVersion>) -> Result<PlannerVersion, VersionMismatch> {
-        for_state(state, || plan.graph().unwrap()).map(|(_, version)| version)
+    fn lowered(plan: &Plan, state: Option<PlanVersion>) -> Result<PlanVersion, VersionConflict> {
+        with_version(state, || plan.graph().unwrap()).map(|(_, version)| version)
     }
 
     #[test]
     fn a_plan_takes_the_version_of_the_state_unless_it_names_one_or_was_modified() {
-        use PlannerVersion::{V1, V2};
-        let mismatch = Err(VersionMismatch { state: V1, script: V2 });
+        use PlanVersion::{V1, V3};
+        let mismatch = Err(VersionConflict { state: V1, script: V3 });
         let mut plan = sql::plan(SCRIPT).unwrap();
-        assert_eq!([lowered(&plan, None), lowered(&plan, Some(V1))], [Ok(V2), Ok(V1)]);
-        let replanned = for_state(Some(V1), || replanned(&plan, &crate::connect::BuiltinConnectors))
+        assert_eq!([lowered(&plan, None), lowered(&plan, Some(V1))], [Ok(V3), Ok(V1)]);
+        let replanned = with_version(Some(V1), || replanned(&plan, &crate::connect::BuiltinConnectors))
             .unwrap()
             .0
             .unwrap();
         assert_eq!(PlanOrigin::of(&replanned).unwrap().version, 1);
         plan.nodes[0].name.push('2');
-        assert_eq!([lowered(&plan, Some(V2)), lowered(&plan, Some(V1))], [Ok(V2), mismatch]);
+        assert_eq!([lowered(&plan, Some(V3)), lowered(&plan, Some(V1))], [Ok(V3), mismatch]);
+
+        let mut alike = sql::plan(&SCRIPT.replace("(6)", "(3)")).unwrap();
+        alike.nodes[0].name.push('2');
+        assert_eq!(lowered(&alike, Some(PlanVersion::V2)), Ok(PlanVersion::V2));
 
         let stored = sql::plan_accepted(SCRIPT).unwrap();
-        assert_eq!([lowered(&stored, None), lowered(&stored, Some(V2))], [Ok(V1), Ok(V2)]);
-        let pinned = sql::plan_accepted(&pin_version(SCRIPT, V2)).unwrap();
-        assert_eq!([lowered(&pinned, None), lowered(&pinned, Some(V1))], [Ok(V2), mismatch]);
-        let requested = sql::plan(&pin_version(&format!("SET planner_version = 1; {SCRIPT}"), V2)).unwrap();
+        assert_eq!([lowered(&stored, None), lowered(&stored, Some(V3))], [Ok(V1), Ok(V3)]);
+        let pinned = sql::plan_accepted(&pin(SCRIPT, V3)).unwrap();
+        assert_eq!([lowered(&pinned, None), lowered(&pinned, Some(V1))], [Ok(V3), mismatch]);
+        let requested = sql::plan(&pin(&format!("SET planner_version = 1; {SCRIPT}"), V3)).unwrap();
         assert_eq!(lowered(&requested, None), Ok(V1));
+    }
+
+    #[test]
+    #[allow(deprecated)]
+    fn the_released_functions_stay_at_version_2() {
+        let plan = sql::plan(SCRIPT).unwrap();
+        let build = || replanned(&plan, &crate::connect::BuiltinConnectors).unwrap();
+        let (replanned, version) = sql::for_state(None, build).unwrap();
+        assert_eq!(version, sql::PlannerVersion::CURRENT);
+        assert_eq!(PlanOrigin::of(&replanned).unwrap().version, 2);
+        let planned = sql::for_state(None, || sql::plan(SCRIPT).unwrap()).unwrap();
+        assert_eq!(planned, (replanned, version));
     }
 
     #[test]
@@ -211,26 +252,26 @@ mod tests {
         ] {
             let script = format!("{source} CREATE SINK o WITH (connector = 'blackhole') AS {query}");
             let explain = |plan: Plan| plan.explain();
-            let pinned = sql::plan_accepted(&pin_version(&script, PlannerVersion::CURRENT));
+            let pinned = sql::plan_accepted(&pin(&script, PlanVersion::CURRENT));
             assert_eq!(pinned.map(explain).ok(), sql::plan(&script).map(explain).ok());
         }
     }
 
     #[test]
     fn the_queries_of_a_program_share_one_version() {
-        use PlannerVersion::{V1, V2};
+        use PlanVersion::{V1, V3};
         let query = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence'); SELECT n FROM s";
-        let old = pin_version(query, V1);
+        let old = pin(query, V1);
         let version = |state, scripts: [&str; 2]| {
-            let planned = for_state(state, || scripts.map(|script| sql::query(script).unwrap()));
+            let planned = with_version(state, || scripts.map(|script| sql::query(script).unwrap()));
             planned.map(|(_, version)| version)
         };
-        assert_eq!(version(None, [query, query]), Ok(V2));
+        assert_eq!(version(None, [query, query]), Ok(V3));
         assert_eq!(version(Some(V1), [query, &old]), Ok(V1));
         assert_eq!(version(None, [&old, query]), Ok(V1));
         assert_eq!(
             version(None, [query, &old]),
-            Err(VersionMismatch { state: V2, script: V1 })
+            Err(VersionConflict { state: V3, script: V1 })
         );
     }
 }

@@ -9,12 +9,15 @@
 //! A release that knows only format 1 does not check the planner version, so it would restore state that does not fit
 //! its plan. Format 2 therefore puts the text "this snapshot needs a newer release" into the numeric field `attempt`.
 //! The old release fails to parse that field, and shows the text in its error.
+//!
+//! Both formats may begin with a [`checksum`].
 
 use serde::Deserialize;
 use serde_json::json;
 
+use super::checksum;
 use super::manifest::Manifest;
-use crate::expr::compat::PlannerVersion;
+use crate::expr::compat::PlanVersion;
 
 #[derive(Deserialize)]
 struct Versioned {
@@ -22,25 +25,26 @@ struct Versioned {
     manifest: Option<Manifest>,
 }
 
-pub(super) fn encode(manifest: &Manifest, version: PlannerVersion) -> Vec<u8> {
+pub(super) fn encode(manifest: &Manifest, version: PlanVersion) -> Vec<u8> {
     let encoded = match version {
-        PlannerVersion::V1 => serde_json::to_vec(manifest),
+        PlanVersion::V1 => serde_json::to_vec(manifest),
         _ => serde_json::to_vec(&json!({
             "attempt": "this snapshot needs a newer release",
             "planner_version": version.number(),
             "manifest": manifest,
         })),
     };
-    encoded.expect("a manifest serializes to JSON")
+    checksum::add(encoded.expect("a manifest serializes to JSON"))
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<(Manifest, PlannerVersion), String> {
+pub(super) fn decode(bytes: &[u8]) -> Result<(Manifest, PlanVersion), String> {
+    let bytes = &checksum::verify(bytes)?;
     let invalid = |error: serde_json::Error| error.to_string();
     let versioned: Versioned = serde_json::from_slice(bytes).map_err(invalid)?;
     let (Some(number), Some(manifest)) = (versioned.planner_version, versioned.manifest) else {
-        return Ok((serde_json::from_slice(bytes).map_err(invalid)?, PlannerVersion::V1));
+        return Ok((serde_json::from_slice(bytes).map_err(invalid)?, PlanVersion::V1));
     };
-    let version = PlannerVersion::from_number(number);
+    let version = PlanVersion::from_number(number);
     let version = version.ok_or_else(|| {
         format!("the manifest was written with planner version {number}, which needs a newer release")
     })?;
@@ -56,14 +60,41 @@ mod tests {
 
     #[test]
     fn recorded_manifests_are_read_and_written_alike() {
-        for (text, version) in [(FORMAT_1, PlannerVersion::V1), (FORMAT_2, PlannerVersion::V2)] {
+        for (text, version) in [(FORMAT_1, PlanVersion::V1), (FORMAT_2, PlanVersion::V2)] {
             let (manifest, read) = decode(text.as_bytes()).unwrap();
             assert_eq!(
                 (read, &*manifest.path(), manifest.bytes()),
                 (version, "job/attempt-1/3.json", 48)
             );
             let value = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
-            assert_eq!(value(&encode(&manifest, version)), value(text.as_bytes()));
+            // An older release sees the same fields, and one that it ignores.
+            let mut written = value(&encode(&manifest, version));
+            assert!(written.as_object_mut().unwrap().remove("checksum").is_some());
+            assert_eq!(written, value(text.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn a_recorded_manifest_with_a_checksum_is_read_also_by_the_parser_of_older_releases() {
+        let text = include_str!("../../tests/fixtures/state/manifest-checksum.json");
+        let (manifest, _) = decode(FORMAT_1.as_bytes()).unwrap();
+        assert_eq!(String::from_utf8(encode(&manifest, PlanVersion::V1)).unwrap(), text);
+        assert_eq!(serde_json::from_str::<Manifest>(text).unwrap(), manifest);
+        assert_eq!(decode(text.as_bytes()).unwrap(), (manifest, PlanVersion::V1));
+    }
+
+    #[test]
+    fn every_flipped_bit_and_every_truncation_is_detected() {
+        let (manifest, _) = decode(FORMAT_1.as_bytes()).unwrap();
+        for version in [PlanVersion::V1, PlanVersion::V2, PlanVersion::CURRENT] {
+            let bytes = encode(&manifest, version);
+            assert_eq!(decode(&bytes).unwrap(), (manifest.clone(), version));
+            for bit in 0..bytes.len() * 8 {
+                let mut damaged = bytes.clone();
+                damaged[bit / 8] ^= 1 << (bit % 8);
+                assert!(decode(&damaged).is_err(), "{}", String::from_utf8_lossy(&damaged));
+                assert!(decode(&bytes[..bit / 8]).is_err());
+            }
         }
     }
 

@@ -21,8 +21,8 @@ use tokio::runtime::Runtime;
 
 use super::location::StoreLocation;
 use super::manifest::{Manifest, PartLocation, Report, attempt_of};
-use super::{Download, Restore, WrittenEpoch, manifest_file, permissions};
-use crate::expr::compat::PlannerVersion;
+use super::{Download, Restore, WrittenEpoch, checksum, manifest_file, permissions};
+use crate::expr::compat::PlanVersion;
 use crate::modes::PRIVATE;
 
 /// A failure to read or write snapshots.
@@ -155,13 +155,13 @@ impl Store {
         })
     }
 
-    /// Like [`Store::write_snapshot`], for planner version 1.
+    /// Like [`Store::write_versioned`], for planner version 1.
     pub fn write_manifest(&self, manifest: &Manifest) -> Result<String, StoreError> {
-        self.write_snapshot(manifest, PlannerVersion::V1)
+        self.write_versioned(manifest, PlanVersion::V1)
     }
 
     /// Writes a manifest with the planner version of its state. Returns its path.
-    pub fn write_snapshot(&self, manifest: &Manifest, version: PlannerVersion) -> Result<String, StoreError> {
+    pub fn write_versioned(&self, manifest: &Manifest, version: PlanVersion) -> Result<String, StoreError> {
         let path = manifest.path();
         self.put(&path, manifest_file::encode(manifest, version).into())?;
         Ok(path)
@@ -169,11 +169,11 @@ impl Store {
 
     /// Reads a manifest.
     pub fn read_manifest(&self, path: &str) -> Result<Manifest, StoreError> {
-        self.read_snapshot(path).map(|(manifest, _)| manifest)
+        self.read_versioned(path).map(|(manifest, _)| manifest)
     }
 
     /// Reads a manifest with the planner version of its state.
-    pub fn read_snapshot(&self, path: &str) -> Result<(Manifest, PlannerVersion), StoreError> {
+    pub fn read_versioned(&self, path: &str) -> Result<(Manifest, PlanVersion), StoreError> {
         manifest_file::decode(&self.get(&Path::from(path))?).map_err(|why| StoreError::Broken {
             path: path.to_owned(),
             why,
@@ -221,9 +221,12 @@ impl Store {
         Ok(download.finish())
     }
 
-    /// Replaces the commit record of an attempt.
+    /// Replaces the commit record of an attempt. A JSON object gets a checksum.
     pub fn write_commit_record(&self, job: &str, attempt: u64, record: Vec<u8>) -> Result<(), StoreError> {
-        self.put(&format!("{job}/attempt-{attempt}/{COMMIT_RECORD}"), record.into())
+        self.put(
+            &format!("{job}/attempt-{attempt}/{COMMIT_RECORD}"),
+            checksum::add(record).into(),
+        )
     }
 
     /// Returns the highest attempt that has written anything, or 0, and the commit record of the highest attempt that
@@ -239,10 +242,12 @@ impl Store {
         let Some(path) = records.max_by_key(attempt) else {
             return Ok((highest, None));
         };
-        let record = serde_json::from_slice(&self.get(path)?).map_err(|error| StoreError::Broken {
+        let broken = |why| StoreError::Broken {
             path: path.to_string(),
-            why: error.to_string(),
-        })?;
+            why,
+        };
+        let json = checksum::verify(&self.get(path)?).map_err(broken)?;
+        let record = serde_json::from_slice(&json).map_err(|error| broken(error.to_string()))?;
         Ok((highest, Some(record)))
     }
 
@@ -432,6 +437,29 @@ mod tests {
         // A name with characters that object paths escape.
         store.write("zählen #1", 1, 0, &written(1, true, 1)).unwrap();
         assert_eq!(dir.path().join("store").read_dir().unwrap().count(), 2);
+    }
+
+    #[test]
+    fn every_flipped_bit_of_a_commit_record_is_detected() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path().to_str().unwrap()).unwrap();
+        let record = serde_json::json!({"began": 12, "current": {"attempt": 2, "epoch": 40}});
+        store.write_commit_record("job", 2, record.to_string().into()).unwrap();
+        let path = dir.path().join("job/attempt-2/committed");
+        let bytes = std::fs::read(&path).unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(&path, bytes).unwrap();
+            store.read_commit_record::<serde_json::Value>("job")
+        };
+        // Earlier releases wrote no checksum.
+        for intact in [&bytes, record.to_string().as_bytes()] {
+            assert_eq!(read(intact).unwrap(), (2, Some(record.clone())));
+        }
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(matches!(read(&damaged), Err(StoreError::Broken { .. })), "bit {bit}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use proffer_stream_engine::arrow_array::types::Int64Type;
 use proffer_stream_engine::arrow_array::{ArrayRef, Int32Array, Int64Array};
 use proffer_stream_engine::batch::DataType;
 use proffer_stream_engine::local::{Handle, Local};
-use proffer_stream_engine::sql::{self, FunctionError, PlannerVersion, ScalarFunction};
+use proffer_stream_engine::sql::{self, FunctionError, PlanVersion, ScalarFunction};
 use proptest::prelude::*;
 
 use crate::memory::Memory;
@@ -295,9 +295,9 @@ fn a_script_with_functions_is_planned_again_for_state_of_an_older_version() {
         "SELECT f(n) AS v FROM s",
     ))
     .unwrap();
-    let (graph, version) = sql::for_state(Some(PlannerVersion::V1), || plan.graph()).unwrap();
+    let (graph, version) = sql::with_version(Some(PlanVersion::V1), || plan.graph()).unwrap();
     assert!(graph.is_ok());
-    assert_eq!(version, PlannerVersion::V1);
+    assert_eq!(version, PlanVersion::V1);
 }
 
 #[test]

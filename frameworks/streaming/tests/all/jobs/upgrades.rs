@@ -1,6 +1,6 @@
 //! The planner version of a job's state.
 
-use proffer_stream_engine::sql::{PlannerVersion, pin_version};
+use proffer_stream_engine::sql::{PlanVersion, pin};
 use proffer_stream_engine::state::store::Store;
 use proffer_streaming::report::Exit;
 
@@ -13,15 +13,15 @@ fn state_is_opened_only_by_plans_of_its_version() {
     let script = bids::sql(100, &job.bids.out);
     let version = |job: &Job| {
         let store = Store::open(job.store_directory().to_str().unwrap()).unwrap();
-        store.read_snapshot(&job.current().manifest.unwrap()).unwrap().1
+        store.read_versioned(&job.current().manifest.unwrap()).unwrap().1
     };
-    for script in [pin_version(&script, PlannerVersion::V2), script.clone()] {
+    for script in [pin(&script, PlanVersion::V2), script.clone()] {
         job.sql = Some(script);
         job.begin(1);
         assert_eq!(job.exits(), [Some(Exit::Ended)], "{}", job.logs());
-        assert_eq!(version(&job), PlannerVersion::V2);
+        assert_eq!(version(&job), PlanVersion::V2);
     }
-    job.sql = Some(pin_version(&script, PlannerVersion::V1));
+    job.sql = Some(pin(&script, PlanVersion::V1));
     job.begin(1);
     assert_eq!(job.exits(), [Some(Exit::Program)], "{}", job.logs());
     let words = job.worker_error().unwrap().text;
