@@ -95,6 +95,27 @@ fn a_job_without_a_usable_snapshot_fails_for_good_and_names_the_remedies() {
     assert_eq!(job.objects(), [""; 0]);
 }
 
+#[test]
+fn a_corrupt_commit_record_fails_the_job_until_it_is_deleted() {
+    let mut job = Job::new(None, Some(20_000));
+    job.begin(1);
+    job.wait_for_output();
+    kill(&mut job);
+    let path = job.store_directory().join("bids/attempt-1/committed");
+    let record = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, record.replace(r#""attempt":1"#, r#""attempt":3"#)).unwrap();
+    job.begin(1);
+    assert!(job.exit(0).is_some_and(Exit::is_fatal), "{}", job.logs());
+    let words = job.worker_error().unwrap().text;
+    assert!(words.contains(&format!("Delete {} and", path.display())), "{words}");
+
+    std::fs::remove_file(path).unwrap();
+    let end = bound(&mut job);
+    job.begin(1);
+    assert_eq!(job.exits(), [Some(Exit::Ended)], "{}", job.logs());
+    assert_eq!(job.rows(), expected(end));
+}
+
 /// A link to a server. While the flag is set, it delivers ranges of objects slowly.
 fn slow_link(server: String, is_slow: Arc<AtomicBool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
