@@ -319,12 +319,12 @@ mod tests {
          access rm, access grant, access revoke, access require-auth, access allow-anonymous, \
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
-         stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
+         stream reload, stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
          job cancel, job retry, job download, job clean, job pause, job resume, service move",
         // The output of a program or script, or a screen.
         "run, exec, attach, service exec, stream try, top",
         // One token, address, or text in a format of its own.
-        "open, access add, access renew, access key, access ca, service render, service template, stream plan, stream peek, \
+        "open, access add, access renew, access key, access ca, service render, service template, stream peek, \
          completions, pool, job run, job start, job status",
         // Logs.
         "dev, master, agent, services, jobs, streaming",

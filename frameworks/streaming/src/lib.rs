@@ -24,6 +24,7 @@ mod platform;
 mod program;
 mod redact;
 pub mod report;
+mod resume;
 pub mod scheduler;
 pub mod worker;
 mod worker_summary;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::report::{Status, Vertex};
+use crate::report::{Status, Vertex, WorkerProblem};
 
 /// The response to `GET /v1/status`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -14,6 +14,9 @@ pub(crate) struct DetailedStatus {
     /// By worker index. Only worker 0 reports this field. Workers of older releases omit it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) per_worker: Vec<WorkerSummary>,
+    /// The progress of a rebuild or reload.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) progress: Vec<WorkerProblem>,
 }
 
 /// The metrics of one worker, over all its vertices (sources, operators and sinks).

@@ -64,6 +64,7 @@ mod streaming_chaos;
 mod streaming_kafka;
 mod streaming_models;
 mod streaming_sql;
+mod streaming_updates;
 mod systemd;
 mod teams;
 mod two_versions;

@@ -24,7 +24,7 @@ const SPLITS: u64 = 4;
 pub(crate) struct Jobs {
     process: LocalProcess,
     master: String,
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
 impl Jobs {
@@ -50,7 +50,7 @@ impl Jobs {
         Ok(())
     }
 
-    async fn command(&self, args: &[&str]) -> anyhow::Result<Output> {
+    pub(crate) async fn command(&self, args: &[&str]) -> anyhow::Result<Output> {
         proffer(&self.master, &[&["stream"], args].concat()).await
     }
 
@@ -294,6 +294,8 @@ async fn scripts_are_planned_and_run_without_a_cluster() -> anyhow::Result<()> {
         "wrong.sql",
         &format!("{declared}\nINSERT INTO sink SELECT m FROM source;"),
     )?;
+    let closed_port = tokio::net::TcpSocket::new_v4()?;
+    closed_port.bind(([127, 0, 0, 1], 0).into())?;
     for (args, code, text) in [
         (["plan", good.as_str()], 0, "source"),
         (["plan", &wrong], 5, "line 3, column 25"),
@@ -301,6 +303,8 @@ async fn scripts_are_planned_and_run_without_a_cluster() -> anyhow::Result<()> {
         (["try", &good], 0, ""),
     ] {
         let mut command = Command::new(cluster::built("proffer-under-test")?);
+        // `plan` looks for a cluster.
+        command.env("PROFFER_MASTER", closed_port.local_addr()?.to_string());
         let output = command.arg("stream").args(args).arg(&set).output().await?;
         let said = [output.stdout, output.stderr].concat();
         let said = String::from_utf8_lossy(&said);

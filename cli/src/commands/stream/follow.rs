@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use proffer_streaming::report::WorkerProblem;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -37,7 +39,7 @@ pub(super) async fn wait_for_end(client: &SchedulerClient, name: &str) -> Result
 async fn show_progress(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
     let (mut last_line, mut last_response) = (String::new(), Instant::now());
     loop {
-        let status = match status(client, name).await {
+        let (status, migration) = match status(client, name).await {
             Ok(status) => status,
             // Retry for a while, because a standby scheduler may be taking over.
             Err(failure) if failure.kind != FailureKind::NotFound && last_response.elapsed() < SCHEDULER_TIMEOUT => {
@@ -47,7 +49,7 @@ async fn show_progress(client: &SchedulerClient, name: &str) -> Result<(), Failu
             Err(failure) => return Err(failure),
         };
         last_response = Instant::now();
-        let line = line(&status);
+        let line = line(&status, migration.as_deref());
         if line != last_line {
             eprintln!("{}", printable(&line));
             last_line = line;
@@ -59,7 +61,7 @@ async fn show_progress(client: &SchedulerClient, name: &str) -> Result<(), Failu
     }
 }
 
-/// Waits until a change has taken effect or the job has ended.
+/// Waits until a change has taken effect, including its rebuilds and reloads, or the job has ended.
 pub(super) async fn wait_for_change(
     client: &SchedulerClient,
     name: &str,
@@ -71,11 +73,17 @@ pub(super) async fn wait_for_change(
     let deadline = Instant::now() + Duration::from_secs(timeout);
     loop {
         let status = status(client, name).await;
-        if let Ok(status) = &status {
+        if let Ok((status, migration)) = &status {
             if let Some(outcome) = &status.outcome {
-                return report_outcome(name, outcome);
+                let is_abandoned = migration.is_some() && *outcome == Outcome::Stopped && response["steps"].is_array();
+                return match is_abandoned {
+                    true => Err(Failure::failed(format!(
+                        "{name} was stopped before the change was done; `proffer stream restart {name}` repeats it"
+                    ))),
+                    false => report_outcome(name, outcome),
+                };
             }
-            if is_settled(status) {
+            if is_settled(status) && migration.is_none() {
                 let gap = status.last_gap_ms.map(|gap| format!(", after a gap of {gap} ms"));
                 return print(&format!(
                     "{name}: {} workers{}\n",
@@ -86,7 +94,10 @@ pub(super) async fn wait_for_change(
         }
         if Instant::now() >= deadline {
             let text = match status {
-                Ok(status) => format!("{name}: not done after {timeout} s: {}", line(&status)),
+                Ok((status, migration)) => format!(
+                    "{name}: not done after {timeout} s: {}",
+                    line(&status, migration.as_deref())
+                ),
                 Err(failure) => failure.message,
             };
             return Err(Failure::failed(text));
@@ -114,12 +125,30 @@ fn report_outcome(name: &str, outcome: &Outcome) -> Result<(), Failure> {
     }
 }
 
-async fn status(client: &SchedulerClient, name: &str) -> Result<JobStatus, Failure> {
-    read(&client.request("GET", &super::job_path(name), None).await?)
+/// Fetches a job's status, and the description of its [`migration`].
+async fn status(client: &SchedulerClient, name: &str) -> Result<(JobStatus, Option<String>), Failure> {
+    let value = client.request("GET", &super::job_path(name), None).await?;
+    Ok((read(&value)?, migration(&value).map(|lines| lines.join("; "))))
+}
+
+/// Describes the unfinished rebuild or reload in a job's status, with a line for each worker's progress.
+pub(super) fn migration(status: &Value) -> Option<Vec<String>> {
+    #[derive(Deserialize)]
+    struct Migration {
+        reloads: Vec<String>,
+        progress: Vec<WorkerProblem>,
+    }
+    let Migration { reloads, progress } = Migration::deserialize(&status["migration"]).ok()?;
+    let describe = |step: &WorkerProblem| format!("{} on worker {}: {}", step.place, step.worker, step.text);
+    Some(match (progress.is_empty(), reloads.is_empty()) {
+        (false, _) => progress.iter().map(describe).collect(),
+        (true, false) => vec![format!("the reload of {} has not finished", reloads.join(", "))],
+        (true, true) => vec!["the rebuild has not finished".to_owned()],
+    })
 }
 
 /// Formats a job's status on one line.
-fn line(status: &JobStatus) -> String {
+fn line(status: &JobStatus, migration: Option<&str>) -> String {
     let mut line = format!("{} {}", status.name(), phase(status.phase));
     if let Some(attempt) = &status.attempt {
         line.push_str(&format!(", attempt {}", attempt.number));
@@ -133,6 +162,9 @@ fn line(status: &JobStatus) -> String {
     }
     if let Some(shortfall) = &status.shortfall {
         line.push_str(&format!("; missing {shortfall}"));
+    }
+    if let Some(migration) = migration {
+        line.push_str(&format!("; {migration}"));
     }
     for problem in current_problems(status) {
         line.push_str(&format!("; trouble: {problem}"));

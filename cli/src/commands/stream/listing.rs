@@ -173,6 +173,9 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         line("snapshot", snapshot);
         line("memory", Some(format!("{} MiB", report.memory_bytes >> 20)));
     }
+    for progress in follow::migration(value).into_iter().flatten() {
+        line("progress", Some(progress));
+    }
     follow::current_problems(&job).for_each(|problem| line("trouble", Some(problem)));
     output::lines(lines)?;
     let attempt = job.attempt.iter().filter(|attempt| !attempt.over);

@@ -1,4 +1,4 @@
-//! Stream commands that need no cluster: `plan`, `peek` and `try`.
+//! Stream commands that need no cluster: `peek` and `try`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,8 @@ use proffer_stream_engine::dataflow::STALL_PREFIX;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::peek::{PeekError, peek_topic};
 use proffer_stream_engine::sql;
-use proffer_streaming::scheduler::JobSpec;
+use proffer_stream_engine::update::{self, PROGRESS_PREFIX, Resume};
+use proffer_units::unix_time;
 use tokio::task::JoinHandle;
 
 use super::listing::print;
@@ -22,6 +23,8 @@ use crate::platform;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a problem, such as an unreachable source, may block all progress before the run is aborted.
 const STALL_TIMEOUT: Duration = Duration::from_secs(7);
+/// The minimum interval between lines about the progress of a rebuild or reload.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// A second SIGINT within this time is ignored as a duplicate: timeout(1) and other wrappers signal both the process
 /// and its group.
 const DUPLICATE_SIGNAL_WITHIN: Duration = Duration::from_millis(300);
@@ -39,18 +42,14 @@ pub(crate) struct TryArgs {
     /// Directory for snapshots. The next run with it continues where this one ended.
     #[arg(long, value_name = "DIR")]
     store: Option<PathBuf>,
+    /// Continue from the snapshot in --store even if the changed script loses state.
+    #[arg(long, requires = "store")]
+    allow_state_loss: bool,
+    /// Load this table again, and correct the sinks; can be repeated.
+    #[arg(long = "reload", value_name = "TABLE", requires = "store")]
+    reloads: Vec<String>,
     #[command(flatten)]
     parameters: ParameterArgs,
-}
-
-/// Prints the query plan of a job's script.
-pub(super) fn plan(spec: &JobSpec) -> Result<(), Failure> {
-    let Some(script) = &spec.sql else {
-        let text = "the job is a program, not a script, so its plan cannot be shown";
-        return Err(Failure::rejected(text));
-    };
-    let tree = sql::explain(script).map_err(Failure::rejected)?;
-    print(&format!("{}\n", tree.trim_end()))
 }
 
 /// Prints the statement that declares a file or a Kafka topic as a source.
@@ -78,6 +77,13 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let plan = sql::plan_printed(&script).map_err(|error| rejected(&error))?;
     // Report invalid connector options before the run starts.
     plan.graph().map_err(|error| rejected(&error))?;
+    let mut resume = Resume::default();
+    resume.allow_state_loss = args.allow_state_loss;
+    let request = u64::try_from(unix_time::now().as_millis()).unwrap_or(u64::MAX);
+    for table in &args.reloads {
+        update::check_reload(&plan, table, args.allow_state_loss).map_err(Failure::rejected)?;
+        resume.reloads.insert(table.clone(), request);
+    }
     for endless in plan.endless() {
         eprintln!("warning: {endless}; Ctrl-C ends the input");
     }
@@ -93,7 +99,11 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let handle = Handle::default();
     let running = {
         let handle = handle.clone();
-        let graph = move || plan.graph().expect("the same plan produced a graph above");
+        let graph = move || {
+            let mut graph = plan.graph().expect("the same plan produced a graph above");
+            graph.resume_with(resume.clone());
+            graph
+        };
         tokio::task::spawn_blocking(move || local.run(graph, &handle))
     };
     let mut monitor = RunMonitor::new(&handle, &connectors, args.store.is_some());
@@ -126,6 +136,8 @@ struct RunMonitor<'a> {
     problems: BTreeMap<String, String>,
     /// The number of rows processed, and when it last changed.
     progress: (u64, Instant),
+    /// When the progress of a rebuild or reload was last printed.
+    progress_printed: Option<Instant>,
     interrupted: Option<Instant>,
     fatal_problem: Option<String>,
     /// True once every sink with a row limit has reached it.
@@ -141,6 +153,7 @@ impl<'a> RunMonitor<'a> {
             reported_count: 0,
             problems: BTreeMap::new(),
             progress: (0, Instant::now()),
+            progress_printed: None,
             interrupted: None,
             fatal_problem: None,
             has_reached_limits: false,
@@ -178,6 +191,13 @@ impl<'a> RunMonitor<'a> {
             // A stalled watermark is no reason to give up: rows are still read.
             if step.starts_with(STALL_PREFIX) {
                 eprintln!("{step}: {}", problem.as_deref().unwrap_or("no longer stalled"));
+                continue;
+            }
+            if step.starts_with(PROGRESS_PREFIX) {
+                if problem.is_none() || self.progress_printed.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+                    self.progress_printed = Some(Instant::now());
+                    eprintln!("{step}: {}", problem.as_deref().unwrap_or("done"));
+                }
                 continue;
             }
             let (previous, text) = match problem {

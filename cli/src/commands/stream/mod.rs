@@ -5,6 +5,7 @@
 mod follow;
 mod listing;
 mod local;
+mod migration;
 mod spec;
 mod summary;
 mod top;
@@ -19,6 +20,7 @@ use crate::commands::workload::logs;
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format};
+use migration::MigrationArgs;
 use spec::SpecArgs;
 
 #[derive(Debug, clap::Subcommand)]
@@ -33,8 +35,15 @@ pub(crate) enum StreamCommand {
         #[arg(long, short)]
         detach: bool,
     },
-    /// Show the query plan of a script, without a cluster.
-    Plan(SpecArgs),
+    /// Show the query plan of a script, and what an update would do to a job of that name. Needs no cluster.
+    Plan {
+        #[command(flatten)]
+        target: StreamingArgs,
+        #[command(flatten)]
+        spec: SpecArgs,
+        #[command(flatten)]
+        format: FormatArgs,
+    },
     /// Print the statement that declares a file or a Kafka topic as a source, with its columns.
     Peek {
         /// Text, CSV, JSON, Parquet or Avro file, or `kafka://HOST:PORT/TOPIC`.
@@ -106,16 +115,28 @@ pub(crate) enum StreamCommand {
         #[arg(long, value_name = "EPOCH")]
         savepoint: Option<u64>,
         #[command(flatten)]
-        wait: WaitArgs,
+        args: MigrationArgs,
     },
-    /// Change a job. Steps that do not change keep their state.
+    /// Change a job. Unchanged steps keep their state, and others are rebuilt from its tables.
     Update {
         #[command(flatten)]
         target: StreamingArgs,
         #[command(flatten)]
         spec: SpecArgs,
         #[command(flatten)]
-        wait: WaitArgs,
+        args: MigrationArgs,
+    },
+    /// Load tables of a job again, and correct its sinks. A stopped or failed job is restarted.
+    Reload {
+        #[command(flatten)]
+        target: StreamingArgs,
+        /// Name of the job.
+        name: String,
+        /// Names of the tables, as the script declares them.
+        #[arg(required = true, value_name = "TABLE")]
+        tables: Vec<String>,
+        #[command(flatten)]
+        args: MigrationArgs,
     },
     /// Process the input that is available now, then finish the job.
     Drain(StopArgs),
@@ -206,7 +227,9 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
                 false => follow::wait_for_end(&client, &job.spec.name).await,
             }
         }
-        StreamCommand::Plan(spec) => local::plan(&spec.read_unchecked()?.spec),
+        StreamCommand::Plan { target, spec, format } => {
+            migration::plan(&target, &spec.read_unchecked()?, format.output).await
+        }
         StreamCommand::Peek { input, options } => local::peek(&input, &options),
         StreamCommand::Try(args) => local::run(&args).await,
         StreamCommand::Ls { target, output } => {
@@ -244,18 +267,15 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             target,
             name,
             savepoint,
-            wait,
-        } => {
-            let body = savepoint.map(|epoch| json!({ "savepoint": epoch }));
-            change(&target, &name, "restart", body, &wait).await
-        }
-        StreamCommand::Update { target, spec, wait } => {
-            let job = spec.read()?;
-            let client = target.find().await?;
-            let path = job_path(&job.spec.name);
-            let accepted = client.request("PUT", &path, Some(json!(job))).await?;
-            follow::wait_for_change(&client, &job.spec.name, &accepted, wait.wait).await
-        }
+            args,
+        } => migration::restart(&target, &name, savepoint, &args).await,
+        StreamCommand::Update { target, spec, args } => migration::update(&target, &spec.read()?, &args).await,
+        StreamCommand::Reload {
+            target,
+            name,
+            tables,
+            args,
+        } => migration::reload(&target, &name, &tables, &args).await,
         StreamCommand::Drain(StopArgs { target, name, wait }) => change(&target, &name, "drain", None, &wait).await,
         StreamCommand::Stop(StopArgs { target, name, wait }) => change(&target, &name, "stop", None, &wait).await,
         StreamCommand::Cancel { target, name, forget } => {

@@ -1,13 +1,15 @@
 //! The job catalogue: the status of every job, as the HTTP API returns it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_task_spec::task_resources::TaskResources;
 use serde::{Deserialize, Serialize};
 
-use super::job::{Job, JobPhase, PlacementNeed};
+use super::job::{Job, JobPhase, MigrationStatus, PlacementNeed};
 use super::record::{Attempt, DesiredState, Millis, Outcome, Versions};
+use super::worker_options::WorkerOptions;
 use crate::assignment::Savepoint;
 use crate::report::Status;
 
@@ -61,6 +63,28 @@ pub struct JobStatus {
     pub savepoints: Vec<Savepoint>,
     /// The latest status report from the job's coordinator (worker 0).
     pub report: Option<Status>,
+}
+
+/// The details of all jobs, by name. They are published before the status, so they are never older than it.
+pub(super) type DetailsByJob = Arc<Mutex<HashMap<String, JobDetails>>>;
+
+/// The parts of a job's status for which the frozen [`JobStatus`] has no room.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct JobDetails {
+    /// They are not part of `spec`, where older clients reject unknown fields.
+    #[serde(skip_serializing_if = "WorkerOptions::is_empty")]
+    worker_options: WorkerOptions,
+    /// Never omitted: clients recognize a scheduler that reviews changes by this field.
+    pub(super) migration: Option<MigrationStatus>,
+}
+
+impl JobDetails {
+    pub(super) fn of(job: &Job) -> Self {
+        Self {
+            worker_options: job.options().clone(),
+            migration: job.migration(),
+        }
+    }
 }
 
 impl JobStatus {

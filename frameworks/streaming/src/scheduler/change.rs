@@ -10,17 +10,20 @@ use serde::{Deserialize, Serialize};
 
 use super::event_loop::{Message, Streaming};
 use super::job::Job;
+use super::lineage::Lineage;
 use super::record::{DesiredState, Outcome, Record};
+use super::review::{Proposal, Review};
 use super::spec::{JobSpec, WORKERS_MAX};
 use super::worker_options::WorkerOptions;
 use super::{StoreError, script};
+use crate::assignment::CommitEntry;
 
 /// A change of a job.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     /// Start a job without state. Fails if a job with this name is running.
     Run(Box<JobSpec>),
-    /// Apply a new specification. Unchanged operators keep their state.
+    /// Apply a new specification. Unchanged steps keep their state. Fails if the job would lose state.
     Update(Box<JobSpec>),
     /// Change the number of workers.
     Rescale(usize),
@@ -43,6 +46,28 @@ pub struct Accepted {
     pub version: u64,
 }
 
+/// The parts of a request for which the frozen [`Change`] has no room.
+#[derive(Debug, Default)]
+pub struct ChangeOptions {
+    /// The options that belong to the change's specification, if it has one.
+    pub(super) workers: WorkerOptions,
+    pub(super) allow_state_loss: bool,
+    /// The tables that a restart reloads.
+    pub(super) reloads: Vec<String>,
+    /// True to review an update without applying it.
+    pub(super) is_dry_run: bool,
+}
+
+/// The response to a change.
+#[derive(Debug, Serialize)]
+pub struct Reviewed {
+    #[serde(flatten)]
+    pub(super) accepted: Accepted,
+    /// The review of an update, a restart or a reload.
+    #[serde(flatten)]
+    review: Option<Review>,
+}
+
 /// A refused or failed change.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
@@ -61,21 +86,25 @@ pub enum ChangeError {
 }
 
 impl Streaming {
-    /// Applies an authorized and validated change. `options` belong to its specification, if it has one.
+    /// Applies an authorized and validated change.
     pub(super) async fn change(
         &mut self,
         context: &mut Context<Message>,
         name: &str,
         change: Change,
-        options: WorkerOptions,
-    ) -> Result<Accepted, ChangeError> {
+        request: ChangeOptions,
+    ) -> Result<Reviewed, ChangeError> {
         let now = self.now();
         let existing = self.jobs.get(name).map(|job| job.record().clone());
         let version = existing.as_ref().map_or(1, |existing| existing.versions.version + 1);
-        let accepted = Accepted { version };
+        let accepted = Reviewed {
+            accepted: Accepted { version },
+            review: None,
+        };
+        let options = request.workers.clone();
         let Some(mut record) = existing else {
             return match change {
-                Change::Run(spec) | Change::Update(spec) => {
+                Change::Run(spec) | Change::Update(spec) if !request.is_dry_run => {
                     let planner_version = script::check_for(&spec, None)?;
                     let mut record = Record::new(*spec, version, now);
                     record.begin_without_state(planner_version);
@@ -94,6 +123,13 @@ impl Streaming {
         let options = match change {
             Change::Run(_) | Change::Update(_) => options,
             _ => former_options.clone(),
+        };
+        let mut lineage = self.jobs[name].lineage().clone();
+        let keeps_state = matches!(change, Change::Update(_) | Change::Restart(_));
+        let savepoint = if let Change::Restart(epoch) = change {
+            epoch
+        } else {
+            None
         };
         match change {
             Change::Cancel | Change::Forget => {
@@ -121,6 +157,7 @@ impl Streaming {
                 record.versions.planner_version = planner_version;
                 (record.attempt, record.begin) = (previous.attempt, previous.begin);
                 record.former_planners = previous.former_planners;
+                lineage.set_migration(None);
             }
             Change::Update(spec) => {
                 // The record of a failed job may name a different planner version than its snapshot has. So the script
@@ -161,17 +198,82 @@ impl Streaming {
             Change::Drain => record.wish = DesiredState::Drain,
             Change::Stop => record.wish = DesiredState::Stop,
         }
-        self.store.save(&record, &options).await?;
-        tracing::info!(job = name, version = record.versions.version, wish = ?record.wish, "job changed");
-        let accepted = Accepted {
-            version: record.versions.version,
+        let review = match keeps_state {
+            true => Some(self.review(&record, &mut lineage, savepoint, &request).await?),
+            false => None,
         };
-        self.step(context, name, |job, now, effects| {
-            job.set_options(options);
-            job.changed(now, record, effects);
-        })
-        .await;
-        Ok(accepted)
+        let is_fenced = review.as_ref().is_some_and(|review| review.needs_fence);
+        let version = record.versions.version;
+        if !request.is_dry_run {
+            self.store.save(&record, &options, &lineage).await?;
+            tracing::info!(job = name, version, wish = ?record.wish, "job changed");
+            self.step(context, name, |job, now, effects| {
+                job.set_options(options);
+                job.set_lineage(lineage);
+                job.apply_change(now, record, is_fenced, effects);
+            })
+            .await;
+        }
+        let accepted = Accepted { version };
+        Ok(Reviewed { accepted, review })
+    }
+
+    /// Reviews a change whose result is `record`, and adds it to the lineage.
+    ///
+    /// A review is about one snapshot. If the running attempt could replace that by one of another script, the attempt
+    /// is fenced. If it commits first, the review is repeated.
+    async fn review(
+        &mut self,
+        record: &Record,
+        lineage: &mut Lineage,
+        savepoint: Option<u64>,
+        request: &ChangeOptions,
+    ) -> Result<Review, ChangeError> {
+        let name = record.name();
+        loop {
+            let job = &self.jobs[name];
+            // The cache lags behind the workers, and is empty right after a failover.
+            let stored = self.store.commit_entry(name).await?;
+            let cached = self.commit_entries.get(name).filter(|(_, version)| *version > stored.1);
+            let (entry, version) = cached.cloned().unwrap_or(stored);
+            let proposal = Proposal {
+                before: job.record(),
+                after: record,
+                lineage,
+                entry: &entry,
+                savepoint,
+                reloads: &request.reloads,
+                allow_state_loss: request.allow_state_loss,
+                now: self.now(),
+            };
+            let mut review = proposal.review()?;
+            if request.is_dry_run {
+                return Ok(review);
+            }
+            if let Some(text) = review.refusal_text() {
+                return Err(ChangeError::Conflict(text));
+            }
+            if job.attempt().is_some() && record.versions.program_version == job.record().versions.program_version {
+                // The workers are not restarted for this change, so the earlier one goes on.
+                review.needs_fence = false;
+                return Ok(review);
+            }
+            if review.needs_fence {
+                let next = |current: &CommitEntry| {
+                    (current.manifest == entry.manifest).then(|| CommitEntry {
+                        attempt: current.attempt.saturating_add(1),
+                        ..current.clone()
+                    })
+                };
+                let fenced = self
+                    .store
+                    .fence_older_attempts(name, Some((entry.clone(), version)), next);
+                let Ok(fenced) = fenced.await? else { continue };
+                self.commit_entries.insert(name.to_owned(), fenced);
+            }
+            lineage.set_migration(review.migration.take());
+            return Ok(review);
+        }
     }
 
     /// Resumes a job that ended before the end of its input.

@@ -17,8 +17,8 @@ use proffer_sdk::{CallError, Caller, Context, Framework, KnownTask, Offers, Role
 use proffer_stream_engine::job_id;
 use tokio::sync::{oneshot, watch};
 
-use super::catalogue::{Catalogue, JobStatus};
-use super::change::{Accepted, Change};
+use super::catalogue::{Catalogue, DetailsByJob, JobDetails, JobStatus};
+use super::change::{Change, ChangeOptions, Reviewed};
 use super::cleanup::Cleanup;
 use super::failures::{Failure, Fault};
 use super::job::{Effect, Job, ProbeResult, TaskEvent};
@@ -30,10 +30,9 @@ use super::record::Millis;
 use super::store::{Recovered, Store, StoreError};
 use super::supervision::AttemptMonitors;
 use super::worker::{WorkerClient, kill_now};
-use super::worker_options::{OptionsByJob, WorkerOptions};
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
-use crate::report::{Status, WorkerError};
+use crate::report::{Status, WorkerError, WorkerProblem};
 use crate::scheduler::redact;
 
 /// The interval of timer checks.
@@ -47,9 +46,9 @@ pub enum Message {
     Change {
         name: String,
         change: Change,
-        options: Box<WorkerOptions>,
+        options: Box<ChangeOptions>,
         caller: Caller,
-        reply: oneshot::Sender<Result<Accepted, RequestError>>,
+        reply: oneshot::Sender<Result<Reviewed, RequestError>>,
     },
     /// Requests an HTTP client for the coordinator of the named job.
     GetCoordinatorClient(String, oneshot::Sender<Option<WorkerClient>>),
@@ -60,13 +59,11 @@ pub enum Message {
         version: u64,
     },
     /// A worker has reported a fatal error.
-    WorkerError {
-        id: String,
-        error: WorkerError,
-    },
+    WorkerError { id: String, error: WorkerError },
     StatusReport {
         name: String,
         status: Box<Status>,
+        progress: Vec<WorkerProblem>,
     },
     /// The result of a TCP probe of a worker's host.
     Probed {
@@ -76,11 +73,7 @@ pub enum Message {
         probe: ProbeResult,
     },
     /// An attempt's snapshots are not visible in the directory `place` on the scheduler's host.
-    SnapshotNotVisible {
-        name: String,
-        attempt: u64,
-        place: String,
-    },
+    SnapshotNotVisible { name: String, attempt: u64, place: String },
     /// The state of the cluster, which is polled while jobs wait.
     Cluster(Box<Result<ClusterSnapshot, CallError>>),
     /// Tries to place the jobs that are waiting for resources.
@@ -100,7 +93,7 @@ pub struct Streaming {
     pub(super) commit_entries: HashMap<String, (CommitEntry, u64)>,
     pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) worker_summaries: monitors::WorkerSummaries,
-    pub(super) worker_options: OptionsByJob,
+    pub(super) details: DetailsByJob,
     pub(super) cleanups: Vec<Cleanup>,
     /// The Tokio tasks that watch the keys that workers write in the masters' state.
     watches: Monitor,
@@ -136,7 +129,7 @@ impl Streaming {
         let clock = Clock::start();
         let mut known_tasks = Vec::new();
         let mut jobs = BTreeMap::new();
-        for (mut record, options) in recovered.jobs {
+        for (mut record, options, lineage) in recovered.jobs {
             let mut placements = Vec::new();
             if recovered.framework_id.is_none() {
                 // The framework was removed, and all its tasks with it.
@@ -149,10 +142,9 @@ impl Streaming {
                 }
             }
             let name = record.name().to_owned();
-            jobs.insert(
-                name,
-                Job::recovered(record, placements, clock.now()).with_options(options),
-            );
+            let mut job = Job::recovered(record, placements, clock.now()).with_options(options);
+            job.set_lineage(lineage);
+            jobs.insert(name, job);
         }
         let streaming = Self {
             roles: Roles::new(&config.role, framework, config.masters.clone()),
@@ -164,7 +156,7 @@ impl Streaming {
             commit_entries: HashMap::new(),
             monitors: HashMap::new(),
             worker_summaries: Arc::default(),
-            worker_options: Arc::default(),
+            details: Arc::default(),
             cleanups: Vec::new(),
             watches: Monitor::new(),
             catalogue,
@@ -267,7 +259,7 @@ impl Streaming {
         }
         if needs_save && let Some(job) = self.jobs.get(name) {
             // A lost write is harmless, because the state is rediscovered.
-            let result = self.store.save(job.record(), job.options()).await;
+            let result = self.store.save(job.record(), job.options(), job.lineage()).await;
             self.check_write(context, result, "failed to store the state of a job");
         }
     }
@@ -298,9 +290,9 @@ impl Streaming {
     pub(super) fn publish(&self, name: &str) {
         let shortfall = self.shortfalls.get(name).map(String::as_str);
         let job = self.jobs.get(name);
-        match job.map(Job::options).filter(|options| !options.is_empty()) {
-            Some(options) => self.worker_options.lock().insert(name.to_owned(), options.clone()),
-            None => self.worker_options.lock().remove(name),
+        match job {
+            Some(job) => self.details.lock().insert(name.to_owned(), JobDetails::of(job)),
+            None => self.details.lock().remove(name),
         };
         let status = job.map(|job| JobStatus::of(job, self.now(), shortfall));
         self.catalogue.send_if_modified(|catalogue| {
@@ -590,9 +582,12 @@ impl Scheduler for Streaming {
                 })
                 .await;
             }
-            Message::StatusReport { name, status } => {
-                self.step(context, &name, |job, now, effects| job.on_status(now, status, effects))
-                    .await;
+            Message::StatusReport { name, status, progress } => {
+                self.step(context, &name, |job, now, effects| {
+                    job.on_progress(status.attempt, progress);
+                    job.on_status(now, status, effects);
+                })
+                .await;
             }
             Message::Probed {
                 name,

@@ -5,6 +5,9 @@
 //! GET    /v1/jobs/{name}               one of them
 //! PUT    /v1/jobs/{name}               a specification, JSON or YAML: creates or updates the job; ?new=true starts it without state
 //! DELETE /v1/jobs/{name}               cancels and removes it
+//! POST   /v1/jobs/{name}/update        the same as PUT, but unknown to schedulers that do not review changes
+//! POST   /v1/jobs/{name}/plan          a specification: reviews the update, and changes nothing
+//! POST   /v1/jobs/{name}/reload        {"tables": ["orders"]}
 //! POST   /v1/jobs/{name}/rescale       {"workers": 3}
 //! POST   /v1/jobs/{name}/restart       restarts it; {"savepoint": EPOCH} selects a savepoint
 //! POST   /v1/jobs/{name}/savepoint     takes a savepoint, and returns it once committed
@@ -16,7 +19,8 @@
 //! ```
 //!
 //! An invalid request gets 400 with `{"error": ..., "field": ...}`. A request that the job's state does not allow gets
-//! 409.
+//! 409. So does one that would lose state, unless it has `allow_state_loss`: in the query with a specification, and
+//! otherwise in the body.
 //!
 //! Each request is authorized by the role of its job. A job that the caller may not list appears not to exist.
 
@@ -38,12 +42,13 @@ use proffer_sdk::http_api::{error_response, field_error_response, health_respons
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::permissions::ALL;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::scheduler::worker_options::WorkerOptions;
-use crate::scheduler::{Change, ChangeError, JobDefinition, JobStatus, Remote, RequestError};
+use crate::scheduler::catalogue::JobDetails;
+use crate::scheduler::change::ChangeOptions;
+use crate::scheduler::{Change, ChangeError, JobDefinition, JobSpec, JobStatus, Remote, RequestError};
 use crate::scheduler::{metrics, redact};
 
 /// The size limit of a specification.
@@ -96,22 +101,26 @@ impl Jobs {
 
     /// Returns a job as JSON, redacted unless the caller has the `read` permission.
     fn to_json(&self, job: &JobStatus) -> serde_json::Value {
-        let mut value = match self.caller.reads_in(self.role(job)) {
-            true => json!(job),
-            false => json!(redact::job(job)),
-        };
-        // Older clients reject unknown fields inside `spec`.
-        if let Some(options) = self.api.remote.worker_options.lock().get(job.name()) {
-            value["worker_options"] = json!(options);
+        #[derive(Serialize)]
+        struct Job<'a> {
+            #[serde(flatten)]
+            status: &'a JobStatus,
+            #[serde(flatten)]
+            details: JobDetails,
         }
-        value
+        let redacted = (!self.caller.reads_in(self.role(job))).then(|| redact::job(job));
+        let details = self.api.remote.details.lock().get(job.name()).cloned();
+        json!(Job {
+            status: redacted.as_ref().unwrap_or(job),
+            details: details.unwrap_or_default(),
+        })
     }
 
     async fn change(&self, name: &str, change: Change) -> Response {
-        self.change_with(name, change, WorkerOptions::default()).await
+        self.change_with(name, change, ChangeOptions::default()).await
     }
 
-    async fn change_with(&self, name: &str, change: Change, options: WorkerOptions) -> Response {
+    async fn change_with(&self, name: &str, change: Change, options: ChangeOptions) -> Response {
         if self.caller.name().is_some() {
             // Wait until the scheduler has subscribed. Authorizing the job's Unix user requires the framework's user
             // from the masters, and a scheduler that has just started has not registered its framework yet.
@@ -160,6 +169,9 @@ pub(crate) fn router(remote: Remote, default_role: String) -> Router {
     Router::new()
         .route("/v1/jobs", get(list))
         .route("/v1/jobs/{name}", get(job).put(put).delete(apply(Change::Forget)))
+        .route("/v1/jobs/{name}/update", post(put))
+        .route("/v1/jobs/{name}/plan", post(plan))
+        .route("/v1/jobs/{name}/reload", post(reload))
         .route("/v1/jobs/{name}/rescale", post(rescale))
         .route("/v1/jobs/{name}/restart", post(restart))
         .route("/v1/jobs/{name}/savepoint", post(savepoint))
@@ -192,18 +204,65 @@ struct PutParams {
     /// Start without state.
     #[serde(default)]
     new: bool,
+    #[serde(default)]
+    allow_state_loss: bool,
 }
 
 async fn put(jobs: Jobs, Path(name): Path<String>, Query(params): Query<PutParams>, body: Bytes) -> Response {
-    let (spec, options) = match parse_definition(&name, &body) {
-        Ok(JobDefinition { spec, options }) => (Box::new(spec), options),
-        Err(rejection) => return rejected(&rejection),
+    let options = ChangeOptions {
+        allow_state_loss: params.allow_state_loss,
+        ..ChangeOptions::default()
     };
-    let change = match params.new {
-        true => Change::Run(spec),
-        false => Change::Update(spec),
+    let change = if params.new { Change::Run } else { Change::Update };
+    submit(&jobs, &name, &body, change, options).await
+}
+
+async fn plan(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
+    let options = ChangeOptions {
+        is_dry_run: true,
+        ..ChangeOptions::default()
     };
-    jobs.change_with(&name, change, options).await
+    submit(&jobs, &name, &body, Change::Update, options).await
+}
+
+/// Handles a request whose body is a specification.
+async fn submit(
+    jobs: &Jobs,
+    name: &str,
+    body: &[u8],
+    change: fn(Box<JobSpec>) -> Change,
+    options: ChangeOptions,
+) -> Response {
+    match parse_definition(name, body) {
+        Ok(JobDefinition { spec, options: workers }) => {
+            let options = ChangeOptions { workers, ..options };
+            jobs.change_with(name, change(Box::new(spec)), options).await
+        }
+        Err(rejection) => rejected(&rejection),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReloadBody {
+    tables: Vec<String>,
+    #[serde(default)]
+    allow_state_loss: bool,
+}
+
+async fn reload(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
+    match parse_body::<ReloadBody>(&body, "{\"tables\": [NAME]}") {
+        Ok(body) if body.tables.is_empty() => rejected(&Rejection::new("tables", "is empty", "one or more names")),
+        Ok(body) => {
+            let options = ChangeOptions {
+                allow_state_loss: body.allow_state_loss,
+                reloads: body.tables,
+                ..ChangeOptions::default()
+            };
+            jobs.change_with(&name, Change::Restart(None), options).await
+        }
+        Err(rejection) => rejected(&rejection),
+    }
 }
 
 #[derive(Deserialize)]
@@ -223,12 +282,20 @@ async fn rescale(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response 
 #[serde(deny_unknown_fields)]
 struct RestartBody {
     savepoint: Option<u64>,
+    #[serde(default)]
+    allow_state_loss: bool,
 }
 
 async fn restart(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
     let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
     match parse_body::<RestartBody>(body, "an empty body, or {\"savepoint\": EPOCH}") {
-        Ok(RestartBody { savepoint }) => jobs.change(&name, Change::Restart(savepoint)).await,
+        Ok(body) => {
+            let options = ChangeOptions {
+                allow_state_loss: body.allow_state_loss,
+                ..ChangeOptions::default()
+            };
+            jobs.change_with(&name, Change::Restart(body.savepoint), options).await
+        }
         Err(rejection) => rejected(&rejection),
     }
 }

@@ -16,24 +16,27 @@
 //! it can, and starts on them as soon as the old tasks terminate.
 //!
 //! `desired_state` handles requests from users and drains of agents, `events` handles reports, and `timeouts` handles
-//! timers.
+//! timers. `migration` tracks rebuilds and reloads.
 
 mod desired_state;
 mod events;
+mod migration;
 mod timeouts;
 
 use std::collections::BTreeSet;
 
 use proffer_sdk::offers::Placement;
 
+pub(super) use self::migration::MigrationStatus;
 use super::failures::{Failure, Failures, Fault};
+use super::lineage::Lineage;
 use super::record::{Attempt, DesiredState, Millis, Outcome, Record};
 use super::scaling::Scaler;
 use super::worker_options::WorkerOptions;
 use crate::assignment::CommitEntry;
 #[allow(deprecated)]
 pub use crate::deprecated::{Knock, Need, News, Outlook};
-use crate::report::{Status, Stop};
+use crate::report::{Status, Stop, WorkerProblem};
 
 /// An action for the scheduler to carry out.
 #[derive(Debug, Clone, PartialEq)]
@@ -109,6 +112,7 @@ pub enum ProbeResult {
 pub struct Job {
     record: Record,
     options: WorkerOptions,
+    lineage: Lineage,
     stage: Stage,
     failures: Failures,
     /// The start of the job's current downtime.
@@ -174,6 +178,10 @@ struct Active {
     /// Since when the workers differ from the desired ones.
     outdated_since: Option<Millis>,
     stopping: Option<Stopping>,
+    /// The progress of a rebuild or reload, as the workers report it.
+    progress: Vec<WorkerProblem>,
+    /// The epoch from which the attempt started, if it had to rebuild or reload.
+    migrated_epoch: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,6 +214,7 @@ impl Job {
         Self {
             record,
             options: WorkerOptions::default(),
+            lineage: Lineage::default(),
             stage,
             failures: Failures::default(),
             interrupted_at: None,
@@ -368,8 +377,12 @@ impl Job {
     /// Fails the attempt. The next one avoids the agents of the `lost` workers.
     fn fail(&mut self, now: Millis, failure: Failure, lost: &[usize], effects: &mut Vec<Effect>) {
         let number = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
+        let is_migrating = self.is_migrating();
         let Stage::Active(active) = &mut self.stage else { return };
-        let ran_ms = active.processing_since.map(|since| now.saturating_sub(since));
+        // A migration that fails has achieved nothing, however long it ran. So it does not reset the count of failures.
+        let ran_ms = active
+            .processing_since
+            .map(|since| if is_migrating { 0 } else { now.saturating_sub(since) });
         let lost_agents: BTreeSet<String> = active.agents_of(lost).collect();
         let worker_count = active.placements.len();
         let reshaped = active.shape_changed;

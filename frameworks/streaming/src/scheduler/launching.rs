@@ -22,6 +22,7 @@ use super::record::{Attempt, Millis, Record, Worker};
 use super::{StoreError, script, worker};
 use crate::assignment::{Assignment, CommitEntry, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::worker_error_key;
+use crate::resume;
 
 /// The time that an attempt waits for its predecessor's tasks to free their resources.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -164,11 +165,18 @@ impl Streaming {
         if job.record().begin.is_some() && job.record().attempt.is_some() {
             record.reset_version = version;
         }
-        if let Err(error) = self.store.save(&record, job.options()).await {
+        let mut lineage = job.lineage().clone();
+        let previous = job.record().attempt.as_ref().map(|attempt| attempt.number);
+        lineage.record_launch(&commit_entry, previous, &script::program(&record.versions));
+        if let Err(error) = self.store.save(&record, job.options(), &lineage).await {
             return self.postpone(context, name, offers, Err(error));
         }
         let spec = record.spec();
         let mut assignment = self.assignment(&record, Some(&attempt), commit_entry.clone(), version);
+        if lineage.needs_migration(&commit_entry, &assignment.program) {
+            resume::add_guard(&mut assignment.program);
+        }
+        let resume = serde_json::to_string(&lineage.resume(&commit_entry)).expect("a resume is serializable");
         let role = spec.role_or(&self.config.role);
         let mut gang = Gang::new(format!("{name}.{}", attempt.number))
             .role(role)
@@ -181,6 +189,7 @@ impl Streaming {
             let task = task.long_running().for_request(request_id(&record)).at(placement);
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
+            let task = worker::with_secret(task, resume::VARIABLE, &resume);
             gang = gang.info(worker::with_credential(task, spec, credential.as_deref()));
         }
         tracing::info!(
@@ -192,7 +201,8 @@ impl Streaming {
         );
         context.launch_gang(offers, gang);
         self.step(context, name, |job, now, _| {
-            job.on_launched(now, record, commit_entry, placements)
+            job.set_lineage(lineage);
+            job.on_launched(now, record, commit_entry, placements);
         })
         .await;
     }

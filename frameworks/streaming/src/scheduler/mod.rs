@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`spec`], `definition`, `worker_options`, [`script`] | pure: the job specification and its validation |
 //! | [`record`] | pure: the persistent record of a job |
+//! | `lineage`, `review` | pure: the scripts that wrote a job's snapshots; the effect of a change on its state |
 //! | [`job`], [`failures`], [`scaling`] | pure: the job state machine, restarts and autoscaling |
 //! | `placement` | pure: the choice of offers, and the agents to avoid |
 //! | `task_updates`, `worker` | status updates; worker tasks and the client of worker 0 |
@@ -29,6 +30,7 @@ pub mod failures;
 mod http_api;
 pub mod job;
 mod launching;
+mod lineage;
 mod metrics;
 mod monitors;
 mod permissions;
@@ -36,6 +38,7 @@ mod placement;
 mod program;
 pub mod record;
 mod redact;
+mod review;
 pub mod scaling;
 pub mod script;
 pub mod shortfall;

@@ -101,7 +101,12 @@ pub(super) fn poll_status(
         let mut polls = 0;
         let mut is_running = false;
         loop {
-            if let Ok(DetailedStatus { mut status, per_worker }) = client.detailed_status().await {
+            if let Ok(DetailedStatus {
+                mut status,
+                per_worker,
+                progress,
+            }) = client.detailed_status().await
+            {
                 summaries.lock().insert(name.clone(), (status.attempt, per_worker));
                 // Overwrite the reported job name. Older workers report the job's id instead, and no worker may publish
                 // metrics under another job's name.
@@ -109,7 +114,7 @@ pub(super) fn poll_status(
                 is_running |= status.phase != Phase::Starting;
                 let (name, status) = (name.clone(), Box::new(status));
                 if sender
-                    .send_bounded(Message::StatusReport { name, status })
+                    .send_bounded(Message::StatusReport { name, status, progress })
                     .await
                     .is_err()
                 {

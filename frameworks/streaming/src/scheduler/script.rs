@@ -5,7 +5,7 @@
 
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::connect;
-use proffer_stream_engine::plan::{Kind, Node};
+use proffer_stream_engine::plan::{Kind, Node, Plan};
 use proffer_stream_engine::sql::{self, PlanVersion};
 
 use super::record::Versions;
@@ -30,9 +30,6 @@ pub fn check(spec: &JobSpec) -> Result<(), Rejection> {
 /// Like [`check`], and also returns the planner version that the job gets. `state_version` is the planner version of
 /// the job's existing state, or `None` if it has no state.
 pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u32, Rejection> {
-    let accepted = "a SQL script that passes `proffer stream plan`";
-    let rejected =
-        |error: &dyn std::fmt::Display| Rejection::new("sql", format!("cannot be planned: {error}"), accepted);
     let check = || {
         let Some(script) = &spec.sql else { return Ok(()) };
         let plan = sql::plan(script).map_err(|error| rejected(&error))?;
@@ -46,6 +43,21 @@ pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u3
     let checked = sql::with_version(state_version.and_then(PlanVersion::from_number), check);
     let (checked, version) = checked.map_err(|mismatch| rejected(&mismatch))?;
     checked.map(|()| version.number())
+}
+
+/// Plans a program as its workers do. Returns `None` for a Rust job.
+pub(super) fn plan(program: &Program) -> Result<Option<Plan>, Rejection> {
+    let plan = match program {
+        Program::Sql(script) => sql::plan_at_end(script),
+        Program::UpdatingSql(script) => sql::plan_accepted(script),
+        Program::Own => return Ok(None),
+    };
+    plan.map(Some).map_err(|error| rejected(&error))
+}
+
+fn rejected(error: &dyn std::fmt::Display) -> Rejection {
+    let accepted = "a SQL script that passes `proffer stream plan`";
+    Rejection::new("sql", format!("cannot be planned: {error}"), accepted)
 }
 
 /// Returns the program for the workers of a job. The planner version is written into the script (*pinned*). Version 1

@@ -8,14 +8,13 @@ use proffer_sdk::restore::WriteCache;
 use proffer_sdk::{Caller, Driver, Options, Sender};
 use tokio::sync::{oneshot, watch};
 
-use super::catalogue::Catalogue;
-use super::change::{Accepted, Change, ChangeError};
+use super::catalogue::{Catalogue, DetailsByJob};
+use super::change::{Accepted, Change, ChangeError, ChangeOptions, Reviewed};
 use super::event_loop::{Message, Streaming, TICK};
 use super::http_api;
 use super::permissions::RequestError;
 use super::store::Store;
 use super::worker::WorkerClient;
-use super::worker_options::{OptionsByJob, WorkerOptions};
 use super::{Config, Error, web_ui};
 
 /// A standby scheduler that can become active. Its control port redirects to the active one.
@@ -81,19 +80,20 @@ impl Program for StreamingProgram {
         // Start with all roles suppressed. A role is revived when one of its jobs needs resources.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let worker_summaries = streaming.worker_summaries.clone();
-        let worker_options = streaming.worker_options.clone();
+        let details = streaming.details.clone();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();
         term.spawn(web_ui::follow(
             catalogue.clone(),
             worker_summaries,
+            details.clone(),
             driver.publisher(),
             self.config.role.clone(),
         ));
         let remote = Remote {
             sender,
             catalogue,
-            worker_options,
+            details,
         };
         term.answer(http_api::router(remote.clone(), self.config.role.clone()));
         Ok((driver, remote))
@@ -109,10 +109,10 @@ impl Program for StreamingProgram {
 pub struct Remote {
     sender: Sender<Message>,
     catalogue: watch::Receiver<Arc<Catalogue>>,
-    pub(super) worker_options: OptionsByJob,
+    pub(super) details: DetailsByJob,
 }
 
-// The released type has these auto traits. A panic cannot leave the shared options half written.
+// The released type has these auto traits. A panic cannot leave the shared details half written.
 impl std::panic::UnwindSafe for Remote {}
 impl std::panic::RefUnwindSafe for Remote {}
 
@@ -127,9 +127,9 @@ impl Remote {
     /// # Errors
     /// The outer error means that the scheduler has stopped, the inner one that the change failed.
     pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, SchedulerStopped> {
-        let options = WorkerOptions::default();
+        let options = ChangeOptions::default();
         let changed = self.change_as(Caller::unrestricted(), name, change, options).await?;
-        Ok(changed.map_err(|error| match error {
+        Ok(changed.map(|reviewed| reviewed.accepted).map_err(|error| match error {
             RequestError::Change(error) => error,
             error => ChangeError::Conflict(error.to_string()),
         }))
@@ -141,8 +141,8 @@ impl Remote {
         caller: Caller,
         name: &str,
         change: Change,
-        options: WorkerOptions,
-    ) -> Result<Result<Accepted, RequestError>, SchedulerStopped> {
+        options: ChangeOptions,
+    ) -> Result<Result<Reviewed, RequestError>, SchedulerStopped> {
         let name = name.to_owned();
         self.call(|reply| Message::Change {
             name,

@@ -3,7 +3,7 @@
 //! ```text
 //! leader                the active scheduler
 //! framework-id
-//! job/<name>            the job's specification, desired state and tasks (a `Record`), its id and its worker options
+//! job/<name>            the job's specification, desired state and tasks (a `Record`), id, worker options and lineage
 //! snapshot/<id>         the commit entry, which names the latest snapshot; workers and the scheduler both write it
 //! last-words/<id>       the last fatal error that a worker has reported
 //! snapshot/<name>       a marker that blocks older schedulers (see below), if the id differs from the name
@@ -30,6 +30,7 @@ use proffer_stream_engine::job_id;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::lineage::Lineage;
 use super::record::Record;
 use super::worker_options::WorkerOptions;
 use crate::assignment::{CommitEntry, SNAPSHOT_PREFIX, snapshot_key};
@@ -102,7 +103,7 @@ impl From<fenced_store::StoreError> for StoreError {
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
     pub(super) framework_id: Option<String>,
-    pub(super) jobs: Vec<(Record, WorkerOptions)>,
+    pub(super) jobs: Vec<(Record, WorkerOptions, Lineage)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -113,6 +114,8 @@ struct StoredJob<R> {
     id: Option<String>,
     #[serde(default, skip_serializing_if = "WorkerOptions::is_empty")]
     worker_options: WorkerOptions,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lineage: Option<Lineage>,
 }
 
 #[derive(Debug)]
@@ -136,6 +139,7 @@ impl Store {
                 record,
                 mut id,
                 worker_options,
+                lineage,
             } = parse(entry)?;
             if id.is_none() {
                 let key = snapshot_key(record.name());
@@ -143,7 +147,8 @@ impl Store {
                 id = guard.as_ref().and_then(guarded_id);
             }
             ids.extend(id.map(|id| (record.name().to_owned(), id)));
-            recovered.jobs.push((record, worker_options));
+            let lineage = lineage.unwrap_or_else(|| Lineage::derive(&record));
+            recovered.jobs.push((record, worker_options, lineage));
         }
         Ok((Self { keys, ids }, recovered))
     }
@@ -174,7 +179,16 @@ impl Store {
         let guard = encode(&format!("{GUARD}{id}"));
         self.keys.put(snapshot_key(record.name()), guard).await?;
         self.ids.insert(record.name().to_owned(), id);
-        self.save(record, options).await
+        self.save(record, options, &Lineage::default()).await
+    }
+
+    /// Reads a job's commit entry and its version from the masters.
+    pub(super) async fn commit_entry(&self, name: &str) -> Result<(CommitEntry, u64), StoreError> {
+        let key = snapshot_key(self.id(name));
+        match self.state().get(&key).await.map_err(state_error("get", &key))? {
+            Some(entry) => Ok((parse(&entry)?, entry.version)),
+            None => Ok(Default::default()),
+        }
     }
 
     /// Caches a commit entry that a worker wrote.
@@ -185,11 +199,17 @@ impl Store {
     }
 
     /// Stores a job durably.
-    pub(super) async fn save(&self, record: &Record, options: &WorkerOptions) -> Result<(), StoreError> {
+    pub(super) async fn save(
+        &self,
+        record: &Record,
+        options: &WorkerOptions,
+        lineage: &Lineage,
+    ) -> Result<(), StoreError> {
         let stored = StoredJob {
             record,
             id: self.ids.get(record.name()).cloned(),
             worker_options: options.clone(),
+            lineage: (!lineage.is_empty()).then(|| lineage.clone()),
         };
         Ok(self
             .keys
@@ -300,7 +320,7 @@ mod tests {
         let state = State::of(master.masters(), "streaming/x");
         let opened = Store::open(state, lease.fence(), cache.clone());
         let (store, recovered) = opened.await.unwrap();
-        let names = recovered.jobs.iter().map(|(record, _)| record.name().to_owned());
+        let names = recovered.jobs.iter().map(|(record, ..)| record.name().to_owned());
         (store, names.collect())
     }
 
@@ -351,7 +371,7 @@ mod tests {
             let before = contents().await;
             let result = match write {
                 // The retry of a write whose response was lost. It finds its own value, under the successor's claim.
-                0 => old.save(&record("clicks"), &options).await,
+                0 => old.save(&record("clicks"), &options, &Lineage::default()).await,
                 1 => old.create(&record("other"), &options).await,
                 2 => old.forget("clicks").await,
                 3 => old.save_framework_id("old").await.map(drop),
@@ -361,9 +381,9 @@ mod tests {
                 }
             };
             assert!(matches!(result, Err(StoreError::Overtaken)), "{write}: {result:?}");
-            assert!(old.save(&changed, &options).await.is_err());
+            assert!(old.save(&changed, &options, &Lineage::default()).await.is_err());
             assert_eq!(contents().await, before);
-            new.save(&changed, &options).await.unwrap();
+            new.save(&changed, &options, &Lineage::default()).await.unwrap();
         }
     }
 
@@ -384,10 +404,16 @@ mod tests {
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         // The backup has one job, which was removed since.
         let (store, _) = open(&backup, &WriteCache::default()).await;
-        store.save(&record("old"), &WorkerOptions::default()).await.unwrap();
+        store
+            .save(&record("old"), &WorkerOptions::default(), &Lineage::default())
+            .await
+            .unwrap();
         let (mut store, _) = open(&master, &cache).await;
         for name in ["old", "new", "newer"] {
-            store.save(&record(name), &WorkerOptions::default()).await.unwrap();
+            store
+                .save(&record(name), &WorkerOptions::default(), &Lineage::default())
+                .await
+                .unwrap();
         }
         let next = |epoch| CommitEntry {
             attempt: 3,
@@ -408,7 +434,10 @@ mod tests {
             .fence_older_attempts("new", None, |current| Some(current.clone()))
             .await;
         assert_eq!(begun.unwrap().unwrap().0, next(70));
-        store.save(&record("new"), &WorkerOptions::default()).await.unwrap();
+        store
+            .save(&record("new"), &WorkerOptions::default(), &Lineage::default())
+            .await
+            .unwrap();
 
         // Another scheduler was active meanwhile and removed a job, which must stay removed.
         let (mut other, _) = open(&backup, &WriteCache::default()).await;

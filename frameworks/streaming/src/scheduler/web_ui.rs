@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::history::{JobHistory, Sample};
-use super::catalogue::{Catalogue, JobStatus};
-use super::job::JobPhase;
+use super::catalogue::{Catalogue, DetailsByJob, JobStatus};
+use super::job::{JobPhase, MigrationStatus};
 use super::monitors::WorkerSummaries;
 use super::record::Outcome;
 use crate::report::Status;
@@ -51,6 +51,7 @@ const NO_BOTTLENECK_REASON: &str =
 pub(super) async fn follow(
     mut catalogue: watch::Receiver<Arc<Catalogue>>,
     summaries: WorkerSummaries,
+    details: DetailsByJob,
     publisher: Publisher,
     role: String,
 ) {
@@ -69,7 +70,8 @@ pub(super) async fn follow(
                 .filter(|(number, _)| Some(*number) == attempt)
                 .unwrap_or_default()
                 .1;
-            to_workload(job, history, &workers, &role)
+            let migration = details.lock().get(name).and_then(|details| details.migration.clone());
+            to_workload(job, history, &workers, migration.as_ref(), &role)
         });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;
@@ -122,7 +124,13 @@ fn with_finding(mut health: Subject, finding: &str, reason: Option<String>) -> S
     health
 }
 
-fn to_workload(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary], role: &str) -> Subject {
+fn to_workload(
+    job: &JobStatus,
+    history: &JobHistory,
+    workers: &[WorkerSummary],
+    migration: Option<&MigrationStatus>,
+    role: &str,
+) -> Subject {
     // The masters show the field `details` only to callers with the `read` permission. The other fields need only the
     // `list` permission, so they are built from the redacted status.
     let (details, job) = (details(job, history, workers), &redact::job(job));
@@ -173,7 +181,7 @@ fn to_workload(job: &JobStatus, history: &JobHistory, workers: &[WorkerSummary],
         parts: parts.collect(),
         path: Some(format!("/v1/jobs/{}", spec.name)),
         details: Some(details.to_string()),
-        ..summarize(job, history)
+        ..summarize(job, history, migration)
     }
 }
 
@@ -227,7 +235,7 @@ fn problem_of(report: Option<&Status>, worker: usize) -> Option<String> {
     Some(format!("{}: {}", problem.place, problem.text))
 }
 
-fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
+fn summarize(job: &JobStatus, history: &JobHistory, migration: Option<&MigrationStatus>) -> Subject {
     let name = job.name();
     match (&job.outcome, job.phase) {
         (Some(Outcome::Finished), _) => summary(Condition::Away, "finished", format!("{name} has read all its input.")),
@@ -269,7 +277,7 @@ fn summarize(job: &JobStatus, history: &JobHistory) -> Subject {
             "stopping",
             format!("{name} is taking a savepoint."),
         ),
-        (None, JobPhase::Running | JobPhase::Ended) => summarize_running(job, history),
+        (None, JobPhase::Running | JobPhase::Ended) => summarize_running(job, history, migration),
     }
 }
 
@@ -284,7 +292,7 @@ fn not_running(text: String, reason: Option<&String>) -> Subject {
 }
 
 /// Summarizes a running job by its most serious problem.
-fn summarize_running(job: &JobStatus, history: &JobHistory) -> Subject {
+fn summarize_running(job: &JobStatus, history: &JobHistory, migration: Option<&MigrationStatus>) -> Subject {
     let name = job.name();
     let Some(report) = &job.report else {
         return summary(Condition::Good, "running", format!("{name} is running."));
@@ -299,6 +307,14 @@ fn summarize_running(job: &JobStatus, history: &JobHistory) -> Subject {
     let problem = report.troubles.first();
     let problem = problem.map(|problem| format!("{}: {}", problem.place, problem.text));
     let problem = job.trouble.clone().or(problem);
+    if let Some(migration) = migration.filter(|_| problem.is_none()) {
+        let progress = migration.progress.first();
+        let text = format!("{name} is rebuilding its state after a change.");
+        return Subject {
+            reason: progress.map(|progress| format!("{}: {}", progress.place, progress.text)),
+            ..summary(Condition::Changing, "rebuilding", text)
+        };
+    }
     if report.committed_age_ms
         > COMMIT_AGE_MIN_MS.max(job.versions.spec.epoch_ms.saturating_mul(UNCOMMITTED_EPOCHS_MAX))
     {
@@ -359,6 +375,21 @@ mod tests {
     use crate::scheduler::record::Record;
 
     #[test]
+    fn a_long_migration_is_no_finding_unless_it_has_a_problem() {
+        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0, None);
+        let report = json!({
+            "job": "a", "attempt": 1, "index": 0, "phase": "running", "workers": 1, "alive": 1, "epoch": 1, "committed": 0,
+            "committed_age_ms": 600_000, "savepoints": [], "vertices": [], "memory_bytes": 0, "troubles": [],
+        });
+        (job.phase, job.report) = (JobPhase::Running, serde_json::from_value(report).unwrap());
+        let (history, migration) = (JobHistory::new(Instant::now()), MigrationStatus::default());
+        let summary = summarize(&job, &history, Some(&migration));
+        assert_eq!((summary.state(), summary.finding.is_some()), ("rebuilding", false));
+        job.trouble = Some("the database is down".to_owned());
+        assert!(summarize(&job, &history, Some(&migration)).finding.is_some());
+    }
+
+    #[test]
     fn a_job_that_keeps_failing_to_start_keeps_one_state_until_it_runs() {
         let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0, None);
         let mut history = JobHistory::new(Instant::now());
@@ -373,7 +404,7 @@ mod tests {
         ] {
             (job.phase, job.restarts) = (phase, restarts);
             history.record(Instant::now(), &sample(0, &job));
-            let summary = summarize(&job, &history);
+            let summary = summarize(&job, &history, None);
             assert_eq!((summary.state(), summary.finding.is_some()), (state, state == "waits"));
         }
     }

@@ -1,9 +1,7 @@
 //! The task fields of a job's workers for which the frozen [`JobSpec`] has no room.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
-use parking_lot::Mutex;
 use proffer_sdk::proto::Rejection;
 use proffer_task_spec::constraints::{self, Constraint};
 use proffer_task_spec::fields::FieldReader;
@@ -16,12 +14,9 @@ use serde_json::Value;
 
 use super::spec::{JobSpec, VOLUMES_MAX};
 
-/// The options of the jobs that have any, by name, for the HTTP API.
-pub(super) type OptionsByJob = Arc<Mutex<HashMap<String, WorkerOptions>>>;
-
 /// The fields mean the same as in a service or a batch job. Sizes are in MiB.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct WorkerOptions {
+pub(crate) struct WorkerOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     disk: Option<f64>,
     #[serde(skip_serializing_if = "Limits::is_empty")]

@@ -15,10 +15,11 @@ use std::time::{Duration, Instant};
 
 use proffer_http::HttpError;
 use proffer_sdk::state::State;
-use proffer_stream_engine::dataflow::{End, Event, Graph, WorkerCommand};
+use proffer_stream_engine::dataflow::{End, Event, WorkerCommand};
 use proffer_stream_engine::job_id;
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::Report;
+use proffer_stream_engine::update::PROGRESS_PREFIX;
 use proffer_units::unix_time;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
@@ -45,8 +46,10 @@ const PEER_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// An input of the event loop.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// The dataflow has started on this thread.
-    Started(Thread),
+    /// The dataflow has started on this thread. The map has the inputs of each vertex.
+    Started(Thread, BTreeMap<String, Vec<String>>),
+    /// The graph cannot continue from the snapshot, and would not in another attempt either.
+    Refused(String),
     /// A dataflow event. Snapshots do not arrive here, but go directly to the writer thread.
     Dataflow(Event),
     /// An epoch is complete on this worker, and is being written.
@@ -171,9 +174,7 @@ impl EventLoop {
         }
     }
 
-    /// Records the job's graph and planner version.
-    pub(super) fn set_graph(&mut self, graph: &Graph, planner: PlanVersion) {
-        self.edges = graph.names().map(str::to_owned).zip(graph.inputs()).collect();
+    pub(super) fn set_planner(&mut self, planner: PlanVersion) {
         self.planner = planner;
     }
 
@@ -210,24 +211,14 @@ impl EventLoop {
         }
     }
 
-    /// Runs the loop from the start of the dataflow until the worker must exit.
-    pub(super) async fn run(&mut self) -> Shutdown {
-        self.phase = if self.is_stopping {
-            Phase::Draining
-        } else {
-            Phase::Running
-        };
-        self.committed_at = Instant::now();
-        self.run_until_shutdown().await
-    }
-
     /// Writes the lost progress back to the masters, and ends the attempt.
     pub(super) async fn repair_commit_entry(&mut self, lost_progress: LostProgress) -> Shutdown {
         self.request_commit(CommitRequest::RepairCommitEntry(lost_progress));
-        self.run_until_shutdown().await
+        self.run().await
     }
 
-    async fn run_until_shutdown(&mut self) -> Shutdown {
+    /// Runs the loop until the worker must exit.
+    pub(super) async fn run(&mut self) -> Shutdown {
         let Err(shutdown) = self.run_until(pending::<Infallible>()).await;
         shutdown
     }
@@ -267,7 +258,15 @@ impl EventLoop {
 
     fn handle(&mut self, input: Input) -> Result<(), Shutdown> {
         match input {
-            Input::Started(thread) => self.dataflow = Some(thread),
+            Input::Started(thread, edges) => {
+                (self.dataflow, self.edges, self.committed_at) = (Some(thread), edges, Instant::now());
+                self.phase = if self.is_stopping {
+                    Phase::Draining
+                } else {
+                    Phase::Running
+                };
+            }
+            Input::Refused(why) => return Err(Shutdown::fatal(Exit::Program, why)),
             Input::Dataflow(event) => return self.on_dataflow_event(event),
             Input::Complete(epoch) => self.lead.iter_mut().for_each(|lead| lead.on_epoch_complete(epoch)),
             Input::Written(report) => return self.send_to_coordinator(ToCoordinator::Written(report)),
@@ -308,6 +307,13 @@ impl EventLoop {
         self.last_dataflow_event = Some(Instant::now());
         match event {
             Event::Snapshot(_) | Event::Losses(_) => {}
+            // Worker 0 must know of a migration before its commit, or it would look complete too early.
+            Event::Trouble { vertex, trouble, .. } if vertex.starts_with(PROGRESS_PREFIX) => {
+                return self.handle(Input::Problem {
+                    place: vertex,
+                    text: trouble,
+                });
+            }
             Event::Trouble { vertex, trouble, .. } => self.set_problem(vertex, trouble),
             Event::Measures { epoch, measures } => {
                 self.metrics = WorkerMetrics {
@@ -335,15 +341,21 @@ impl EventLoop {
     }
 
     fn set_problem(&mut self, place: String, text: Option<String>) {
+        let is_progress = place.starts_with(PROGRESS_PREFIX);
         let Some(text) = text else {
-            if self.problems.remove(&place).is_some() {
-                tracing::info!(place, "problem resolved");
+            match self.problems.remove(&place) {
+                Some(_) if is_progress => tracing::info!(place, "migration step finished"),
+                Some(_) => tracing::info!(place, "problem resolved"),
+                None => {}
             }
             return;
         };
         let worker = self.assignment.index;
         let problem = self.problems.entry(place.clone()).or_insert_with(|| {
-            tracing::warn!(place, problem = text, "a component of the job reported a problem");
+            match is_progress {
+                true => tracing::info!(place, "migration step started"),
+                false => tracing::warn!(place, problem = text, "a component of the job reported a problem"),
+            }
             WorkerProblem {
                 worker,
                 place,
@@ -563,8 +575,14 @@ impl EventLoop {
             self.connect_vertices(&mut vertices);
             WorkerSummary::of(&vertices, metrics.memory_bytes)
         });
+        // Progress travels between the workers like a problem, so it also suspends the stall watchdog.
+        let mut status = self.status();
+        let progress = status
+            .troubles
+            .extract_if(.., |problem| problem.place.starts_with(PROGRESS_PREFIX));
         DetailedStatus {
-            status: self.status(),
+            progress: progress.collect(),
+            status,
             per_worker: per_worker.collect(),
         }
     }

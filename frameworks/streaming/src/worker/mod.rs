@@ -60,6 +60,7 @@ mod shared_store;
 mod snapshots;
 mod watchdog;
 
+use std::cell::Cell;
 use std::fmt::Display;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -91,6 +92,7 @@ use self::recovery::Start;
 pub use self::snapshots::SNAPSHOT_WRITE;
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Program, SECRET_VARIABLE};
 use crate::report::Exit;
+use crate::resume;
 
 /// The timeout of a request to the masters, after which it is retried and reported as a problem.
 const MASTERS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -107,10 +109,11 @@ pub struct WorkerArgs {}
 
 /// The entry point of a SQL worker.
 pub fn main(_: WorkerArgs) -> ExitCode {
-    let assignment = match assignment() {
+    let mut assignment = match assignment() {
         Ok(assignment) => assignment,
         Err(error) => return refuse(&error),
     };
+    resume::remove_guard(&mut assignment.program);
     match assignment.program.clone() {
         Program::Sql(text) | Program::UpdatingSql(text) => {
             let plan = match assignment.program {
@@ -263,8 +266,8 @@ async fn start(
         let (graph, version) = sql::with_version(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
         Ok((graph?, version))
     };
-    let (graph, planner) = build().map_err(|error: String| Shutdown::fatal(Exit::Program, error))?;
-    event_loop.set_graph(&graph, planner);
+    let (_, planner) = build().map_err(|error: String| Shutdown::fatal(Exit::Program, error))?;
+    event_loop.set_planner(planner);
     let build: Arc<Build> = Arc::new(move || build().map(|(graph, _)| graph));
     tracing::info!(epoch = restore.epoch(), took = ?started_at.elapsed(), "starting the dataflow");
     let _ = begin.send((restore, build));
@@ -337,8 +340,15 @@ fn spawn_dataflow(
     let guards = timely::execute::execute_from(builders, guard, config, move |worker| {
         let taken = channels.lock().take();
         let Some((restored, commands)) = taken else { return };
-        let Ok((restore, build)) = restored.recv() else { park() };
-        let _ = input_tx.send(Input::Started(thread::current()));
+        let Ok((mut restore, build)) = restored.recv() else {
+            park()
+        };
+        let graph = migrated_graph(&*build, &mut restore).unwrap_or_else(|refusal| {
+            let _ = input_tx.send(Input::Refused(refusal));
+            park()
+        });
+        let edges = graph.names().map(str::to_owned).zip(graph.inputs()).collect();
+        let _ = input_tx.send(Input::Started(thread::current(), edges));
         let (event_tx, written) = (input_tx.clone(), written.clone());
         let on_event = move |event| match event {
             Event::Snapshot(epoch) => {
@@ -352,7 +362,9 @@ fn spawn_dataflow(
             let place = place.to_owned();
             let _ = problem_tx.send(Input::Problem { place, text });
         };
-        let end = match dataflow::retry_opening(move || build(), report) {
+        // Later graphs serve only to open a source or sink again, so they need no migration.
+        let first = Cell::new(Some(graph));
+        let end = match dataflow::retry_opening(move || first.take().map_or_else(&*build, Ok), report) {
             Ok(graph) => dataflow::run(worker, graph, &settings, restore, &commands, on_event),
             Err(fault) => End::Fault(fault),
         };
@@ -362,6 +374,13 @@ fn spawn_dataflow(
     // Dropping the guards would join the threads.
     std::mem::forget(guards.map_err(defect)?);
     Ok(begin)
+}
+
+/// Builds the graph, and adapts it and the snapshot to each other.
+fn migrated_graph(build: &Build, restore: &mut Restore) -> Result<Graph, String> {
+    let mut graph = build()?;
+    graph.resume_with(resume::from_environment()?);
+    graph.migrate(restore)
 }
 
 /// Parks the dataflow thread until the process exits, because returning would close the connections to the peers.

@@ -2,6 +2,7 @@
 //! entries.
 
 mod demand;
+mod updates;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,6 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 struct Worker {
     /// The attempt that it reports as running.
     attempt: Arc<Mutex<u64>>,
+    committed: Arc<Mutex<u64>>,
     stops: Arc<Mutex<Vec<Stop>>>,
 }
 
@@ -41,7 +43,10 @@ impl Worker {
         let port = listener.local_addr().unwrap().port();
         let status = async |Shared(worker): Shared<Worker>| match *worker.attempt.lock().unwrap() {
             0 => Err(StatusCode::SERVICE_UNAVAILABLE),
-            attempt => Ok(Json(running(attempt))),
+            attempt => Ok(Json(Status {
+                committed: *worker.committed.lock().unwrap(),
+                ..running(attempt)
+            })),
         };
         let stop = async |Shared(worker): Shared<Worker>, Json(request): Json<StopRequest>| {
             worker.stops.lock().unwrap().push(request.mode);
@@ -271,12 +276,13 @@ impl Cluster {
 }
 
 fn assignment(task: &TaskInfo) -> Assignment {
+    secret_variable(task, ASSIGNMENT_VARIABLE)
+}
+
+fn secret_variable<T: serde::de::DeserializeOwned>(task: &TaskInfo, name: &str) -> T {
     let variables = &task.command.as_ref().unwrap().environment.as_ref().unwrap().variables;
-    let text = variables
-        .iter()
-        .find(|variable| variable.name == ASSIGNMENT_VARIABLE)
-        .unwrap();
-    assert_eq!(text.value, None, "the token in it is a secret");
+    let text = variables.iter().find(|variable| variable.name == name).unwrap();
+    assert_eq!(text.value, None, "it holds a token or a script");
     serde_json::from_slice(&text.secret.as_ref().unwrap().value.as_ref().unwrap().data).unwrap()
 }
 
@@ -687,7 +693,8 @@ async fn a_job_keeps_the_planner_version_of_its_state() {
                           CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s;";
     let mut cluster = Cluster::start().await;
     for (key, value) in RELEASED_JOB {
-        cluster.state().put(key, value.to_owned()).await.unwrap();
+        let value = value.replace(r#""program":["./clicks"]"#, &format!(r#""sql":{SCRIPT:?}"#));
+        cluster.state().put(key, value).await.unwrap();
     }
     cluster.fail_over().await;
     cluster.wait("its savepoint", |job| !job.savepoints.is_empty()).await;

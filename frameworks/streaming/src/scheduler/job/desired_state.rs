@@ -19,6 +19,11 @@ const CHANGE_TIMEOUT_MS: Millis = 3_000;
 impl Job {
     /// Applies a changed record, which is already stored.
     pub fn changed(&mut self, now: Millis, record: Record, effects: &mut Vec<Effect>) {
+        self.apply_change(now, record, false, effects);
+    }
+
+    /// Like [`Self::changed`]. `is_fenced` means that the running attempt can no longer commit.
+    pub(crate) fn apply_change(&mut self, now: Millis, record: Record, is_fenced: bool, effects: &mut Vec<Effect>) {
         // `begin` is a user's request to start from a savepoint or without state.
         let has_new_start_point = record.begin.is_some() && record.begin != self.record.begin;
         // A worker's shape is its resources, constraints and role.
@@ -31,9 +36,10 @@ impl Job {
                 self.failures = Failures::default();
                 self.enter_waiting(now, now, None);
             }
-            Stage::Active(active) if has_new_start_point => {
-                // Kill the attempt without a savepoint, because the new start point discards its work anyway.
-                let placements = (!active.shape_changed).then(|| active.placements.clone());
+            Stage::Active(active) if has_new_start_point || is_fenced => {
+                // Kill the attempt without a savepoint, because its work is discarded anyway.
+                let is_reusable = !active.shape_changed && active.placements.len() == self.record.workers;
+                let placements = is_reusable.then(|| active.placements.clone());
                 self.kill(effects);
                 self.interrupted_at.get_or_insert(now);
                 self.enter_waiting(now, now, placements);

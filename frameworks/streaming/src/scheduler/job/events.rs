@@ -10,6 +10,7 @@ use crate::assignment::{CommitEntry, Ended};
 use crate::report::{Phase, Status, Vertex, WorkerError};
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, DesiredState, Millis, Outcome, Record, StartPoint};
+use crate::scheduler::scaling::Scaler;
 
 impl Job {
     /// Returns the initial commit entry of the next attempt. The attempt resumes from the latest snapshot, unless a
@@ -57,6 +58,7 @@ impl Job {
         self.temporary_savepoint = None;
         self.status = None;
         let mut active = Active::new(placements, now);
+        active.migrated_epoch = self.pending_rebuild().map(|_| self.commit_entry.epoch);
         active.is_last_resort = self.is_on_draining_agent(&active);
         self.stage = Stage::Active(Box::new(active));
     }
@@ -137,7 +139,10 @@ impl Job {
         if status.phase != Phase::Starting {
             self.mark_running(now, effects);
         }
-        if status.phase == Phase::Running
+        if self.is_migrating() {
+            // A migration keeps any number of workers busy, and a rescale would repeat it. The cooldown starts after it.
+            self.scaler = Scaler::default();
+        } else if status.phase == Phase::Running
             && let Stage::Active(active) = &self.stage
             && active.stopping.is_none()
         {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::*;
 use crate::assignment::{Ended, Savepoint};
-use crate::report::{Phase, WorkerProblem};
+use crate::report::{Phase, Vertex, WorkerProblem};
 use crate::scheduler::record::StartPoint;
 use crate::scheduler::record::Worker;
 use crate::scheduler::spec::JobSpec;
@@ -88,6 +88,21 @@ impl Script {
                     text: String::new(),
                     since_ms: 0,
                 });
+                job.on_status(now, status, &mut effects);
+            }
+            ["busy"] | ["rebuilds"] => {
+                let mut status = status(attempt);
+                status.vertices.push(Vertex {
+                    busy: 1.0,
+                    ..Vertex::default()
+                });
+                let progress = (event == "rebuilds").then(|| WorkerProblem {
+                    worker: 0,
+                    place: String::new(),
+                    text: String::new(),
+                    since_ms: 0,
+                });
+                job.on_progress(attempt, progress.into_iter().collect());
                 job.on_status(now, status, &mut effects);
             }
             ["paused", pause] => job.extend_timeouts(now, pause.parse().unwrap()),
@@ -497,4 +512,41 @@ fn an_attempt_starts_from_the_requested_point() {
         begins(Some(StartPoint::Savepoint(savepoint))),
         (10, 4, Some("m4".to_owned()), 1, None)
     );
+}
+
+#[test]
+fn a_job_is_autoscaled_only_after_its_migration() {
+    let mut script = Script::new("workers_max: 4");
+    script.happens(0, "places 0");
+    let mut wanted_after = |seconds: std::ops::Range<Millis>, event| {
+        seconds.for_each(|second| script.happens(second * 1_000, event));
+        script.job.record().workers
+    };
+    assert_eq!(wanted_after(0..600, "rebuilds"), 1);
+    assert_eq!(wanted_after(600..630, "busy"), 1);
+    assert_eq!(wanted_after(630..640, "busy"), 2);
+}
+
+#[test]
+fn a_change_interrupts_a_migration_however_long_the_epochs_are() {
+    check(
+        "epoch_ms: 3600000",
+        "0 places 0          => launch(a0)
+         600000 rebuilds
+         600000 tick
+         600000 restart      => stop(Savepoint)
+         610000 rebuilds
+         610000 tick         => kill(t0.1) launch(a0)",
+    );
+}
+
+#[test]
+fn a_migration_that_keeps_failing_fails_the_job_however_long_it_runs() {
+    let mut script = Script::new("restart: {failures_max: 2}");
+    script.happens(0, "places 0");
+    for start in [0, 100_000] {
+        script.happens(start, "rebuilds");
+        script.happens(start + 60_000, "failed 0 71");
+    }
+    assert!(script.job.has_ended());
 }

@@ -88,7 +88,12 @@ impl Job {
                 effects,
             );
         }
-        let epoch = self.record.spec().epoch_ms;
+        // The first epoch of a migration does not end on request.
+        let epoch = if self.is_migrating() {
+            0
+        } else {
+            self.record.spec().epoch_ms
+        };
         let first = self.attempt().and_then(|attempt| attempt.workers.first());
         let address = first.map(Worker::address).unwrap_or_default();
         let Stage::Active(active) = &mut self.stage else { return };

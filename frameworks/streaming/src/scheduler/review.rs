@@ -1,0 +1,208 @@
+//! The review of an update, a restart or a reload: its effect on the job's state, and whether that needs consent.
+//!
+//! The new script is compared with the script that wrote the snapshot from which the job will continue. That is not
+//! always the job's current script: an earlier update may not have been committed yet.
+
+use std::collections::BTreeMap;
+
+use proffer_sdk::proto::Rejection;
+use proffer_stream_engine::plan::Plan;
+use proffer_stream_engine::update::{self, Action, Update};
+use serde::Serialize;
+
+use super::lineage::{Lineage, Migration};
+use super::record::{Millis, Record, StartPoint};
+use super::script;
+use crate::assignment::{CommitEntry, Program};
+
+/// A change that restarts a job's workers with their state.
+#[derive(Debug)]
+pub(super) struct Proposal<'a> {
+    /// The job's record before and after the change.
+    pub(super) before: &'a Record,
+    pub(super) after: &'a Record,
+    pub(super) lineage: &'a Lineage,
+    /// The job's current commit entry, which names its latest snapshot.
+    pub(super) entry: &'a CommitEntry,
+    /// The epoch of the savepoint to restore.
+    pub(super) savepoint: Option<u64>,
+    pub(super) reloads: &'a [String],
+    pub(super) allow_state_loss: bool,
+    pub(super) now: Millis,
+}
+
+/// The result of a review. It serializes to a part of the response.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Review {
+    /// The effect on each step. Empty if the job has no state, or if there are no two scripts to compare.
+    #[serde(flatten)]
+    update: Update,
+    /// Consequences that the steps do not show.
+    warnings: Vec<String>,
+    /// The reason why the change is refused.
+    refusal: Option<String>,
+    #[serde(skip)]
+    pub(super) migration: Option<Migration>,
+    /// True if a further commit of the last attempt would invalidate this review.
+    #[serde(skip)]
+    pub(super) needs_fence: bool,
+}
+
+impl Review {
+    /// The error message of a refused change.
+    pub(super) fn refusal_text(&self) -> Option<String> {
+        let refusal = self.refusal.as_ref()?;
+        Some(match self.update.steps.is_empty() {
+            true => refusal.clone(),
+            false => format!("{refusal}\n{}", self.update.to_string().trim_end()),
+        })
+    }
+
+    /// Records a reason to refuse the change. The first one is reported.
+    fn refuse(&mut self, reason: String) {
+        self.refusal.get_or_insert(reason);
+    }
+}
+
+impl Proposal<'_> {
+    /// # Errors
+    /// The script cannot be planned for the state, or has no table to reload by one of the requested names.
+    pub(super) fn review(&self) -> Result<Review, Rejection> {
+        let name = self.after.name();
+        let new = script::program(&self.after.versions);
+        let start = match &self.after.begin {
+            None => self.entry.manifest.as_deref(),
+            Some(StartPoint::Anew) => None,
+            Some(StartPoint::Savepoint(savepoint)) => Some(&*savepoint.manifest),
+        };
+        let old = start.and_then(|manifest| self.lineage.author_of(manifest));
+        let current = script::program(&self.before.versions);
+        // Only the workers can check the state of a Rust job.
+        let stays_program = current == Program::Own && new == Program::Own;
+        let keeps_script = self.savepoint.is_none()
+            && new == current
+            && (!stays_program || self.before.spec().same_program(self.after.spec()));
+        // Consent lasts until its change is committed, and no other script or savepoint inherits it.
+        let pending = self.lineage.pending(self.entry);
+        let continued = pending.filter(|_| keeps_script);
+        let has_consent = self.allow_state_loss || continued.is_some_and(|migration| migration.allow_state_loss);
+        let changes_script = start.is_some() && old.map_or(!keeps_script && !stays_program, |old| *old != new);
+
+        let plan = match script::plan(&new) {
+            // An unchanged restart is left to the workers, which may have connectors that the scheduler lacks.
+            Err(_) if keeps_script && !changes_script && self.reloads.is_empty() => None,
+            plan => plan?,
+        };
+        let old_plan = old.and_then(|old| script::plan(old).ok().flatten());
+        let mut review = Review::default();
+        let mut reloads = pending.map(|migration| migration.reloads.clone()).unwrap_or_default();
+        if let (Some(epoch), Some(plan)) = (self.savepoint, &plan) {
+            let mut tables = update::captured_tables(plan);
+            if let Some(stored) = old_plan.as_ref().map(update::captured_tables) {
+                tables.retain(|table| stored.contains(table));
+            }
+            if start == self.entry.manifest.as_deref() {
+                review.needs_fence = !tables.is_empty();
+            } else if !tables.is_empty() {
+                self.review_outdated_savepoint(epoch, &tables, &mut review);
+                reloads.extend(self.numbered(&tables));
+            }
+        }
+        if let Some((old_plan, plan)) = old_plan.as_ref().zip(plan.as_ref()) {
+            review.update = update::compare(old_plan, plan);
+            if review.update.loses_state() && !has_consent {
+                review.refuse(format!(
+                    "`{name}` was not changed, because it would lose state; to accept that, add --allow-state-loss"
+                ));
+            }
+        } else if changes_script {
+            let reason = "the snapshot was not written by a script that can be compared with the new one";
+            match has_consent {
+                true => review.warnings.push(format!("{reason}, so state may be lost")),
+                false => review.refuse(self.unknown_script_refusal(reason)),
+            }
+        }
+        self.review_reloads(plan.as_ref(), has_consent, &mut reloads, &mut review)?;
+
+        let last_attempt = self.before.attempt.as_ref().map_or(0, |attempt| attempt.number);
+        let running = self.lineage.script_of(last_attempt);
+        let can_commit = self.entry.attempt == last_attempt && self.entry.ended.is_none();
+        review.needs_fence |=
+            self.after.begin.is_none() && can_commit && running.is_some_and(|ran| Some(ran) != old && *ran != new);
+        let mut actions = review.update.steps.iter().map(|step| step.action);
+        let rebuilds = actions.any(|action| matches!(action, Action::Rebuild | Action::StartEmpty))
+            || changes_script && old_plan.is_none();
+        review.migration = (changes_script || has_consent || !reloads.is_empty()).then(|| Migration {
+            after_attempt: last_attempt.max(self.entry.attempt),
+            allow_state_loss: has_consent,
+            rebuilds: rebuilds || !reloads.is_empty(),
+            reloads,
+        });
+        Ok(review)
+    }
+
+    /// A replication slot has released the changes between an older savepoint and the latest snapshot.
+    fn review_outdated_savepoint(&self, epoch: u64, tables: &[String], review: &mut Review) {
+        let tables = format!("`{}`", tables.join("`, `"));
+        let leftovers = "rows that were written since the savepoint may stay in the sinks";
+        match self.allow_state_loss {
+            true => review.warnings.push(format!("reloading {tables}; {leftovers}")),
+            false => review.refuse(format!(
+                "`{}` was not changed, because savepoint {epoch} is behind the replication slot of {tables}. To go \
+                 back to an earlier script, run `proffer stream update` with it, which corrects the sinks. With \
+                 --allow-state-loss the savepoint is restored and the captured tables are reloaded, but {leftovers}",
+                self.after.name()
+            )),
+        }
+    }
+
+    fn unknown_script_refusal(&self, reason: &str) -> String {
+        let name = self.after.name();
+        let remedy =
+            match self.savepoint.is_none() && self.before.spec().sql.is_some() && self.after.spec().sql.is_some() {
+                true => format!(
+                    "Let the current script commit a snapshot, with `proffer stream restart {name}`, and try again. Or"
+                ),
+                false => "To go on,".to_owned(),
+            };
+        format!("`{name}` was not changed, because {reason}. {remedy} add --allow-state-loss")
+    }
+
+    /// Adds the requested reloads to the pending ones, and checks all of them against the new script.
+    fn review_reloads(
+        &self,
+        plan: Option<&Plan>,
+        has_consent: bool,
+        reloads: &mut BTreeMap<String, u64>,
+        review: &mut Review,
+    ) -> Result<(), Rejection> {
+        let rejected = |problem: String| Rejection::new("tables", problem, "tables of the job's SQL script");
+        let Some(plan) = plan else {
+            return match self.reloads.is_empty() {
+                true => Ok(()),
+                false => Err(rejected("cannot be reloaded, because the job is a program".to_owned())),
+            };
+        };
+        reloads.retain(|table, _| update::check_reload(plan, table, true).is_ok());
+        for table in self.reloads {
+            update::check_reload(plan, table, true).map_err(|why| rejected(format!("cannot be reloaded: {why}")))?;
+        }
+        reloads.extend(self.numbered(self.reloads));
+        for table in reloads.keys() {
+            let has_consent = if self.reloads.contains(table) {
+                self.allow_state_loss
+            } else {
+                has_consent
+            };
+            if let Err(why) = update::check_reload(plan, table, has_consent) {
+                review.refuse(format!("`{}` was not changed: {why}", self.after.name()));
+            }
+        }
+        Ok(())
+    }
+
+    fn numbered(&self, tables: &[String]) -> impl Iterator<Item = (String, u64)> {
+        let number = self.lineage.next_reload(self.now);
+        tables.iter().map(move |table| (table.clone(), number))
+    }
+}

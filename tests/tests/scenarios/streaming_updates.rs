@@ -1,0 +1,218 @@
+//! Updates, reloads and rollbacks of a streaming job converge or are refused, and the printed remedies work.
+
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Context as _, ensure};
+use axum::Json;
+use axum::http::{Method, Uri};
+use proffer_test_postgres::Postgres;
+use proffer_tests::{Cluster, require_isolation};
+use serde_json::{Value, json};
+
+use crate::streaming::Jobs;
+use crate::{proffer, until};
+
+/// Runs a command that must be rejected, and returns its error.
+async fn refusal(jobs: &Jobs, args: &[&str]) -> anyhow::Result<String> {
+    let output = jobs.command(args).await?;
+    let error = String::from_utf8(output.stderr)?;
+    ensure!(output.status.code() == Some(5), "{args:?}: {}: {error}", output.status);
+    Ok(error)
+}
+
+async fn show(jobs: &Jobs) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&jobs.ask(&["show", "job", "-o", "json"]).await?)?)
+}
+
+fn write_job(jobs: &Jobs, sql: &str) -> anyhow::Result<String> {
+    let path = jobs.directory.join("job.yaml");
+    std::fs::write(
+        &path,
+        json!({ "name": "job", "sql": sql, "epoch_ms": 200, "workers": 2 }).to_string(),
+    )?;
+    Ok(path.display().to_string())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_converges_after_updates_reloads_and_rollbacks() -> anyhow::Result<()> {
+    require_isolation!();
+    let Some(postgres) = Postgres::start() else {
+        return Ok(());
+    };
+    postgres.run(
+        "CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE o (LIKE t INCLUDING ALL);
+         INSERT INTO t SELECT n, n FROM generate_series(1, 20) n",
+    );
+    let mut cluster = Cluster::builder("streaming_updates").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let script = |filter: &str| {
+        let server = postgres.options();
+        let sql = format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH ({server}, table = 't', slot = 't');
+             CREATE SINK o WITH ({server}, table = 'o', key = 'id') AS SELECT id, v FROM t WHERE {filter};"
+        );
+        write_job(&jobs, &sql)
+    };
+    let is_mirrored = |filter: &str| {
+        postgres.run("SELECT * FROM o ORDER BY id")
+            == postgres.run(&format!("SELECT * FROM t WHERE {filter} ORDER BY id"))
+    };
+    let converges = async |filter: &str| until(filter, async || Ok(is_mirrored(filter))).await;
+    jobs.ask(&["run", &script("v > 5")?, "--detach"]).await?;
+    converges("v > 5").await?;
+    let savepoint: Value = serde_json::from_str(&jobs.ask(&["savepoint", "job", "-o", "json"]).await?)?;
+    let savepoint = savepoint["epoch"].to_string();
+
+    let file = script("v < 10")?;
+    let plan: Value = serde_json::from_str(&jobs.ask(&["plan", &file, "-o", "json"]).await?)?;
+    ensure!(
+        plan["update"]["refusal"].is_null() && plan["update"]["steps"][0].is_object(),
+        "{plan}"
+    );
+    ensure!(jobs.ask(&["plan", &file]).await?.contains("rebuild"));
+    ensure!(show(&jobs).await?["version"] == 1);
+    let printed = jobs.ask(&["update", &file, "--wait", "60"]).await?;
+    ensure!(printed.contains("keep") && printed.contains("rebuild"), "{printed}");
+    converges("v < 10").await?;
+
+    // The rollback is refused, and its remedy works.
+    postgres.run("UPDATE t SET v = 21 - v");
+    let error = refusal(&jobs, &["restart", "job", "--savepoint", &savepoint]).await?;
+    ensure!(error.contains("`proffer stream update`"), "{error}");
+    jobs.ask(&["update", &script("v > 5")?, "--wait", "60"]).await?;
+    converges("v > 5").await?;
+
+    // The source loses its slot, and with it a deletion.
+    jobs.ask(&["stop", "job", "--wait", "60"]).await?;
+    let is_released = async || Ok(postgres.run("SELECT active FROM pg_replication_slots").trim() == "f");
+    until("the slot to be released", is_released).await?;
+    postgres.run("SELECT pg_drop_replication_slot('t')");
+    postgres.run("DELETE FROM t WHERE id = 1");
+    jobs.ask(&["restart", "job"]).await?;
+    let names_remedy = async || Ok(jobs.ask(&["show", "job"]).await?.contains("stream reload"));
+    until("the source to stop", names_remedy).await?;
+    refusal(&jobs, &["reload", "job", "unknown"]).await?;
+    // The reload waits for a lock, which shows as progress and lets a stop through.
+    let mut lock = postgres.psql();
+    let mut lock = lock.args(["-c", "BEGIN; LOCK t; SELECT pg_sleep(600)"]).spawn()?;
+    let sleepers = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    let is_locked = async || Ok(postgres.run(&format!("SELECT count(*) {sleepers}")).trim() == "1");
+    until("the lock", is_locked).await?;
+    jobs.ask(&["reload", "job", "t"]).await?;
+    let has_progress = async || Ok(show(&jobs).await?["migration"]["progress"][0].is_object());
+    until("progress", has_progress).await?;
+    ensure!(jobs.ask(&["show", "job"]).await?.contains("\nprogress "));
+    jobs.ask(&["stop", "job", "--wait", "60"]).await?;
+    postgres.run(&format!("SELECT pg_terminate_backend(pid) {sleepers}"));
+    lock.wait()?;
+    jobs.ask(&["restart", "job", "--wait", "60"]).await?;
+    converges("v > 5").await?;
+
+    jobs.ask(&[
+        "restart",
+        "job",
+        "--savepoint",
+        &savepoint,
+        "--allow-state-loss",
+        "--wait",
+        "60",
+    ])
+    .await?;
+    postgres.run("INSERT INTO t VALUES (100, 100)");
+    let has_row = async || Ok(postgres.run("SELECT v FROM o WHERE id = 100").trim() == "100");
+    until("the source to go on", has_row).await?;
+    let job = show(&jobs).await?;
+    ensure!(job["restarts"] == 0 && job["migration"].is_null(), "{job:#}");
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_that_loses_state_is_refused_while_the_job_runs() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_refusal").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let script = |key: &str| {
+        let sql = format!(
+            "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 100);
+             CREATE SINK o WITH (connector = 'blackhole') AS SELECT {key} AS k, COUNT(*) AS c FROM s GROUP BY {key};"
+        );
+        write_job(&jobs, &sql)
+    };
+    let commits_after = async |job: &Value| {
+        let has_committed = async || Ok(show(&jobs).await?["committed"].as_u64() > job["committed"].as_u64());
+        until("a commit", has_committed).await
+    };
+    jobs.ask(&["run", &script("n % 2")?, "--detach"]).await?;
+    commits_after(&show(&jobs).await?).await?;
+    let (before, file) = (show(&jobs).await?, script("n % 3")?);
+    ensure!(jobs.ask(&["plan", &file]).await?.contains("needs --allow-state-loss"));
+    let error = refusal(&jobs, &["update", &file]).await?;
+    ensure!(
+        error.contains("start empty") && error.contains("--allow-state-loss"),
+        "{error}"
+    );
+    commits_after(&show(&jobs).await?).await?;
+    ensure!(show(&jobs).await?["attempt"] == before["attempt"]);
+    jobs.ask(&["update", &file, "--allow-state-loss", "--wait", "60"])
+        .await?;
+    commits_after(&show(&jobs).await?).await?;
+    refusal(&jobs, &["update", &script("n % 4")?]).await?;
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test]
+async fn an_older_scheduler_gets_no_unchecked_change_without_consent() -> anyhow::Result<()> {
+    const SQL: &str = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
+                       CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s;";
+    let changes = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&changes);
+    let scheduler = axum::Router::new().fallback(async move |method: Method, uri: Uri, body: String| {
+        if method != Method::GET {
+            let has_flag = body.contains("allow_state_loss");
+            seen.lock().unwrap().push(format!("{method} {} {has_flag}", uri.path()));
+        }
+        Json(json!({ "version": 2, "spec": { "sql": SQL } }))
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?.to_string();
+    tokio::spawn(async move { axum::serve(listener, scheduler).await });
+    let directory = tempfile::tempdir()?;
+    let file = |name: &str, sql: &str| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, sql)?;
+        path.to_str().map(str::to_owned).context("the path is UTF-8")
+    };
+    let (same, other) = (
+        file("same.sql", SQL)?,
+        file("other.sql", &SQL.replace("SELECT n", "SELECT n + 1"))?,
+    );
+    let (put, restart) = (Some("PUT /v1/jobs/job false"), Some("POST /v1/jobs/job/restart false"));
+    let cases: [(&[&str], _, _, _); 8] = [
+        (&["plan", &other, "--name=job"], 0, true, None),
+        (&["update", &same, "--name=job"], 0, false, put),
+        (&["update", &other, "--name=job"], 5, true, None),
+        (&["update", &other, "--name=job", "--allow-state-loss"], 0, true, put),
+        (&["restart", "job"], 0, false, restart),
+        (&["restart", "job", "--savepoint=1"], 5, true, None),
+        (
+            &["restart", "job", "--savepoint=1", "--allow-state-loss"],
+            0,
+            true,
+            restart,
+        ),
+        (&["reload", "job", "t", "--allow-state-loss"], 5, true, None),
+    ];
+    for (args, code, is_reported, change) in cases {
+        let output = proffer(&address, &[&["stream"], args, &["--control", &address]].concat()).await?;
+        let error = String::from_utf8(output.stderr)?;
+        assert_eq!(
+            (output.status.code(), error.contains("older release")),
+            (Some(code), is_reported),
+            "{args:?}: {error}"
+        );
+        assert_eq!(changes.lock().unwrap().pop().as_deref(), change, "{args:?}");
+    }
+    Ok(())
+}
