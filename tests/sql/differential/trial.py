@@ -1,8 +1,10 @@
 """One seed: its queries run as one job on the tables, and as another on views of them."""
 
+import os
 import random
 import re
 import shutil
+import socket
 import subprocess
 import tempfile
 import time
@@ -150,7 +152,13 @@ class Trial:
         """Returns the failed command if the script cannot be planned."""
         (self.directory / f"{job}.sql").write_text(self.script(job, sinks), encoding="utf-8")
         command, timeout = self.command(job, "plan"), self.settings.timeout
-        done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
+        # `plan` looks for a job of the same name. A port that is bound but not listening keeps it from any cluster.
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            environment = os.environ | {"PROFFER_MASTER": f"127.0.0.1:{closed.getsockname()[1]}"}
+            done = subprocess.run(
+                command, env=environment, capture_output=True, text=True, timeout=timeout, check=False
+            )
         return done if done.returncode else None
 
     def start(self, job: str) -> None:

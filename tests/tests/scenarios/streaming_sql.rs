@@ -1,4 +1,4 @@
-//! Streaming SQL against DuckDB: the short forms of the programs in `tests/sql`.
+//! Streaming SQL against DuckDB and PostgreSQL: the short forms of the programs in `tests/sql`.
 
 use std::process::Command;
 
@@ -15,6 +15,17 @@ fn seeded_queries_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> {
 #[ignore = "run by .ci/run slow"]
 fn the_queries_of_tpc_h_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> {
     python(&["tpch.py"])
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn sinks_equal_postgresql_through_seeded_histories() -> anyhow::Result<()> {
+    proffer_tests::require_isolation!();
+    if !std::path::Path::new("/usr/lib/postgresql").exists() {
+        proffer_skip::skip!("no PostgreSQL in /usr/lib/postgresql");
+        return Ok(());
+    }
+    python(&["-m", "differential.histories", "--histories=2", "--steps=25"])
 }
 
 /// Runs a program of `tests/sql` on the `proffer` command.

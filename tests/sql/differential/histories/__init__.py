@@ -1,0 +1,1 @@
+"""Differential test of a running job against PostgreSQL, through histories of writes, updates and failures."""
