@@ -1,4 +1,4 @@
-//! PostgreSQL's replication stream, and the binary values in it. The input is a PostgreSQL type, a column type, a mode,
+//! PostgreSQL's replication stream, and the values in it. The input is a PostgreSQL type, a column type, a mode,
 //! and either a message or the values of an insert.
 
 #![no_main]
@@ -37,17 +37,21 @@ fn init() {
         b"T\0\0\0\x02\0\0\0\0\x05\0\0\0\x06",
     ];
     let mut seeds = messages.map(|message| [&[0; 3], FRAME, message].concat()).to_vec();
-    let (numeric, inet) = (b"\0\x02\0\0\x40\0\0\x02\0\x01\x09\xc4", b"\x02\x18\0\x04\x0a\0\0\x01");
-    let values: [&[u8]; 7] = [&[1], &[0; 4], &[0; 8], &[0; 16], numeric, inet, b"\x01[1]"];
-    let array = |value: &[u8]| {
-        let header = [1, 0, 0, 1, 1, value.len() as u32].map(u32::to_be_bytes);
-        [header.as_flattened(), value].concat()
-    };
+    let values: [&[u8]; 7] = [
+        b"t",
+        b"-1.25",
+        br"\x00ff",
+        b"0044-03-15 12:00:00.5+00 BC",
+        b"01:00:00+05:30",
+        b"1 year -2 days +03:04:05",
+        b"[1]",
+    ];
+    let array = |value: &[u8]| [b"{\"", value, b"\",NULL}"].concat();
     for selector in 0..16 {
         seeds.push(seed(&[selector, 0, 1], &values));
         seeds.push(seed(&[selector + 16, 0, 1], &values.map(array)));
     }
-    prepare(seeds, words(b"\x7f\xff\xff\xff \x80\0\0\0 \xff\xff\xff\xff \0\0\0\x01"));
+    prepare(seeds, words(b"infinity NaN NULL [0:1]= 9223372036854775807 mons"));
 }
 
 fn check(mut input: Input<'_>) {
@@ -79,7 +83,7 @@ fn check_message(message: &[u8]) -> Vec<Option<&[u8]>> {
 fn check_insert(values: Vec<Option<&[u8]>>) -> Vec<Option<&[u8]>> {
     let mut message = [FRAME, b"I\0\0\0\x05N\0", &[values.len() as u8]].concat();
     for value in values.iter().flatten() {
-        message.extend([b"b", &(value.len() as u32).to_be_bytes()[..], value].concat());
+        message.extend([b"t", &(value.len() as u32).to_be_bytes()[..], value].concat());
     }
     assert_eq!(postgres::parse(&message).as_ref(), Some(&values));
     values

@@ -1,48 +1,85 @@
-//! Conversion of values in PostgreSQL's binary format to columns.
+//! Conversion of values in PostgreSQL's text format to columns. A VARCHAR gets the server's text, so every type can be
+//! read. Other declared types parse it.
+
+mod parse;
+mod shape;
 
 use std::io::Write as _;
+use std::net::Ipv6Addr;
+use std::sync::LazyLock;
 
-use postgres_protocol::types::inet_from_sql;
-use tokio_postgres::types::{Kind, Type};
+use serde::{Deserialize, Serialize};
+use tokio_postgres::types::Type;
 
-use super::encode::{EPOCH_DAYS, EPOCH_MS};
-use super::numeric;
-use crate::batch::{DataType, EVENT_TIME, Field, TIME, type_name};
+use self::parse::{DAY_MICROS, Token};
+use self::shape::Shape;
+use super::catalog::TableColumn;
+use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS, type_name};
 use crate::calendar::DAY;
+use crate::capabilities::{CONVERSION_OPTION, LEGACY_CONVERSION};
+use crate::connect::{OptionError, Options};
 use crate::encoding::cells::Cell;
 use crate::encoding::json_write;
 use crate::encoding::rows::{BatchBuilder, Column, Values, put};
-use crate::encoding::text::Timestamps;
+use crate::encoding::text::{self, Timestamps};
+use crate::format::toast_placeholder::PLACEHOLDER;
 use crate::read_result::DecodeError;
 
-/// The dates 0001-01-01 and 9999-12-31 as days since the Unix epoch. They stand for `-infinity` and `infinity`.
+/// The dates 0001-01-01 and 9999-12-31 as days since the Unix epoch.
 const FIRST_DAY: i32 = -719_162;
 const LAST_DAY: i32 = 2_932_896;
-const DAY_MICROS: i64 = DAY * 1_000;
-/// PostgreSQL's limit on the dimensions of an array.
-const DIMENSIONS_MAX: usize = 6;
+
+/// The rules by which values are converted. They decide how a key is spelled, so a job's state fits only one of them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Conversion {
+    /// The rules of release 0.1.2. A VARCHAR has the JSON form of the value, `char` keeps its padding, infinite dates
+    /// are clamped, a part of an ARRAY or ROW that does not fit is NULL, and keys are rounded.
+    #[default]
+    Legacy,
+    Exact,
+}
+
+impl Conversion {
+    pub(super) fn parse(options: &mut Options) -> Result<Option<Conversion>, OptionError> {
+        let choices = [("exact", Conversion::Exact), (LEGACY_CONVERSION, Conversion::Legacy)];
+        options.choice(CONVERSION_OPTION, &choices)
+    }
+}
 
 /// Converts the values of one PostgreSQL column.
 #[derive(Debug)]
 pub(super) struct ColumnDecoder {
-    /// The format of the values, or of their elements.
-    format: Format,
-    is_array: bool,
-    text: Vec<u8>,
+    /// The decoder of the values, or of their elements.
+    scalar: Scalar,
+    /// The delimiter of the elements, if the values are arrays that must be parsed.
+    delimiter: Option<u8>,
+    /// The number of ARRAYs around the declared scalar type.
+    dimensions: usize,
+    /// The declared type, if it is nested and the conversion is exact.
+    shape: Option<Shape>,
+    bytes: Vec<u8>,
     json: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Scalar {
+    format: Format,
+    target: DataType,
+    conversion: Conversion,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
     Boolean,
     Integer,
-    Oid,
     Float,
     Numeric,
+    /// Any type whose text is not parsed.
     Text,
+    /// `char(n)`, whose trailing spaces are not part of the value.
+    Padded,
     Json,
-    Jsonb,
-    Uuid,
     Inet,
     Bytes,
     Date,
@@ -53,32 +90,34 @@ enum Format {
 }
 
 impl ColumnDecoder {
-    /// Fails with a message if a column of type `source` cannot be read into `field`.
-    pub(super) fn new(source: &Type, field: &Field) -> Result<ColumnDecoder, String> {
-        let (element, is_array) = match base_type(source).kind() {
-            Kind::Array(element) => (element, true),
-            _ => (source, false),
-        };
-        let (name, mut target) = (field.name(), field.data_type());
-        let Some(format) = Format::of(base_type(element)) else {
-            return Err(format!(
-                "column {name} has the PostgreSQL type {source}, which is not supported"
-            ));
-        };
-        let has_shape = !is_array || matches!(target, DataType::List(_) | DataType::Utf8);
-        while let (DataType::List(item), true) = (target, is_array) {
-            target = item.data_type();
+    /// Fails with a message if `source` cannot be read into `field`.
+    pub(super) fn new(source: &TableColumn, field: &Field, conversion: Conversion) -> Result<ColumnDecoder, String> {
+        let (declared, is_exact) = (field.data_type(), conversion == Conversion::Exact);
+        let element = source.element.filter(|_| !is_exact || *declared != DataType::Utf8);
+        let (mut target, mut dimensions) = (declared, 0);
+        while let (DataType::List(item), Some(_)) = (target, element) {
+            (target, dimensions) = (item.data_type(), dimensions + 1);
         }
+        let format = Format::of(element.map_or(source.type_oid, |element| element.type_oid));
+        let has_shape = element.is_none() || dimensions > 0 || *declared == DataType::Utf8;
         if !has_shape || !format.converts_to(target) {
-            let declared = type_name(field.data_type());
+            let (name, source, declared) = (field.name(), &source.type_name, type_name(declared));
             return Err(format!(
-                "column {name} has the PostgreSQL type {source}, which cannot be read as {declared}"
+                "column {name} has the PostgreSQL type {source}, which cannot be read as {declared}; declare it as \
+                 VARCHAR"
             ));
         }
+        let is_verbatim = is_exact && *target == DataType::Utf8 && !matches!(format, Format::Boolean | Format::Padded);
         Ok(ColumnDecoder {
-            format,
-            is_array,
-            text: Vec::new(),
+            scalar: Scalar {
+                format: if is_verbatim { Format::Text } else { format },
+                target: target.clone(),
+                conversion,
+            },
+            delimiter: element.map(|element| element.delimiter),
+            dimensions,
+            shape: Shape::new(declared).filter(|_| is_exact && declared.is_nested()),
+            bytes: Vec::new(),
             json: Vec::new(),
         })
     }
@@ -100,24 +139,80 @@ impl ColumnDecoder {
         }
     }
 
+    /// The size of a value, for limits. The text of a `bytea` has two digits for each byte.
+    pub(super) fn size(&self, value: Option<&[u8]>) -> usize {
+        value.map_or(0, <[u8]>::len) >> u8::from(self.scalar.format == Format::Bytes)
+    }
+
+    /// The text that becomes the placeholder for an unchanged large value, if the declared type can hold it.
+    pub(super) fn placeholder(&self) -> Option<&'static [u8]> {
+        static BYTEA: LazyLock<String> = LazyLock::new(|| format!("\\x{}", text::hex(PLACEHOLDER.as_bytes())));
+        match (self.delimiter, self.scalar.format, &self.scalar.target) {
+            (None, Format::Text | Format::Padded | Format::Json, DataType::Utf8) => Some(PLACEHOLDER.as_bytes()),
+            (None, Format::Bytes, DataType::Binary) => Some(BYTEA.as_bytes()),
+            _ => None,
+        }
+    }
+
+    /// Returns false if no value can [lose precision](ColumnDecoder::loses_precision).
+    pub(super) fn may_lose_precision(&self) -> bool {
+        let Scalar { format, target, .. } = &self.scalar;
+        self.scalar.conversion == Conversion::Exact
+            && match format {
+                Format::Integer => !matches!(target, DataType::Int32 | DataType::Int64),
+                Format::Float | Format::Numeric | Format::Json | Format::Timestamp | Format::ZonedTime => true,
+                _ => false,
+            }
+    }
+
+    /// Returns true if the conversion rounds this value, so that another value could give the same result.
+    pub(super) fn loses_precision(&self, value: &[u8]) -> bool {
+        let Some(delimiter) = self.delimiter else {
+            return self.scalar.loses_precision(value) == Some(true);
+        };
+        let mut is_lost = false;
+        parse::array(value, delimiter, |token| {
+            is_lost |= matches!(token, Token::Element(Some(text)) if self.scalar.loses_precision(text) == Some(true));
+            Some(())
+        });
+        is_lost
+    }
+
+    /// The declared types that keep all values of the column distinct.
+    pub(super) fn exact_types(&self) -> &'static str {
+        match (self.delimiter, self.scalar.format) {
+            (None, Format::Timestamp) => "TIMESTAMP(6) or VARCHAR",
+            (None, Format::Integer) => "BIGINT",
+            (None, Format::Float) => "DOUBLE",
+            (None, Format::Numeric) => "a DECIMAL with all its digits, or VARCHAR",
+            _ => "VARCHAR",
+        }
+    }
+
     fn append_value(&mut self, column: &mut Column, value: &[u8]) -> Option<()> {
         self.json.clear();
-        if self.is_array {
-            self.write_array(value)?;
-            return column.put_text(&self.json, Timestamps::Iso).then_some(());
+        if let Some(delimiter) = self.delimiter {
+            self.write_array(value, delimiter)?;
         }
-        let cell = self.format.read(value, &mut self.text)?;
+        if self.delimiter.is_some() || self.shape.is_some() {
+            let json = if self.delimiter.is_some() { &self.json } else { value };
+            let fits = self.shape.as_mut().is_none_or(|shape| shape.fits(json));
+            return (fits && column.put_text(json, Timestamps::Iso)).then_some(());
+        }
+        let cell = self.scalar.read(value, &mut self.bytes)?;
         let is_valid = match (cell, &mut column.values) {
             (Cell::Boolean(value), Values::Booleans(values)) => put(values, Some(value)),
             (Cell::Integer(value), Values::Ints(values)) => put(values, value.try_into().ok()),
             (Cell::Double(value), Values::Doubles(values)) => put(values, Some(value)),
             (Cell::Date(value), Values::Dates(values)) => put(values, Some(value)),
-            (Cell::Date(value), Values::Timestamps(values)) => put(values, Some(i64::from(value) * DAY)),
-            (Cell::Integer(value), Values::BigInts(values))
-            | (Cell::Timestamp(value), Values::Timestamps(values))
-            | (Cell::Time(value), Values::Times(values)) => put(values, Some(value)),
+            (Cell::Integer(value), Values::BigInts(values)) | (Cell::Time(value), Values::Times(values)) => {
+                put(values, Some(value))
+            }
             (Cell::Bytes(value), Values::Bytes(values)) => values.put(value),
             (Cell::Text(value), _) => column.put_text(value.as_bytes(), Timestamps::Iso),
+            (Cell::Timestamp(_) | Cell::TimestampMicros(_), _) if self.scalar.target != DataType::Utf8 => {
+                column.put_timestamp(cell.timestamp_nanos()?)
+            }
             _ => {
                 // The JSON of these values has no escapes.
                 json_write::put(Timestamps::Iso, cell, &mut self.json);
@@ -129,79 +224,33 @@ impl ColumnDecoder {
     }
 
     /// Writes an array as JSON, which is how the builder takes nested values.
-    fn write_array(&mut self, mut value: &[u8]) -> Option<()> {
-        let dimensions = take_length(&mut value)??;
-        // Skip the flags and the type of the elements.
-        value = value.get(8..)?;
-        let mut lengths = [0; DIMENSIONS_MAX];
-        for length in lengths.get_mut(..dimensions)? {
-            *length = take_length(&mut value)?.filter(|length| *length > 0)?;
-            // Skip the lower bound.
-            value = value.get(4..)?;
-        }
-        self.write_elements(&lengths[..dimensions.max(1)], &mut value)
-    }
-
-    fn write_elements(&mut self, lengths: &[usize], input: &mut &[u8]) -> Option<()> {
-        let Some((length, inner)) = lengths.split_first() else {
-            let cell = match take_length(input)? {
-                Some(length) => self.format.read(input.split_off(..length)?, &mut self.text)?,
-                None => Cell::Null,
-            };
-            match (cell, self.format) {
-                (Cell::Text(json), Format::Json | Format::Jsonb) => self.json.extend_from_slice(json.as_bytes()),
-                _ => json_write::put(Timestamps::Iso, cell, &mut self.json),
+    fn write_array(&mut self, value: &[u8], delimiter: u8) -> Option<()> {
+        let (scalar, bytes, json) = (&self.scalar, &mut self.bytes, &mut self.json);
+        let dimensions = parse::array(value, delimiter, |token| {
+            match token {
+                Token::Open => json.push(b'['),
+                Token::Close => json.push(b']'),
+                Token::Delimiter => json.push(b','),
+                Token::Element(None) => json_write::put(Timestamps::Iso, Cell::Null, json),
+                Token::Element(Some(text)) if scalar.format == Format::Json => json.extend_from_slice(text),
+                Token::Element(Some(text)) => json_write::put(Timestamps::Iso, scalar.read(text, bytes)?, json),
             }
-            return Some(());
-        };
-        self.json.push(b'[');
-        for _ in 0..*length {
-            self.write_elements(inner, input)?;
-            self.json.push(b',');
-        }
-        self.json.pop_if(|last| *last == b',');
-        self.json.push(b']');
-        Some(())
+            Some(())
+        })?;
+        let fits = [0, self.dimensions].contains(&dimensions.count) && !dimensions.has_bounds;
+        (fits || scalar.conversion == Conversion::Legacy).then_some(())
     }
-}
-
-/// Takes a 32-bit length. The inner `None` is a negative length, which stands for NULL.
-pub(super) fn take_length(input: &mut &[u8]) -> Option<Option<usize>> {
-    let length = i32::from_be_bytes(fixed(input.split_off(..4)?)?);
-    Some(length.try_into().ok())
-}
-
-fn base_type(source: &Type) -> &Type {
-    match source.kind() {
-        Kind::Domain(base) => base_type(base),
-        _ => source,
-    }
-}
-
-fn fixed<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
-    bytes.try_into().ok()
-}
-
-fn integer(value: &[u8]) -> Option<i64> {
-    Some(match value.len() {
-        2 => i16::from_be_bytes(fixed(value)?).into(),
-        4 => i32::from_be_bytes(fixed(value)?).into(),
-        _ => i64::from_be_bytes(fixed(value)?),
-    })
 }
 
 impl Format {
-    fn of(source: &Type) -> Option<Format> {
-        Some(match *source {
+    fn of(type_oid: u32) -> Format {
+        match Type::from_oid(type_oid).unwrap_or(Type::TEXT) {
             Type::BOOL => Format::Boolean,
-            Type::INT2 | Type::INT4 | Type::INT8 => Format::Integer,
-            Type::OID => Format::Oid,
+            Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => Format::Integer,
             Type::FLOAT4 | Type::FLOAT8 => Format::Float,
             Type::NUMERIC => Format::Numeric,
-            Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::XML => Format::Text,
-            Type::JSON => Format::Json,
-            Type::JSONB => Format::Jsonb,
-            Type::UUID => Format::Uuid,
+            Type::BPCHAR => Format::Padded,
+            Type::JSON | Type::JSONB => Format::Json,
             Type::INET | Type::CIDR => Format::Inet,
             Type::BYTEA => Format::Bytes,
             Type::DATE => Format::Date,
@@ -209,125 +258,100 @@ impl Format {
             Type::TIME => Format::Time,
             Type::TIMETZ => Format::ZonedTime,
             Type::INTERVAL => Format::Interval,
-            _ if matches!(source.kind(), Kind::Enum(_)) || source.name() == "citext" => Format::Text,
-            _ => return None,
-        })
+            _ => Format::Text,
+        }
     }
 
     fn converts_to(self, target: &DataType) -> bool {
         *target == DataType::Utf8
             || match self {
                 Format::Boolean => *target == DataType::Boolean,
-                Format::Integer | Format::Oid | Format::Float | Format::Numeric => target.is_numeric(),
-                Format::Json | Format::Jsonb => target.is_nested(),
-                Format::Text | Format::Uuid | Format::Inet => false,
+                Format::Integer | Format::Float | Format::Numeric => target.is_numeric(),
+                Format::Json => target.is_nested(),
+                Format::Text | Format::Padded | Format::Inet => false,
                 Format::Bytes => *target == DataType::Binary,
-                Format::Date => matches!(target, DataType::Date32 | &EVENT_TIME),
-                Format::Timestamp => *target == EVENT_TIME,
+                Format::Date => matches!(target, DataType::Date32 | &EVENT_TIME | &TIMESTAMP_MICROS),
+                Format::Timestamp => matches!(target, &EVENT_TIME | &TIMESTAMP_MICROS),
                 Format::Time | Format::ZonedTime => *target == TIME,
                 Format::Interval => *target == DataType::Int64,
             }
     }
+}
 
-    /// Parses a value. `text` is the buffer for values that become text.
-    fn read<'a>(self, value: &'a [u8], text: &'a mut Vec<u8>) -> Option<Cell<'a>> {
+impl Scalar {
+    /// Parses a value. `buffer` holds the result if that is not a part of `value`.
+    fn read<'a>(&self, value: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<Cell<'a>> {
         let text_cell = |bytes| std::str::from_utf8(bytes).ok().map(Cell::Text);
-        text.clear();
-        Some(match self {
-            Format::Boolean => Cell::Boolean(fixed(value)? != [0]),
-            Format::Integer => Cell::Integer(integer(value)?),
-            Format::Oid => Cell::Integer(u32::from_be_bytes(fixed(value)?).into()),
-            Format::Float if value.len() == 4 => {
-                // Through its shortest text, so that the `real` 0.1 becomes the DOUBLE 0.1.
-                write!(text, "{:e}", f32::from_be_bytes(fixed(value)?)).ok()?;
-                Cell::Double(std::str::from_utf8(text).ok()?.parse().ok()?)
+        buffer.clear();
+        Some(match self.format {
+            Format::Boolean => Cell::Boolean(text::parse_boolean(value)?),
+            Format::Integer => Cell::Integer(text::parse_integer(value)?),
+            // A `real` has its shortest text, so 0.1 becomes the DOUBLE 0.1.
+            Format::Float => Cell::Double(text::parse_double(value)?),
+            Format::Numeric if self.target.is_integer() => text_cell(text::strip_zero_fraction(value))?,
+            Format::Padded if self.conversion == Conversion::Exact => {
+                Cell::Text(std::str::from_utf8(value).ok()?.trim_end_matches(' '))
             }
-            Format::Float => Cell::Double(f64::from_be_bytes(fixed(value)?)),
-            Format::Numeric => {
-                numeric::write_text(value, text)?;
-                text_cell(text)?
-            }
-            Format::Text | Format::Json => text_cell(value)?,
-            Format::Jsonb => text_cell(value.strip_prefix(&[1])?)?,
-            Format::Uuid => {
-                write!(text, "{}", uuid::Uuid::from_bytes(fixed(value)?)).ok()?;
-                text_cell(text)?
-            }
+            Format::Text | Format::Padded | Format::Numeric | Format::Json => text_cell(value)?,
+            // PostgreSQL prints some IPv6 addresses with an IPv4 suffix, which the legacy conversion does not.
             Format::Inet => {
-                let inet = inet_from_sql(value).ok()?;
-                write!(text, "{}", inet.addr()).ok()?;
-                let is_cidr = value[2] != 0;
-                if is_cidr || inet.netmask() < if inet.addr().is_ipv4() { 32 } else { 128 } {
-                    write!(text, "/{}", inet.netmask()).ok()?;
-                }
-                text_cell(text)?
+                let text = std::str::from_utf8(value).ok()?;
+                let (address, mask) = text.split_at(text.find('/').unwrap_or(text.len()));
+                let Ok(address) = address.parse::<Ipv6Addr>() else {
+                    return Some(Cell::Text(text));
+                };
+                write!(buffer, "{address}{mask}").ok()?;
+                text_cell(buffer)?
             }
-            Format::Bytes => Cell::Bytes(value),
-            Format::Date => Cell::Date(match i32::from_be_bytes(fixed(value)?) {
-                i32::MIN => FIRST_DAY,
-                i32::MAX => LAST_DAY,
-                days => days.checked_add(EPOCH_DAYS)?,
-            }),
-            Format::Timestamp => Cell::Timestamp(match i64::from_be_bytes(fixed(value)?) {
-                i64::MIN => i64::from(FIRST_DAY) * DAY,
-                i64::MAX => i64::from(LAST_DAY + 1) * DAY - 1,
-                micros => micros.div_euclid(1_000) + EPOCH_MS,
-            }),
-            Format::Time => Cell::Time(integer(value).filter(|micros| (0..=DAY_MICROS).contains(micros))?),
-            Format::ZonedTime => {
-                let (micros, seconds_west) = value.split_at_checked(8)?;
-                let utc = integer(micros)?.checked_add(integer(seconds_west)?.checked_mul(1_000_000)?)?;
-                Cell::Time(utc.rem_euclid(DAY_MICROS))
+            Format::Bytes => {
+                parse::bytes(value, buffer)?;
+                Cell::Bytes(buffer)
             }
-            // Microseconds. A month has 30 days, as in PostgreSQL's comparisons.
-            Format::Interval => {
-                let value: [u8; 16] = fixed(value)?;
-                let days = integer(&value[8..12])? + integer(&value[12..])? * 30;
-                Cell::Integer(days.checked_mul(DAY_MICROS)?.checked_add(integer(&value[..8])?)?)
+            Format::Date | Format::Timestamp => self.read_timestamp(value)?,
+            Format::Time => Cell::Time(parse::time(value)?),
+            Format::ZonedTime => Cell::Time(parse::zoned_time(value)?.1),
+            Format::Interval => Cell::Integer(parse::interval(value)?),
+        })
+    }
+
+    fn read_timestamp(&self, value: &[u8]) -> Option<Cell<'static>> {
+        let (days, micros) = match (value, self.conversion, self.format) {
+            (b"-infinity", Conversion::Legacy, _) => (FIRST_DAY, 0),
+            (b"infinity", Conversion::Legacy, Format::Date) => (LAST_DAY, 0),
+            (b"infinity", Conversion::Legacy, _) => (LAST_DAY, DAY_MICROS - 1),
+            _ => parse::timestamp(value)?,
+        };
+        Some(match (&self.target, self.format) {
+            (&TIMESTAMP_MICROS, _) => {
+                Cell::TimestampMicros(i64::from(days).checked_mul(DAY_MICROS)?.checked_add(micros)?)
             }
+            (&EVENT_TIME, _) | (_, Format::Timestamp) => Cell::Timestamp(i64::from(days) * DAY + micros / 1_000),
+            _ => Cell::Date(days),
+        })
+    }
+
+    /// Returns `None` for a value that has no digits to lose, such as NaN.
+    fn loses_precision(&self, value: &[u8]) -> Option<bool> {
+        Some(match (self.format, &self.target) {
+            (Format::Timestamp, &EVENT_TIME) => parse::timestamp(value)?.1 % 1_000 != 0,
+            (Format::ZonedTime, _) => parse::zoned_time(value).is_some_and(|(local, utc)| local != utc),
+            // A ROW keeps only the declared members.
+            (Format::Json, _) => true,
+            (Format::Integer | Format::Numeric, DataType::Float64) => {
+                let shortest = format!("{:e}", text::parse_double(value)?);
+                parse::significant_digits(value)? != parse::significant_digits(shortest.as_bytes())?
+            }
+            (_, DataType::Decimal128(_, scale)) => {
+                let (digits, power) = parse::significant_digits(value)?;
+                !digits.is_empty() && power < -i64::from(*scale)
+            }
+            (Format::Float | Format::Numeric, DataType::Int32 | DataType::Int64) => {
+                parse::significant_digits(value)?.1 < 0
+            }
+            _ => false,
         })
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::batch::Schema;
-    use crate::encoding::patterns::Patterns;
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
-
-        /// Most bytes are small, so that lengths are often valid.
-        #[test]
-        fn any_bytes_are_a_value_or_an_error(
-            bytes in prop::collection::vec(prop_oneof![6 => Just(0), 2 => 0..5_u8, 1 => any::<u8>()], 0..40),
-        ) {
-            let field = Field::new("c", DataType::Utf8, true);
-            let schema = Arc::new(Schema::new(vec![field.clone()]));
-            let mut builder = BatchBuilder::new(&schema, &Patterns::default()).unwrap();
-            let mut rows = 0;
-            for source in (0..4_000).filter_map(Type::from_oid) {
-                let Ok(mut decoder) = ColumnDecoder::new(&source, &field) else { continue };
-                match decoder.append(&mut builder, 0, Some(&bytes)).and_then(|()| builder.end()) {
-                    Ok(()) => rows += 1,
-                    Err(_) => builder.roll_back(),
-                }
-            }
-            prop_assert_eq!(builder.take().num_rows(), rows);
-        }
-
-        #[test]
-        fn a_numeric_is_decoded_as_it_was_encoded(units: i128, shift in 0..128, scale in 0..=38_i8) {
-            let (mut binary, mut text, mut expected) = (bytes::BytesMut::new(), Vec::new(), Vec::new());
-            numeric::encode(units >> shift, scale, &mut binary);
-            numeric::write_text(&binary, &mut text).unwrap();
-            crate::encoding::text::write_decimal(units >> shift, scale, &mut expected);
-            prop_assert_eq!(text, expected);
-        }
-    }
-}
+mod tests;

@@ -10,7 +10,7 @@ use bytes::{BufMut as _, BytesMut};
 use tokio_postgres::types::{IsNull, Kind, ToSql, Type, to_sql_checked};
 
 use super::numeric;
-use crate::batch::{DataType, EVENT_TIME, TIME};
+use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
 use crate::calendar::DAY;
 use crate::encoding::cells::{Cell, Cells};
 use crate::encoding::json_nested;
@@ -57,7 +57,7 @@ pub(super) fn array_type(element: &DataType) -> Option<Type> {
         DataType::Decimal128(..) => Type::NUMERIC_ARRAY,
         DataType::Utf8 => Type::TEXT_ARRAY,
         DataType::Binary => Type::BYTEA_ARRAY,
-        &EVENT_TIME => Type::TIMESTAMPTZ_ARRAY,
+        &EVENT_TIME | &TIMESTAMP_MICROS => Type::TIMESTAMPTZ_ARRAY,
         DataType::Date32 => Type::DATE_ARRAY,
         &TIME => Type::TIME_ARRAY,
         _ => return None,
@@ -89,8 +89,13 @@ fn put_value(cell: Cell<'_>, wire: &Type, output: &mut BytesMut) -> Result<(), U
         Cell::Text(text) => output.put_slice(text.as_bytes()),
         Cell::Bytes(bytes) => output.put_slice(bytes),
         Cell::Timestamp(millis) if MILLISECONDS.contains(&millis) => output.put_i64((millis - EPOCH_MS) * 1_000),
+        Cell::TimestampMicros(micros) if MILLISECONDS.contains(&micros.div_euclid(1_000)) => {
+            output.put_i64(micros - EPOCH_MS * 1_000);
+        }
         Cell::Date(days) if DAYS.contains(&days) => output.put_i32(days - EPOCH_DAYS),
-        Cell::Timestamp(_) | Cell::Date(_) => return Err(Unrepresentable("a date that is out of range")),
+        Cell::Timestamp(_) | Cell::TimestampMicros(_) | Cell::TimestampNanos(_) | Cell::Date(_) => {
+            return Err(Unrepresentable("a date that is out of range"));
+        }
         Cell::Nested(array, row) => match wire.kind() {
             Kind::Array(element) => {
                 let list = array.as_list::<i32>();

@@ -11,14 +11,13 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
-use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Row, Statement};
+use tokio_postgres::{Client, Row};
 
 use super::catalog::Table;
 use super::connection::{Database, TableName, classify, quote};
-use super::decode::ColumnDecoder;
+use super::decode::{ColumnDecoder, Conversion};
 use super::encode::{ArrayParameter, array_type, wire_type};
-use super::raw::RawValue;
+use super::text;
 use crate::batch::{ROWS_MAX, RecordBatch, row_text};
 use crate::connect::lookup::{Backend, BackendConfig, Limits, LookupColumns, LookupResult};
 use crate::connect::network::parse_timeout;
@@ -31,16 +30,13 @@ use crate::read_result::DecodeError;
 
 /// The size limit of a row. A larger row is rejected as a dead letter.
 const ROW_BYTES_MAX: usize = 1 << 20;
-/// TIMESTAMP keys are sent as `timestamptz`, and compared with `timestamp` columns in the session's time zone, so
-/// that zone must be UTC. `statement_timeout` makes the server cancel a query on which the client has timed out.
-const SETTINGS: &str = "
-    SELECT pg_catalog.set_config('TimeZone', 'UTC', false), pg_catalog.set_config('statement_timeout', $1, false)";
 
 #[derive(Debug)]
 pub(in crate::connect) struct LookupConfig {
     database: Database,
     table: TableName,
     timeout: Duration,
+    conversion: Conversion,
     columns: LookupColumns,
 }
 
@@ -51,6 +47,7 @@ impl LookupConfig {
             database: Database::parse(options)?,
             table: TableName::parse(options)?,
             timeout: parse_timeout(options)?,
+            conversion: Conversion::parse(options)?.unwrap_or(Conversion::Exact),
             columns: columns.clone(),
         })
     }
@@ -70,15 +67,16 @@ impl LookupConfig {
     fn query(&self, table: &Table) -> Result<String, ConnectError> {
         let mut outputs = vec!["k.n".to_owned()];
         for field in self.columns.values.wanted().fields() {
-            outputs.push(format!("t.{}", quote(&table.column(field.name())?.name)));
+            let column = quote(&table.column(field.name())?.name);
+            outputs.push(text::output(&format!("t.{column}")));
         }
         let (mut parameters, mut aliases, mut conditions) = (Vec::new(), Vec::new(), Vec::new());
         for (number, field) in (1..).zip(self.columns.keys.fields()) {
             let column = table.column(field.name())?;
             let wire = wire_type(field.data_type()).expect("keys are scalars");
-            let key = column.cast(&format!("k.k{number}"), &wire);
             parameters.push(format!("${number}"));
             aliases.push(format!("k{number}"));
+            let key = column.key(&format!("k.k{number}"), &wire);
             conditions.push(format!("t.{} = {key}", quote(&column.name)));
         }
         Ok(format!(
@@ -112,8 +110,9 @@ impl BackendConfig for LookupConfig {
 
 struct PostgresBackend {
     config: LookupConfig,
-    /// Dropped after a failure, so that a retry reconnects and reads the table's definition again.
-    session: Mutex<Option<Session>>,
+    /// The connection and its query. Both are dropped after a failure, and the query after a rejected row, so that the
+    /// next request reads the table's definition again.
+    session: Mutex<Option<(Client, Option<Query>)>>,
 }
 
 impl Backend for PostgresBackend {
@@ -121,56 +120,56 @@ impl Backend for PostgresBackend {
         let config = &self.config;
         Box::pin(async move {
             let mut idle = self.session.lock().await;
-            let mut session = match idle.take().filter(|session| !session.client.is_closed()) {
+            let (client, query) = match idle.take().filter(|(client, _)| !client.is_closed()) {
                 Some(session) => session,
-                None => config.with_timeout(Session::open(config)).await??,
+                None => (config.with_timeout(config.database.client()).await??, None),
             };
-            let found = session.fetch(config, keys).await?;
-            *idle = Some(session);
+            let mut query = match query {
+                Some(query) => query,
+                None => config.with_timeout(Query::new(&client, config)).await??,
+            };
+            let found = query.fetch(&client, config, keys).await?;
+            *idle = Some((client, found.rejected.is_empty().then_some(query)));
             Ok(found)
         })
     }
 }
 
-struct Session {
-    client: Client,
-    statement: Statement,
+/// The SQL for the table's current definition, and the decoders of its results.
+struct Query {
+    sql: String,
     decoders: Vec<ColumnDecoder>,
     builder: BatchBuilder,
 }
 
-impl Session {
-    async fn open(config: &LookupConfig) -> Result<Session, ConnectError> {
-        let failed = |error| classify(config.error_context(), error);
-        let client = config.database.client().await?;
-        let timeout_ms = config.timeout.as_millis().to_string();
-        client
-            .query_typed(SETTINGS, &[(&timeout_ms, Type::TEXT)])
-            .await
-            .map_err(failed)?;
-        let query = config.query(&Table::read(&client, &config.database, &config.table).await?)?;
-        let keys = config.columns.keys.fields().iter();
-        let types: Vec<Type> = keys.filter_map(|field| array_type(field.data_type())).collect();
-        let statement = client.prepare_typed(&query, &types).await.map_err(failed)?;
+impl Query {
+    async fn new(client: &Client, config: &LookupConfig) -> Result<Query, ConnectError> {
+        let table = Table::read(client, &config.database, &config.table).await?;
         let values = config.columns.values.wanted();
-        let columns = statement.columns()[1..].iter().zip(values.fields());
-        let decoders = columns.map(|(column, field)| ColumnDecoder::new(column.type_(), field));
-        let decoders = decoders.collect::<Result<_, _>>();
-        Ok(Session {
-            decoders: decoders.map_err(|reason| ConnectError::permanent(config.error_context(), reason))?,
+        let decoders = values.fields().iter().map(|field| {
+            let decoder = ColumnDecoder::new(table.column(field.name())?, field, config.conversion);
+            decoder.map_err(|reason| ConnectError::permanent(config.error_context(), reason))
+        });
+        Ok(Query {
+            sql: config.query(&table)?,
+            decoders: decoders.collect::<Result<_, _>>()?,
             builder: BatchBuilder::new(values, &Patterns::default()).expect("the types were validated"),
-            client,
-            statement,
         })
     }
 
     /// One invalid key, such as a malformed UUID, fails a whole query. Bisection finds it, and it becomes a dead letter.
-    async fn fetch(&mut self, config: &LookupConfig, keys: &RecordBatch) -> Result<LookupResult, ConnectError> {
+    async fn fetch(
+        &mut self,
+        client: &Client,
+        config: &LookupConfig,
+        keys: &RecordBatch,
+    ) -> Result<LookupResult, ConnectError> {
         let mut found = LookupResult::default();
         let all = 0..keys.num_rows();
         let mut ranges = vec![all];
         while let Some(range) = ranges.pop() {
-            let error = match config.with_timeout(self.query(keys, range.clone())).await? {
+            let request = text::in_transaction(client, config.timeout, self.run(client, keys, range.clone()));
+            let error = match config.with_timeout(request).await? {
                 Ok(part) => {
                     found.batches.extend(part.batches);
                     found.positions.extend(part.positions);
@@ -201,10 +200,19 @@ impl Session {
         Ok(found)
     }
 
-    async fn query(&mut self, keys: &RecordBatch, range: Range<usize>) -> Result<LookupResult, tokio_postgres::Error> {
+    async fn run(
+        &mut self,
+        client: &Client,
+        keys: &RecordBatch,
+        range: Range<usize>,
+    ) -> Result<LookupResult, tokio_postgres::Error> {
         let part = keys.slice(range.start, range.len());
-        let parameters: Vec<_> = part.columns().iter().map(|column| ArrayParameter(column)).collect();
-        let mut rows = pin!(self.client.query_raw(&self.statement, parameters).await?);
+        let parameters = part.columns().iter().map(|column| {
+            let wire = array_type(column.data_type()).expect("keys are scalars");
+            (ArrayParameter(column), wire)
+        });
+        let parameters: Vec<_> = parameters.collect();
+        let mut rows = pin!(client.query_typed_raw(&self.sql, parameters).await?);
         let (mut found, mut bytes) = (LookupResult::default(), 0);
         while let Some(row) = rows.try_next().await? {
             let position = range.start + row.try_get::<_, i64>(0)? as usize - 1;
@@ -226,12 +234,14 @@ impl Session {
     }
 
     fn append(&mut self, row: &Row) -> Result<(), DecodeError> {
-        if row.raw_size_bytes() > ROW_BYTES_MAX {
-            return Err(DecodeError::too_long(ROW_BYTES_MAX));
-        }
+        let mut bytes = 0;
         for (column, decoder) in self.decoders.iter_mut().enumerate() {
-            let value: Option<RawValue<'_>> = row.get(column + 1);
-            decoder.append(&mut self.builder, column, value.map(|RawValue(bytes)| bytes))?;
+            let value = row.get::<_, Option<&str>>(column + 1).map(str::as_bytes);
+            bytes += decoder.size(value);
+            if bytes > ROW_BYTES_MAX {
+                return Err(DecodeError::too_long(ROW_BYTES_MAX));
+            }
+            decoder.append(&mut self.builder, column, value)?;
         }
         self.builder.end()
     }

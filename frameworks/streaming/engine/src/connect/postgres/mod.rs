@@ -6,9 +6,9 @@ mod decode;
 mod encode;
 pub(super) mod lookup;
 mod numeric;
-mod raw;
 mod replication;
 mod sink;
+mod text;
 
 pub(super) use self::replication::SourceConfig;
 #[cfg(fuzzing)]

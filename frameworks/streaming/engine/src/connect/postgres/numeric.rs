@@ -65,3 +65,21 @@ pub(super) fn write_text(value: &[u8], text: &mut Vec<u8>) -> Option<()> {
     }
     Some(())
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn a_numeric_is_decoded_as_it_was_encoded(units: i128, shift in 0..128, scale in 0..=38_i8) {
+            let (mut binary, mut text, mut expected) = (bytes::BytesMut::new(), Vec::new(), Vec::new());
+            super::encode(units >> shift, scale, &mut binary);
+            super::write_text(&binary, &mut text).unwrap();
+            crate::encoding::text::write_decimal(units >> shift, scale, &mut expected);
+            prop_assert_eq!(text, expected);
+        }
+    }
+}

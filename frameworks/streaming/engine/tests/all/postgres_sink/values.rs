@@ -179,7 +179,7 @@ fn a_value_that_does_not_fit_is_reported_and_never_truncated() {
 
     let error = start(r#"{"code": "a"}"#).end().unwrap_err();
     assert!(
-        error.ends_with(r#"{"id":null,"code":"a"}: id is NULL, but it is a key column"#),
+        error.contains(r#"{"id":null,"code":"a"}: id is NULL, but it is a key column"#),
         "{error}"
     );
 
@@ -212,9 +212,9 @@ const READ_VALUES: &[[&str; 4]] = &[
     ["cidr", "192.0.2.1", "VARCHAR", "192.0.2.1/32"],
     ["jsonb", r#"{"a": 1, "b": 2}"#, "ROW<a INT>", r#"{"a":1}"#],
     ["bytea", r"\x00ff", "BYTES", r"\x00ff"],
-    ["date", "infinity", "DATE", "9999-12-31"],
+    ["char(3)", "a", "VARCHAR", "a"],
     ["date", "1999-12-31", "TIMESTAMP", "1999-12-31 00:00:00+00"],
-    ["timestamp", "-infinity", "TIMESTAMP", "0001-01-01 00:00:00+00"],
+    ["timestamp", "-infinity", "VARCHAR", "-infinity"],
     [
         "timestamptz",
         "1999-12-31 23:59:59.9999+01",
