@@ -97,14 +97,11 @@ impl Proposal<'_> {
         let mut review = Review::default();
         let mut reloads = pending.map(|migration| migration.reloads.clone()).unwrap_or_default();
         if let (Some(epoch), Some(plan)) = (self.savepoint, &plan) {
-            let mut tables = update::captured_tables(plan);
-            if let Some(stored) = old_plan.as_ref().map(update::captured_tables) {
-                tables.retain(|table| stored.contains(table));
-            }
+            let tables = update::captured_tables(plan);
             if start == self.entry.manifest.as_deref() {
                 review.needs_fence = !tables.is_empty();
             } else if !tables.is_empty() {
-                self.review_outdated_savepoint(epoch, &tables, &mut review);
+                self.review_outdated_savepoint(epoch, &tables, old_plan.as_ref(), &mut review);
                 reloads.extend(self.numbered(&tables));
             }
         }
@@ -142,7 +139,15 @@ impl Proposal<'_> {
     }
 
     /// A replication slot has released the changes between an older savepoint and the latest snapshot.
-    fn review_outdated_savepoint(&self, epoch: u64, tables: &[String], review: &mut Review) {
+    fn review_outdated_savepoint(&self, epoch: u64, tables: &[String], old: Option<&Plan>, review: &mut Review) {
+        let stored = old.map_or_else(|| tables.to_vec(), update::captured_tables);
+        for table in tables.iter().filter(|table| !stored.contains(table)) {
+            review.warnings.push(format!(
+                "the savepoint has no position of `{table}`, so the job waits until you drop that table's replication \
+                 slot; `proffer stream show {}` has the statement",
+                self.after.name()
+            ));
+        }
         let tables = format!("`{}`", tables.join("`, `"));
         let leftovers = "rows that were written since the savepoint may stay in the sinks";
         match self.allow_state_loss {

@@ -255,6 +255,26 @@ mod captured_tables {
     }
 
     #[tokio::test]
+    async fn a_savepoint_from_before_a_captured_table_is_behind_its_slot_too() {
+        let mut cluster = Cluster::with_job(&mirror()).await;
+        let other = mirror()
+            .to_string()
+            .replace("TABLE t", "TABLE u")
+            .replace("FROM t", "FROM u")
+            .replace("'t'", "'u'");
+        cluster
+            .accepted("/update", &serde_json::from_str(&other).unwrap())
+            .await;
+        cluster.hand_over().await;
+        cluster.commit(2).await;
+        cluster.refused("/restart", &json!({ "savepoint": 1 })).await;
+        let accepted = cluster
+            .accepted("/restart", &json!({ "savepoint": 1, "allow_state_loss": true }))
+            .await;
+        assert!(accepted["warnings"][0].as_str().unwrap().contains("no position of `u`"));
+    }
+
+    #[tokio::test]
     async fn a_savepoint_behind_the_slot_is_restored_only_with_a_reload() {
         let mut cluster = Cluster::with_job(&mirror()).await;
         cluster.accepted("/restart", &json!({ "savepoint": 1 })).await;
