@@ -7,12 +7,11 @@
 use std::ops::Range;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{
-    Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, Time64MicrosecondType, TimestampMillisecondType,
-};
+use arrow_array::types::{Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, Time64MicrosecondType};
 use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, PrimitiveArray};
 
 use crate::batch::{DataType, RecordBatch, TIME, TimeUnit};
+use crate::timestamp;
 
 /// The number of key groups.
 pub const KEY_GROUPS: usize = 4_096;
@@ -99,7 +98,10 @@ pub(crate) fn can_be_key(data_type: &DataType) -> bool {
             | DataType::Binary
             | &TIME
             | DataType::Decimal128(..)
-    ) || matches!(data_type, DataType::Timestamp(TimeUnit::Millisecond, _))
+    ) || matches!(
+        data_type,
+        DataType::Timestamp(TimeUnit::Millisecond | TimeUnit::Microsecond, _)
+    )
 }
 
 #[inline]
@@ -114,8 +116,8 @@ fn hash_values<T>(values: impl Iterator<Item = Option<T>>, combine: bool, hashes
 fn hash_column(array: &dyn Array, combine: bool, hashes: &mut [u64]) {
     match array.data_type() {
         DataType::Int64 => hash_primitives::<Int64Type>(array.as_primitive(), combine, hashes, |value| value as u64),
-        DataType::Timestamp(TimeUnit::Millisecond, _) => {
-            hash_primitives::<TimestampMillisecondType>(array.as_primitive(), combine, hashes, |value| value as u64);
+        DataType::Timestamp(TimeUnit::Millisecond | TimeUnit::Microsecond, _) => {
+            hash_primitives(&timestamp::counts(array), combine, hashes, |value| value as u64);
         }
         &TIME => hash_primitives::<Time64MicrosecondType>(array.as_primitive(), combine, hashes, |value| value as u64),
         DataType::Date32 => {

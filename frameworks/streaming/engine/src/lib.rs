@@ -12,6 +12,7 @@
 //! | [`connect`], [`format`] | sources and sinks, and their record formats |
 //! | [`operators`] | the operator trait and all operators: deterministic, driven by batches and watermarks, with snapshot state |
 //! | [`state`] | snapshot storage, commit and restore |
+//! | [`update`] | what happens to state and sinks when a script changes |
 //! | [`job_id`] | ids that are unique across schedulers and clusters |
 
 #![warn(missing_docs)]
@@ -53,7 +54,9 @@ mod platform;
 mod read_result;
 pub mod sql;
 pub mod state;
+mod timestamp;
 pub mod typed;
+pub mod update;
 
 #[allow(deprecated)]
 pub use deprecated::operator;

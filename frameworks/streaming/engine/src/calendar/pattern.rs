@@ -122,6 +122,12 @@ impl TimePattern {
         &self.text
     }
 
+    /// Returns true if the pattern has more than three fractional digits.
+    pub(crate) fn has_microseconds(&self) -> bool {
+        let is_fine = |field: &Field| matches!(field, Field::Number(Unit::Millisecond, 4..));
+        self.fields.iter().any(is_fine)
+    }
+
     /// Checks that the pattern can be used for parsing.
     pub(crate) fn check_reading(&self) -> Result<(), String> {
         let has = |predicate: fn(&Field) -> bool| self.fields.iter().any(predicate);
@@ -136,13 +142,18 @@ impl TimePattern {
 
     /// Appends a formatted timestamp.
     pub(crate) fn write(&self, timestamp: i64, text: &mut String) {
+        self.write_micros(timestamp, 0, text);
+    }
+
+    /// Appends a formatted timestamp that lies `micros` after its millisecond.
+    pub(crate) fn write_micros(&self, timestamp: i64, micros: i64, text: &mut String) {
         let field_value = |unit: Unit| extract_part(Part::Of(unit), timestamp);
         for field in &self.fields {
             // Writing to a string does not fail.
             let _ = match *field {
                 Field::Text(character) => text.write_char(character),
                 Field::Number(Unit::Millisecond, width) => {
-                    let fraction = format!("{:03}", field_value(Unit::Millisecond));
+                    let fraction = format!("{:03}{micros:03}", field_value(Unit::Millisecond));
                     write!(text, "{fraction:0<width$.width$}", width = width.min(9))
                 }
                 Field::Number(Unit::Year, 2) => write!(text, "{:02}", field_value(Unit::Year).rem_euclid(100)),
@@ -163,7 +174,18 @@ impl TimePattern {
 
     /// Parses a timestamp. Missing fields default to those of the Unix epoch. A weekday must be valid, but is ignored.
     pub(crate) fn read(&self, text: &str) -> Option<i64> {
-        let (mut date, mut ms_of_day, mut zone_ms) = (Date::from_days(0), 0, 0);
+        self.read_parts(text).map(|(millis, _)| millis)
+    }
+
+    /// Like [`TimePattern::read`], in nanoseconds.
+    pub(crate) fn read_nanos(&self, text: &str) -> Option<i128> {
+        let (millis, nanos) = self.read_parts(text)?;
+        Some(i128::from(millis) * 1_000_000 + i128::from(nanos))
+    }
+
+    /// Returns the milliseconds, and the nanoseconds after them.
+    fn read_parts(&self, text: &str) -> Option<(i64, i64)> {
+        let (mut date, mut ms_of_day, mut nanos, mut zone_ms) = (Date::from_days(0), 0, 0, 0);
         let (mut hour12, mut is_pm) = (None, false);
         let mut rest = text.trim();
         for (index, field) in self.fields.iter().enumerate() {
@@ -198,7 +220,7 @@ impl TimePattern {
             if let (false, Some(tail)) = (is_adjacent, rest.strip_prefix(' ')) {
                 rest = tail;
             }
-            let digits_max = if is_adjacent { width } else { 9 };
+            let digits_max = if is_adjacent { width.min(9) } else { 9 };
             let digits = rest.bytes().take(digits_max).take_while(u8::is_ascii_digit).count();
             let (number, tail) = rest.split_at(digits);
             rest = tail;
@@ -213,14 +235,16 @@ impl TimePattern {
                 Field::Number(Unit::Hour, _) => ms_of_day += in_range(0..=23)? * 3_600_000,
                 Field::Number(Unit::Minute, _) => ms_of_day += in_range(0..=59)? * 60_000,
                 Field::Number(Unit::Second, _) => ms_of_day += in_range(0..=59)? * 1_000,
-                _ => ms_of_day += value * 1_000 / 10_i64.pow(digits as u32),
+                _ => nanos += value * 10_i64.pow(9 - digits as u32),
             }
         }
         if let Some(hour) = hour12 {
             ms_of_day += (hour + if is_pm { 12 } else { 0 }) * 3_600_000;
         }
         let is_valid = rest.is_empty() && clamped_date(month_number(date), date.day) == date;
-        is_valid.then(|| date.to_days() * DAY + ms_of_day - zone_ms)
+        let millis = date.to_days().checked_mul(DAY)?;
+        let millis = millis.checked_add(ms_of_day + nanos / 1_000_000 - zone_ms)?;
+        is_valid.then_some((millis, nanos % 1_000_000))
     }
 }
 

@@ -4,10 +4,13 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
+use super::migration::{Layouts, Migration, Resume};
 use super::watermark::Trigger;
 use crate::batch::{RecordBatch, SchemaRef};
+use crate::changes;
 use crate::connect::{ConnectError, Sink, SinkContext, Source, SourceContext};
 use crate::operators::{Operator, OperatorError, Output};
+use crate::plan::Plan;
 
 /// The partitioning of an edge.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +56,7 @@ impl Edge {
 /// The watermark strategy of a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventTimes {
-    /// The event-time column, of type [`crate::batch::EVENT_TIME`].
+    /// The event-time column, of type [`crate::batch::EVENT_TIME`] or [`crate::batch::TIMESTAMP_MICROS`].
     pub column: usize,
     /// The allowed out-of-orderness within a split (one file or partition of the source), in milliseconds.
     pub delay_ms: i64,
@@ -85,7 +88,7 @@ pub enum Body {
         /// All but the first are stateless, and read the main output of their predecessor.
         operators: Vec<Box<dyn Operator>>,
     },
-    /// A sink.
+    /// A sink. If its vertex has outputs, output 1 carries the rows that it rejects, as dead letters.
     Sink {
         /// Opens the sink.
         open: OpenSink,
@@ -144,6 +147,11 @@ pub struct Graph {
     pub(crate) lookup_joins: HashSet<String>,
     /// The triggers downstream of each source's watermark. A source without an entry has [`Trigger::ANY`].
     pub(crate) triggers: HashMap<String, Vec<Trigger>>,
+    /// The plan that the graph implements, unless the graph has other vertices too.
+    pub(crate) plan: Option<Plan>,
+    pub(crate) layouts: Layouts,
+    pub(crate) resume: Resume,
+    pub(crate) migration: Migration,
 }
 
 impl Graph {
@@ -170,6 +178,7 @@ impl Graph {
                 vertex.name
             );
         }
+        self.plan = None;
         self.vertices.push(vertex);
         self.vertices.len() - 1
     }
@@ -222,7 +231,7 @@ pub(super) fn run_chain(
     batch: RecordBatch,
     output: &mut Output,
 ) -> Result<(), OperatorError> {
-    let Some((first, rest)) = operators.split_first_mut() else {
+    let Some((first, rest)) = operators.split_first_mut().filter(|_| !changes::is_truncation(&batch)) else {
         output.emit(batch);
         return Ok(());
     };

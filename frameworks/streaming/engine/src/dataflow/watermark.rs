@@ -8,8 +8,6 @@
 
 use std::time::{Duration, Instant};
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch};
 
 use super::graph::EventTimes;
@@ -17,6 +15,7 @@ use super::source_progress::{Activity, GlobalProgress, Lag, TimeCoverage};
 use super::split::SplitReader;
 use crate::batch::{BEGINNING, EventTime};
 use crate::connect::{Growth, Source};
+use crate::timestamp;
 
 /// The prefix of the vertex name under which a stalled watermark is reported. The name of the source follows.
 pub const STALL_PREFIX: &str = "event time of ";
@@ -90,9 +89,7 @@ impl WatermarkGenerator {
 
     /// Records the event times of a batch from a split.
     pub(super) fn observe(&mut self, split: &mut SplitReader, batch: &RecordBatch) {
-        let times = batch
-            .column(self.strategy.column)
-            .as_primitive::<TimestampMillisecondType>();
+        let times = timestamp::event_times(batch.column(self.strategy.column));
         if split.max_event_time == BEGINNING
             && let Some(start) = times.iter().flatten().min()
         {

@@ -6,12 +6,13 @@ use arrow_array::types::{
 };
 use arrow_array::{
     Array, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array, StringArray,
-    Time64MicrosecondArray, TimestampMillisecondArray,
+    Time64MicrosecondArray, TimestampMicrosecondArray, TimestampMillisecondArray,
 };
 use arrow_buffer::NullBuffer;
 
-use crate::batch::{DataType, RecordBatch};
-use crate::calendar::TimePattern;
+use crate::batch::{DataType, RecordBatch, TIMESTAMP_MICROS};
+use crate::calendar::{DAY, TimePattern};
+use crate::timestamp::{NANOS_PER_MICRO, NANOS_PER_MS};
 
 /// A typed view of one column.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +30,7 @@ enum Values<'a> {
     Decimals(&'a Decimal128Array, i8),
     Texts(&'a StringArray),
     Timestamps(&'a TimestampMillisecondArray),
+    MicroTimestamps(&'a TimestampMicrosecondArray),
     Dates(&'a Date32Array),
     Times(&'a Time64MicrosecondArray),
     Bytes(&'a BinaryArray),
@@ -44,7 +46,12 @@ pub(crate) enum Cell<'a> {
     /// An unscaled value and its scale.
     Decimal(i128, i8),
     Text(&'a str),
+    /// Milliseconds since the Unix epoch.
     Timestamp(i64),
+    TimestampMicros(i64),
+    /// Only decoders produce this: no column has nanoseconds.
+    #[cfg_attr(not(any(feature = "avro", feature = "protobuf")), expect(dead_code))]
+    TimestampNanos(i128),
     Date(i32),
     /// Microseconds since midnight.
     Time(i64),
@@ -54,16 +61,26 @@ pub(crate) enum Cell<'a> {
 }
 
 impl Cell<'_> {
+    /// The nanoseconds since the Unix epoch of a timestamp of any precision.
+    pub(crate) fn timestamp_nanos(self) -> Option<i128> {
+        match self {
+            Cell::Timestamp(millis) => Some(i128::from(millis) * NANOS_PER_MS),
+            Cell::TimestampMicros(micros) => Some(i128::from(micros) * NANOS_PER_MICRO),
+            Cell::TimestampNanos(nanos) => Some(nanos),
+            _ => None,
+        }
+    }
+
     /// Formats a TIMESTAMP, DATE or TIME with a pattern.
     pub(crate) fn format_with(self, pattern: &TimePattern) -> Option<String> {
-        let millis = match self {
-            Cell::Timestamp(millis) => millis,
-            Cell::Date(day) => i64::from(day) * 86_400_000,
-            Cell::Time(micros) => micros / 1_000,
+        let (millis, micros) = match self {
+            Cell::Timestamp(millis) => (millis, 0),
+            Cell::Date(day) => (i64::from(day) * DAY, 0),
+            Cell::Time(micros) | Cell::TimestampMicros(micros) => (micros.div_euclid(1_000), micros.rem_euclid(1_000)),
             _ => return None,
         };
         let mut text = String::new();
-        pattern.write(millis, &mut text);
+        pattern.write_micros(millis, micros, &mut text);
         Some(text)
     }
 }
@@ -82,6 +99,7 @@ impl<'a> Cells<'a> {
             DataType::Float64 => Values::Doubles(array.as_primitive::<Float64Type>()),
             DataType::Decimal128(_, scale) => Values::Decimals(array.as_primitive::<Decimal128Type>(), *scale),
             DataType::Utf8 => Values::Texts(array.as_string()),
+            &TIMESTAMP_MICROS => Values::MicroTimestamps(array.as_primitive()),
             DataType::Timestamp(..) => Values::Timestamps(array.as_primitive::<TimestampMillisecondType>()),
             DataType::Date32 => Values::Dates(array.as_primitive::<Date32Type>()),
             DataType::Time64(_) => Values::Times(array.as_primitive::<Time64MicrosecondType>()),
@@ -108,6 +126,7 @@ impl<'a> Cells<'a> {
             Values::Decimals(array, scale) => Cell::Decimal(array.value(row), scale),
             Values::Texts(array) => Cell::Text(array.value(row)),
             Values::Timestamps(array) => Cell::Timestamp(array.value(row)),
+            Values::MicroTimestamps(array) => Cell::TimestampMicros(array.value(row)),
             Values::Dates(array) => Cell::Date(array.value(row)),
             Values::Times(array) => Cell::Time(array.value(row)),
             Values::Bytes(array) => Cell::Bytes(array.value(row)),

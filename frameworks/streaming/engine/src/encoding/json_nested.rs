@@ -137,28 +137,37 @@ pub(crate) fn matches_type(text: &[u8], data_type: &DataType) -> bool {
 
 /// Parses JSON texts into a column. Values of another type become NULL.
 pub(crate) fn nested_from_json<'a>(texts: impl Iterator<Item = Option<&'a str>>, data_type: &DataType) -> ArrayRef {
-    let nodes: Vec<Option<Node<'_>>> = texts.map(|text| Node::parse(text?)).collect();
-    let nodes: Vec<Option<&Node<'_>>> = nodes.iter().map(Option::as_ref).collect();
-    column(&nodes, data_type)
+    nested_from_json_in(Timestamps::Milliseconds, texts, data_type)
 }
 
-fn column(nodes: &[Option<&Node<'_>>], data_type: &DataType) -> ArrayRef {
+/// Like [`nested_from_json`], with the unit of numeric timestamps.
+pub(super) fn nested_from_json_in<'a>(
+    timestamps: Timestamps,
+    texts: impl Iterator<Item = Option<&'a str>>,
+    data_type: &DataType,
+) -> ArrayRef {
+    let nodes: Vec<Option<Node<'_>>> = texts.map(|text| Node::parse(text?)).collect();
+    let nodes: Vec<Option<&Node<'_>>> = nodes.iter().map(Option::as_ref).collect();
+    column(&nodes, data_type, timestamps)
+}
+
+fn column(nodes: &[Option<&Node<'_>>], data_type: &DataType, timestamps: Timestamps) -> ArrayRef {
     match data_type {
-        DataType::List(item) => list(nodes, data_type, item),
-        DataType::Struct(fields) => structure(nodes, data_type, fields),
+        DataType::List(item) => list(nodes, data_type, item, timestamps),
+        DataType::Struct(fields) => structure(nodes, data_type, fields, timestamps),
         _ => build_column(&Field::new("", data_type.clone(), true), nodes.len(), |row, column| {
             let Some(node) = nodes[row] else { return false };
             match &node.kind {
                 Kind::Null => false,
-                Kind::Text(text) => column.put_text(text.as_bytes(), Timestamps::Milliseconds),
+                Kind::Text(text) => column.put_text(text.as_bytes(), timestamps),
                 _ if *data_type == DataType::Binary => false,
-                _ => column.put_text(node.text.as_bytes(), Timestamps::Milliseconds),
+                _ => column.put_text(node.text.as_bytes(), timestamps),
             }
         }),
     }
 }
 
-fn list(nodes: &[Option<&Node<'_>>], data_type: &DataType, item: &FieldRef) -> ArrayRef {
+fn list(nodes: &[Option<&Node<'_>>], data_type: &DataType, item: &FieldRef, timestamps: Timestamps) -> ArrayRef {
     let (mut elements, mut lengths) = (Vec::new(), Vec::with_capacity(nodes.len()));
     for node in nodes {
         let previous_length = elements.len();
@@ -167,7 +176,7 @@ fn list(nodes: &[Option<&Node<'_>>], data_type: &DataType, item: &FieldRef) -> A
         }
         lengths.push(elements.len() - previous_length);
     }
-    let values = column(&elements, item.data_type());
+    let values = column(&elements, item.data_type(), timestamps);
     let offsets = OffsetBuffer::from_lengths(lengths);
     Arc::new(ListArray::new(
         Arc::clone(item),
@@ -177,13 +186,13 @@ fn list(nodes: &[Option<&Node<'_>>], data_type: &DataType, item: &FieldRef) -> A
     ))
 }
 
-fn structure(nodes: &[Option<&Node<'_>>], data_type: &DataType, fields: &Fields) -> ArrayRef {
+fn structure(nodes: &[Option<&Node<'_>>], data_type: &DataType, fields: &Fields, timestamps: Timestamps) -> ArrayRef {
     let member = |field: &FieldRef| {
         let members: Vec<_> = nodes
             .iter()
             .map(|node| node.and_then(|node| node.member(field.name())))
             .collect();
-        column(&members, field.data_type())
+        column(&members, field.data_type(), timestamps)
     };
     let columns = fields.iter().map(member).collect();
     let nulls = validity(nodes, data_type);

@@ -18,6 +18,11 @@ pub(crate) fn put(timestamps: Timestamps, cell: Cell<'_>, bytes: &mut Vec<u8>) {
             quoted(bytes, |bytes| text::write_timestamp(value, bytes));
         }
         Cell::Timestamp(value) => timestamps.write(value, bytes),
+        Cell::TimestampMicros(value) if timestamps == Timestamps::Iso => {
+            quoted(bytes, |bytes| timestamps.write_micros(value, bytes));
+        }
+        Cell::TimestampMicros(value) => timestamps.write_micros(value, bytes),
+        Cell::TimestampNanos(value) => quoted(bytes, |bytes| text::write_timestamp_nanos(value, 3, bytes)),
         Cell::Date(value) => quoted(bytes, |bytes| text::write_date(value.into(), bytes)),
         Cell::Time(value) => quoted(bytes, |bytes| text::write_time(value, bytes)),
         Cell::Bytes(value) => quoted(bytes, |bytes| text::write_base64(value, bytes)),

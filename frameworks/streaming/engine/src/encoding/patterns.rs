@@ -1,6 +1,6 @@
 //! Custom date and time patterns for columns, set by the option `pattern.COLUMN`.
 
-use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIME};
+use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIME, TIMESTAMP_MICROS};
 use crate::calendar::TimePattern;
 use crate::options::{OptionError, Options};
 
@@ -24,7 +24,9 @@ impl Patterns {
     pub(crate) fn check(&self, schema: &SchemaRef) -> Result<(), OptionError> {
         for (name, _) in &self.0 {
             let field = schema.fields().iter().find(|field| field.name() == name);
-            if !field.is_some_and(|field| [EVENT_TIME, DataType::Date32, TIME].contains(field.data_type())) {
+            if !field
+                .is_some_and(|field| [EVENT_TIME, TIMESTAMP_MICROS, DataType::Date32, TIME].contains(field.data_type()))
+            {
                 let expected = "pattern.COLUMN, where COLUMN is a TIMESTAMP, DATE or TIME column";
                 return Err(OptionError::new(format!("{PREFIX}{name}"), expected));
             }

@@ -1,6 +1,7 @@
 //! Column builders for decoders. A row is appended completely or rolled back.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrow_array::{
     ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array,
@@ -11,10 +12,13 @@ use arrow_buffer::{BooleanBufferBuilder, NullBuffer, OffsetBuffer};
 use super::json_nested;
 use super::patterns::Patterns;
 use super::text::{self, Timestamps};
-use crate::batch::{DataType, Field, RecordBatch, SchemaRef, TIME, TimeUnit, batch_with_rows, type_name};
+use crate::batch::{
+    DataType, EVENT_TIME, Field, RecordBatch, SchemaRef, TIME, TIMESTAMP_MICROS, batch_with_rows, type_name,
+};
 use crate::calendar::{DAY, TimePattern};
 use crate::options::OptionError;
 use crate::read_result::DecodeError;
+use crate::timestamp;
 
 /// The values of a column.
 #[derive(Debug)]
@@ -29,7 +33,14 @@ pub(crate) enum Values {
         scale: i8,
     },
     Texts(StringColumnBuilder),
+    /// Milliseconds, to which any finer value is rounded down.
     Timestamps(Vec<i64>),
+    /// A TIMESTAMP(6), or a key of either precision. Filled only by [`Column::put_timestamp`].
+    PreciseTimestamps {
+        values: Vec<i64>,
+        pattern: Option<TimePattern>,
+        is_key: bool,
+    },
     Dates(Vec<i32>),
     Times(Vec<i64>),
     Bytes(StringColumnBuilder),
@@ -61,6 +72,10 @@ pub(crate) struct Column {
     nullable: bool,
     length: usize,
     data_type: DataType,
+    /// The unit of numeric timestamps in an ARRAY or ROW.
+    nested_timestamps: Timestamps,
+    /// True from the rejection of a key that would be rounded until it is reported.
+    has_rounded_key: AtomicBool,
 }
 
 /// A batch that is being built row by row.
@@ -71,6 +86,8 @@ pub(crate) struct BatchBuilder {
     rows: usize,
     /// The number of columns that have a value in the current row.
     filled: usize,
+    /// For each column, the text of its value in a row that sets none. It may be empty.
+    defaults: Vec<Option<Vec<u8>>>,
 }
 
 impl BatchBuilder {
@@ -78,11 +95,15 @@ impl BatchBuilder {
     pub(crate) fn new(schema: &SchemaRef, patterns: &Patterns) -> Result<BatchBuilder, OptionError> {
         let column = |field: &Arc<Field>| {
             let mut column = Column::new(field)?;
-            if let Some(pattern) = patterns.get(field.name()) {
-                column.values = Values::Patterned {
-                    values: Vec::new(),
-                    pattern: pattern.clone(),
-                };
+            match (patterns.get(field.name()).cloned(), &mut column.values) {
+                (declared, Values::PreciseTimestamps { pattern, .. }) => *pattern = declared,
+                (Some(pattern), values) => {
+                    *values = Values::Patterned {
+                        values: Vec::new(),
+                        pattern,
+                    }
+                }
+                (None, _) => {}
             }
             Ok(column)
         };
@@ -92,7 +113,23 @@ impl BatchBuilder {
             schema: Arc::clone(schema),
             rows: 0,
             filled: 0,
+            defaults: Vec::new(),
         })
+    }
+
+    /// Sets the values that replace NULL for the columns that a row does not set.
+    pub(crate) fn with_defaults(self, defaults: Vec<Option<Vec<u8>>>) -> BatchBuilder {
+        BatchBuilder { defaults, ..self }
+    }
+
+    /// Sets the unit of numeric timestamps in ARRAY and ROW columns. With ISO 8601 it stays milliseconds.
+    pub(crate) fn with_nested_timestamps(mut self, unit: Timestamps) -> BatchBuilder {
+        for (column, field) in self.columns.iter_mut().zip(self.schema.fields()) {
+            if unit != Timestamps::Iso && !timestamp::is_legacy(field) {
+                column.nested_timestamps = unit;
+            }
+        }
+        self
     }
 
     pub(crate) fn schema(&self) -> &SchemaRef {
@@ -136,8 +173,16 @@ impl BatchBuilder {
     #[cold]
     fn fill_nulls(&mut self) -> Result<(), DecodeError> {
         for index in 0..self.columns.len() {
-            if self.columns[index].length == self.rows && !self.column(index).null() {
-                return Err(self.missing(index));
+            if self.has(index) {
+                continue;
+            }
+            self.column(index);
+            match (self.defaults.get(index), &mut self.columns[index]) {
+                (Some(Some(text)), column) => column
+                    .put_default(text)
+                    .then_some(())
+                    .ok_or_else(|| self.mistyped(index))?,
+                (_, column) => column.null().then_some(()).ok_or_else(|| self.missing(index))?,
             }
         }
         Ok(())
@@ -161,7 +206,10 @@ impl BatchBuilder {
     /// The error for a value of the wrong type.
     pub(crate) fn mistyped(&self, column: usize) -> DecodeError {
         let field = self.schema.field(column);
-        DecodeError::mistyped(field.name(), type_name(field.data_type()))
+        match self.columns[column].has_rounded_key.swap(false, Ordering::Relaxed) {
+            true => DecodeError::new(timestamp::rounded_key_reason(field)),
+            false => DecodeError::mistyped(field.name(), type_name(field.data_type())),
+        }
     }
 
     /// Takes the finished rows as a batch.
@@ -186,7 +234,12 @@ impl Column {
                 scale: *scale,
             },
             DataType::Utf8 => Values::Texts(StringColumnBuilder::new()),
-            DataType::Timestamp(TimeUnit::Millisecond, None) => Values::Timestamps(Vec::new()),
+            &EVENT_TIME if !timestamp::is_exact_key(field) => Values::Timestamps(Vec::new()),
+            &EVENT_TIME | &TIMESTAMP_MICROS => Values::PreciseTimestamps {
+                values: Vec::new(),
+                pattern: None,
+                is_key: timestamp::is_exact_key(field),
+            },
             DataType::Date32 => Values::Dates(Vec::new()),
             &TIME => Values::Times(Vec::new()),
             DataType::Binary => Values::Bytes(StringColumnBuilder::new()),
@@ -212,6 +265,8 @@ impl Column {
             nullable: field.is_nullable(),
             length: 0,
             data_type: field.data_type().clone(),
+            nested_timestamps: Timestamps::Milliseconds,
+            has_rounded_key: false.into(),
         })
     }
 
@@ -232,16 +287,39 @@ impl Column {
             Values::Doubles(values) => values.push(0.0),
             Values::Decimals { values, .. } => values.push(0),
             Values::Texts(texts) | Values::Bytes(texts) | Values::Nested { texts, .. } => drop(texts.put(&[])),
-            Values::Patterned { values, .. } => values.push(0),
+            Values::Patterned { values, .. } | Values::PreciseTimestamps { values, .. } => values.push(0),
         }
         self.nulls.push((self.length - 1) as u32);
         self.nullable
+    }
+
+    /// Appends a timestamp, rounded down to the column's precision. Returns false if it is out of range, if it is a key
+    /// that would be rounded, or if the column has another type.
+    pub(crate) fn put_timestamp(&mut self, nanos: i128) -> bool {
+        match &mut self.values {
+            Values::PreciseTimestamps { is_key: true, .. } if nanos % timestamp::unit_nanos(&self.data_type) != 0 => {
+                *self.has_rounded_key.get_mut() = true;
+                false
+            }
+            Values::Timestamps(values) | Values::PreciseTimestamps { values, .. } => {
+                put(values, timestamp::count_of(nanos, &self.data_type))
+            }
+            _ => false,
+        }
     }
 
     /// Parses and appends UTF-8 text. Returns false if it is not a valid value of the column's type.
     #[inline]
     pub(crate) fn put_text(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
         self.put_strict(text, timestamps) || self.put_lenient(text, timestamps)
+    }
+
+    /// Appends the value of a partition directory. Unlike in a text format, BYTES are not base64.
+    pub(crate) fn put_default(&mut self, text: &[u8]) -> bool {
+        match &mut self.values {
+            Values::Bytes(values) => values.put(text),
+            _ => std::str::from_utf8(text).is_ok() && self.put_text(text, Timestamps::Iso),
+        }
     }
 
     /// The slow path, which tolerates surrounding whitespace, a plus sign, and a fraction of zeros.
@@ -266,6 +344,13 @@ impl Column {
                 scale,
             } => put(values, text::parse_decimal(text, *precision, *scale)),
             Values::Timestamps(values) => put(values, timestamps.parse_text(text)),
+            Values::PreciseTimestamps { pattern, .. } => {
+                let nanos = match pattern {
+                    Some(pattern) => std::str::from_utf8(text).ok().and_then(|text| pattern.read_nanos(text)),
+                    None => timestamps.parse_nanos(text),
+                };
+                nanos.is_some_and(|nanos| self.put_timestamp(nanos))
+            }
             Values::Dates(values) => put(values, text::parse_date(text)),
             Values::Times(values) => put(values, text::parse_time(text)),
             Values::Bytes(values) => text::parse_base64(text).is_some_and(|bytes| values.put(&bytes)),
@@ -284,7 +369,7 @@ impl Column {
             Values::BigInts(values) | Values::Timestamps(values) | Values::Times(values) => values.truncate(rows),
             Values::Doubles(values) => values.truncate(rows),
             Values::Decimals { values, .. } => values.truncate(rows),
-            Values::Patterned { values, .. } => values.truncate(rows),
+            Values::Patterned { values, .. } | Values::PreciseTimestamps { values, .. } => values.truncate(rows),
             Values::Texts(texts) | Values::Bytes(texts) | Values::Nested { texts, .. } => {
                 texts.offsets.truncate(rows + 1);
                 texts.bytes.truncate(texts.offsets[rows] as usize);
@@ -307,6 +392,9 @@ impl Column {
             Values::BigInts(values) => Arc::new(Int64Array::new(take_values(values).into(), nulls)),
             Values::Doubles(values) => Arc::new(Float64Array::new(take_values(values).into(), nulls)),
             Values::Timestamps(values) => Arc::new(TimestampMillisecondArray::new(take_values(values).into(), nulls)),
+            Values::PreciseTimestamps { values, .. } => {
+                timestamp::from_counts(&Int64Array::new(take_values(values).into(), nulls), &self.data_type)
+            }
             Values::Dates(values) => Arc::new(Date32Array::new(take_values(values).into(), nulls)),
             Values::Decimals {
                 values,
@@ -331,7 +419,9 @@ impl Column {
                 Arc::new(TimestampMillisecondArray::new(take_values(values).into(), nulls))
             }
             Values::Texts(texts) => Arc::new(texts.take(nulls)),
-            Values::Nested { texts, .. } => json_nested::nested_from_json(texts.take(nulls).iter(), &self.data_type),
+            Values::Nested { texts, .. } => {
+                json_nested::nested_from_json_in(self.nested_timestamps, texts.take(nulls).iter(), &self.data_type)
+            }
         }
     }
 

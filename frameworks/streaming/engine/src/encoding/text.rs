@@ -7,6 +7,7 @@ pub(crate) use proffer_units::hex;
 use crate::calendar::{DAY, Date};
 use crate::options::{OptionError, Options};
 use crate::read_result::DecodeError;
+use crate::timestamp::{NANOS_PER_MICRO, NANOS_PER_MS};
 
 /// The option `timestamps`: the unit of numeric timestamps, and the output format. ISO 8601 input is always accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +48,28 @@ impl Timestamps {
     /// Parses a numeric or ISO 8601 timestamp.
     pub(crate) fn parse_text(self, text: &[u8]) -> Option<i64> {
         self.parse_number(text).or_else(|| parse_timestamp(text))
+    }
+
+    /// Parses a timestamp as nanoseconds: ISO 8601, or a number that may have a fraction.
+    pub(crate) fn parse_nanos(self, text: &[u8]) -> Option<i128> {
+        let number = match self {
+            Timestamps::Iso => parse_compact_date(text).map(|days| i128::from(days * DAY) * NANOS_PER_MS),
+            Timestamps::Seconds => parse_decimal(text, 38, 9),
+            Timestamps::Milliseconds => parse_decimal(text, 38, 6),
+            Timestamps::Microseconds => parse_decimal(text, 38, 3),
+        };
+        number.or_else(|| parse_timestamp_nanos(text))
+    }
+
+    /// Appends a TIMESTAMP(6). Milliseconds get a fraction if the value has one.
+    pub(crate) fn write_micros(self, micros: i64, bytes: &mut Vec<u8>) {
+        match self {
+            Timestamps::Milliseconds if micros % 1_000 == 0 => write_integer(micros / 1_000, bytes),
+            Timestamps::Milliseconds => write_decimal(micros.into(), 3, bytes),
+            Timestamps::Microseconds => write_integer(micros, bytes),
+            Timestamps::Seconds => write_decimal(micros.into(), 6, bytes),
+            Timestamps::Iso => write_timestamp_nanos(i128::from(micros) * NANOS_PER_MICRO, 6, bytes),
+        }
     }
 
     pub(crate) fn write(self, millis: i64, bytes: &mut Vec<u8>) {
@@ -199,13 +222,24 @@ fn parse_compact_date(text: &[u8]) -> Option<i64> {
 /// Parses an ISO 8601 timestamp as milliseconds since the Unix epoch. The separator is `T` or a space. The defaults are
 /// UTC and midnight.
 pub(crate) fn parse_timestamp(text: &[u8]) -> Option<i64> {
+    parse_timestamp_parts(text).map(|(millis, _)| millis)
+}
+
+/// Like [`parse_timestamp`], in nanoseconds.
+pub(crate) fn parse_timestamp_nanos(text: &[u8]) -> Option<i128> {
+    parse_timestamp_parts(text).map(|(millis, nanos)| i128::from(millis) * NANOS_PER_MS + i128::from(nanos))
+}
+
+/// Returns the milliseconds, and the nanoseconds after them.
+fn parse_timestamp_parts(text: &[u8]) -> Option<(i64, i64)> {
     let (days, rest) = parse_date_prefix(text)?;
     let midnight = days.checked_mul(DAY)?;
     let Some((b'T' | b't' | b' ', rest)) = rest.split_first() else {
-        return rest.is_empty().then_some(midnight);
+        return rest.is_empty().then_some((midnight, 0));
     };
-    let (micros, rest) = parse_time_prefix(rest, 23)?;
-    midnight.checked_add(micros / 1_000 - parse_utc_offset(rest)? * 60_000)
+    let (nanos, rest) = parse_time_prefix(rest, 23)?;
+    let millis = midnight.checked_add(nanos / 1_000_000 - parse_utc_offset(rest)? * 60_000)?;
+    Some((millis, nanos % 1_000_000))
 }
 
 /// Parses an ISO 8601 time up to 24:00:00 as microseconds since midnight. A time with an offset is converted to UTC.
@@ -214,7 +248,9 @@ pub(crate) fn parse_time(text: &[u8]) -> Option<i64> {
         [hour, b':', rest @ ..] => {
             return parse_time(&[&[b'0', *hour, b':'], rest].concat()).filter(|_| hour.is_ascii_digit());
         }
-        _ => parse_time_prefix(text, 24).filter(|(micros, _)| *micros <= DAY * 1_000)?,
+        _ => parse_time_prefix(text, 24)
+            .map(|(nanos, rest)| (nanos / 1_000, rest))
+            .filter(|(micros, _)| *micros <= DAY * 1_000)?,
     };
     match parse_utc_offset(rest)? {
         0 => Some(micros),
@@ -222,7 +258,7 @@ pub(crate) fn parse_time(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Parses a leading time as microseconds, and returns the rest.
+/// Parses a leading time as nanoseconds, and returns the rest.
 fn parse_time_prefix(text: &[u8], hour_max: i64) -> Option<(i64, &[u8])> {
     let (hour, rest) = parse_two_digits(text, hour_max)?;
     let (minute, rest) = parse_two_digits(rest.strip_prefix(b":")?, 59)?;
@@ -231,8 +267,8 @@ fn parse_time_prefix(text: &[u8], hour_max: i64) -> Option<(i64, &[u8])> {
         Some(rest) => parse_two_digits(rest, 60)?,
         None => (0, rest),
     };
-    let (micros, rest) = parse_fraction(rest)?;
-    Some((((hour * 60 + minute) * 60 + second) * 1_000_000 + micros, rest))
+    let (nanos, rest) = parse_fraction(rest)?;
+    Some((((hour * 60 + minute) * 60 + second) * 1_000_000_000 + nanos, rest))
 }
 
 fn parse_two_digits(text: &[u8], max: i64) -> Option<(i64, &[u8])> {
@@ -247,8 +283,8 @@ fn parse_fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     };
     let count = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let digit = |index: usize| digits[..count].get(index).map_or(0, |byte| i64::from(byte - b'0'));
-    let micros = (0..6).fold(0, |micros, index| micros * 10 + digit(index));
-    (count > 0).then_some((micros, &digits[count..]))
+    let nanos = (0..9).fold(0, |nanos, index| nanos * 10 + digit(index));
+    (count > 0).then_some((nanos, &digits[count..]))
 }
 
 /// Parses a UTC offset in minutes.
@@ -379,6 +415,19 @@ pub(crate) fn write_timestamp(millis: i64, bytes: &mut Vec<u8>) {
     ] {
         bytes.push(separator);
         write_padded(number, width, bytes);
+    }
+    bytes.push(b'Z');
+}
+
+/// Like [`write_timestamp`], with 3, 6 or 9 fractional digits: the fewest that are exact, and at least `digits_min`.
+pub(crate) fn write_timestamp_nanos(nanos: i128, digits_min: usize, bytes: &mut Vec<u8>) {
+    write_timestamp(nanos.div_euclid(NANOS_PER_MS) as i64, bytes);
+    bytes.pop();
+    let rest = nanos.rem_euclid(NANOS_PER_MS) as i64;
+    if rest % 1_000 != 0 {
+        write_padded(rest, 6, bytes);
+    } else if rest != 0 || digits_min > 3 {
+        write_padded(rest / 1_000, 3, bytes);
     }
     bytes.push(b'Z');
 }
@@ -562,6 +611,9 @@ mod tests {
             prop_assert_eq!(from_hex(hex(value).as_bytes()), Some(value.to_vec()));
             for unit in [Timestamps::Iso, Timestamps::Milliseconds, Timestamps::Seconds, Timestamps::Microseconds] {
                 prop_assert_eq!(unit.parse_text(written(|bytes| unit.write(millis, bytes)).as_bytes()), Some(millis));
+                let micros = millis.saturating_mul(1_000).saturating_add(number % 1_000);
+                let text = written(|bytes| unit.write_micros(micros, bytes));
+                prop_assert_eq!(unit.parse_nanos(text.as_bytes()), Some(i128::from(micros) * 1_000));
             }
         }
 
@@ -570,7 +622,7 @@ mod tests {
             let text = text.as_bytes();
             let _ = (parse_integer(text), parse_double(text), parse_decimal(text, 38, 10), parse_decimal(text, 5, -3));
             let _ = (parse_timestamp(text), parse_date(text), parse_time(text), from_hex(text));
-            let _ = Timestamps::Seconds.parse_text(text);
+            let _ = (Timestamps::Seconds.parse_text(text), Timestamps::Seconds.parse_nanos(text));
         }
     }
 }

@@ -10,7 +10,7 @@ use arrow_array::{ArrayRef, new_empty_array};
 
 use super::types::is_integer;
 use super::{CallError, Expr, Function, Library, common_type, type_name};
-use crate::batch::DataType;
+use crate::batch::{DataType, EVENT_TIME, TIMESTAMP_MICROS};
 
 /// The error of a [`ScalarFunction`]. It fails the job.
 pub type FunctionError = Box<dyn Error + Send + Sync>;
@@ -148,7 +148,8 @@ impl Expr {
     pub(crate) fn coerce(self, to: &DataType) -> Option<Expr> {
         let is_exact = is_integer(&self.data_type) || matches!(self.data_type, DataType::Decimal128(..));
         let is_to_decimal = is_exact && matches!(to, DataType::Decimal128(..));
-        (is_to_decimal || common_type(&self.data_type, to).as_ref() == Some(to)).then(|| self.cast_to(to))
+        let is_rounded = self.data_type == TIMESTAMP_MICROS && *to == EVENT_TIME;
+        (is_to_decimal || is_rounded || common_type(&self.data_type, to).as_ref() == Some(to)).then(|| self.cast_to(to))
     }
 
     /// Returns the scalar functions that the expression calls.

@@ -2,7 +2,7 @@
 
 use super::Expr;
 use super::function::Function;
-use crate::batch::{DataType, EVENT_TIME};
+use crate::batch::{DataType, EVENT_TIME, TIMESTAMP_MICROS};
 
 /// The maximum precision of a DECIMAL.
 pub(super) const DIGITS_MAX: u8 = 38;
@@ -21,11 +21,12 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
     if *left == DataType::Null {
         return Some(right.clone());
     }
-    // A DATE coerces to the TIMESTAMP of its midnight.
-    let is_date_and_timestamp =
-        |date: &DataType, timestamp: &DataType| *date == DataType::Date32 && *timestamp == EVENT_TIME;
-    if is_date_and_timestamp(left, right) || is_date_and_timestamp(right, left) {
-        return Some(EVENT_TIME);
+    // A DATE coerces to the TIMESTAMP of its midnight, and a TIMESTAMP to a TIMESTAMP(6).
+    let by_precision = [DataType::Date32, EVENT_TIME, TIMESTAMP_MICROS];
+    if by_precision.contains(left) && by_precision.contains(right) {
+        return by_precision
+            .into_iter()
+            .rfind(|finest| finest == left || finest == right);
     }
     if !is_number(left) || !is_number(right) {
         return None;

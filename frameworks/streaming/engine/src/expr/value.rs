@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow_array::cast::AsArray;
 use arrow_array::types::{
     Date32Type, Decimal128Type, DurationMillisecondType, Float64Type, Int32Type, Int64Type, Time64MicrosecondType,
-    TimestampMillisecondType,
+    TimestampMicrosecondType, TimestampMillisecondType,
 };
 use arrow_array::{
     Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, DurationMillisecondArray, Float64Array,
@@ -15,7 +15,7 @@ use arrow_array::{
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 
 pub use crate::batch::type_name;
-use crate::batch::{DataType, EVENT_TIME, TIME, TimeUnit};
+use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS, TimeUnit};
 use crate::encoding::text::{hex, time_text};
 
 /// A single value.
@@ -48,7 +48,7 @@ pub enum Value {
     Interval(i64),
     /// A DATE, in days since the Unix epoch.
     Date(i32),
-    /// An ARRAY or a ROW, as an Arrow array of one row.
+    /// An ARRAY, a ROW or a TIMESTAMP(6), as an Arrow array of one row.
     Nested(ArrayRef),
     /// A TIME, in microseconds since midnight.
     Time(i64),
@@ -124,8 +124,16 @@ impl Value {
             DataType::Date32 => Value::Date(array.as_primitive::<Date32Type>().value(row)),
             TIME => Value::Time(array.as_primitive::<Time64MicrosecondType>().value(row)),
             DataType::Binary => Value::Bytes(array.as_binary::<i32>().value(row).to_vec()),
-            DataType::List(_) | DataType::Struct(_) => Value::Nested(array.slice(row, 1)),
+            DataType::List(_) | DataType::Struct(_) | TIMESTAMP_MICROS => Value::Nested(array.slice(row, 1)),
             _ => Value::Null,
+        }
+    }
+
+    /// The microseconds of a TIMESTAMP(6).
+    pub(super) fn as_timestamp_micros(&self) -> Option<i64> {
+        match self {
+            Value::Nested(array) => Some(array.as_primitive_opt::<TimestampMicrosecondType>()?.value(0)),
+            _ => None,
         }
     }
 
@@ -169,6 +177,10 @@ impl fmt::Display for Value {
             Value::Timestamp(_) => match self.arrow_text(Some("%Y-%m-%d %H:%M:%S%.3f")) {
                 Some(text) => write!(f, "TIMESTAMP '{text}'"),
                 None => f.write_str("TIMESTAMP"),
+            },
+            _ if self.as_timestamp_micros().is_some() => match self.arrow_text(Some("%Y-%m-%d %H:%M:%S%.6f")) {
+                Some(text) => write!(f, "TIMESTAMP(6) '{text}'"),
+                None => f.write_str("TIMESTAMP(6)"),
             },
             Value::Decimal { scale, .. } => match self.arrow_text(None) {
                 Some(text) => f.write_str(&text),

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use arrow_schema::FieldRef;
+
 use super::batcher::{BYTE_ORDER_MARK, SkipBlankLines, strip_bom};
 use super::{Columns, DecodeError, Decoder, Encoder, Records};
 use crate::batch::{RecordBatch, SchemaRef};
@@ -180,6 +182,8 @@ pub(super) struct CsvDecoder {
     field_indices: Vec<Option<usize>>,
     /// The minimum number of fields in a record.
     fields_min: usize,
+    /// The number of fields and `field_indices` of a record that omits the partition columns. `None` after a header.
+    without_partitions: Option<(usize, Vec<Option<usize>>)>,
     /// A buffer for converting numbers with a decimal comma.
     number: Vec<u8>,
 }
@@ -189,10 +193,15 @@ impl CsvDecoder {
         dialect.patterns.check(columns.declared())?;
         let wanted = columns.wanted().fields().iter();
         let field_indices = wanted.map(|field| columns.declared().index_of(field.name()).ok());
+        let data_index = |field: &FieldRef| columns.data_columns().position(|name| name == field.name());
+        let data_indices = columns.wanted().fields().iter().map(data_index).collect();
         Ok(CsvDecoder {
+            without_partitions: Some((columns.data_columns().count(), data_indices)),
             dialect: dialect.clone(),
             header_decides_spaces: dialect.skip_initial_space.is_none(),
-            rows: BatchBuilder::new(columns.wanted(), &dialect.patterns)?,
+            rows: BatchBuilder::new(columns.wanted(), &dialect.patterns)?
+                .with_defaults(columns.defaults())
+                .with_nested_timestamps(dialect.timestamps),
             fields: Fields::default(),
             field_indices: field_indices.collect(),
             fields_min: columns.declared().fields().len(),
@@ -206,7 +215,8 @@ impl CsvDecoder {
         self.fields.split(record, &self.dialect)?;
         let count = self.fields.ranges.len();
         // Extra fields are ignored, so columns can be appended to a file's schema later.
-        if count < self.fields_min {
+        let without_partitions = self.without_partitions.as_ref().filter(|(fields, _)| *fields == count);
+        if count < self.fields_min && without_partitions.is_none() {
             let hint = if count == 1 {
                 ": the delimiter was not found"
             } else {
@@ -217,7 +227,8 @@ impl CsvDecoder {
                 self.fields_min
             )));
         }
-        for (column, index) in self.field_indices.iter().enumerate() {
+        let field_indices = without_partitions.map_or(&self.field_indices, |(_, indices)| indices);
+        for (column, index) in field_indices.iter().enumerate() {
             let Some((text, quoted)) = index.and_then(|index| self.fields.get(record, index)) else {
                 continue;
             };
@@ -262,6 +273,7 @@ impl Decoder for CsvDecoder {
             .collect();
         let unique = Columns::header_names(names.iter().copied());
         self.field_indices = self.columns.field_indices(unique.iter().map(String::as_str))?;
+        self.without_partitions = None;
         // Records need not repeat trailing delimiters of the header.
         let named = names.iter().rposition(|name| !name.is_empty());
         let last = self.field_indices.iter().copied().fold(named, Option::max);
@@ -388,6 +400,8 @@ impl Encoder for CsvEncoder {
                     }
                     Cell::Text(value) => field.extend_from_slice(value.as_bytes()),
                     Cell::Timestamp(value) => self.dialect.timestamps.write(value, &mut field),
+                    Cell::TimestampMicros(value) => self.dialect.timestamps.write_micros(value, &mut field),
+                    Cell::TimestampNanos(value) => text::write_timestamp_nanos(value, 3, &mut field),
                     Cell::Date(value) => text::write_date(value.into(), &mut field),
                     Cell::Time(value) => text::write_time(value, &mut field),
                     Cell::Bytes(value) => text::write_base64(value, &mut field),

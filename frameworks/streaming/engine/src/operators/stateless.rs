@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Int8Array, RecordBatch, TimestampMillisecondArray};
 use arrow_select::filter::filter_record_batch;
 
@@ -13,6 +12,7 @@ use crate::changes;
 use crate::expr::{CallError, Expr};
 use crate::operators::batches::take_rows;
 use crate::operators::{Operator, OperatorError, Output};
+use crate::timestamp;
 
 impl From<CallError> for OperatorError {
     fn from(error: CallError) -> OperatorError {
@@ -139,7 +139,7 @@ impl Assign {
 impl Operator for Assign {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let (mut rows, mut starts) = (Vec::new(), Vec::new());
-        let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
+        let times = timestamp::event_times(batch.column(self.time));
         for (row, time) in times.iter().enumerate() {
             let Some(time) = time else { continue };
             for window in self.slices.windows_of(self.slices.slice_of(time)) {

@@ -6,6 +6,7 @@ use std::ops::RangeBounds;
 use super::InferredColumn;
 use crate::calendar::TimePattern;
 use crate::encoding::text;
+use crate::timestamp::NANOS_PER_MS;
 
 /// Values that are nested deeper than this are declared as VARCHAR.
 pub(super) const DEPTH_MAX: usize = 16;
@@ -157,9 +158,16 @@ impl Notation {
             return declared("DATE");
         }
         if all(&|value| text::parse_timestamp(value.as_bytes()).is_some()) {
+            let has_micros = |value: &&str| {
+                text::parse_timestamp_nanos(value.as_bytes()).is_some_and(|nanos| nanos % NANOS_PER_MS != 0)
+            };
             return InferredColumn {
                 out_of_orderness_ms: Some(0),
-                ..declared("TIMESTAMP")
+                ..declared(if present.iter().any(has_micros) {
+                    "TIMESTAMP(6)"
+                } else {
+                    "TIMESTAMP"
+                })
             };
         }
         if all(&|value| value.matches(':').count() == 2 && text::parse_time(value.as_bytes()).is_some()) {

@@ -119,7 +119,8 @@ fn data_type(field: &Node<'_>) -> String {
     let logical = temporal.or_else(|| name.strip_prefix("org.apache.kafka.connect.data."));
     match (logical.unwrap_or(name), text(field, "type").unwrap_or_default()) {
         ("Date" | "IsoDate", _) => "DATE",
-        ("Timestamp" | "MicroTimestamp" | "NanoTimestamp" | "ZonedTimestamp" | "IsoTimestamp", _) => "TIMESTAMP",
+        ("Timestamp", _) => "TIMESTAMP",
+        ("MicroTimestamp" | "NanoTimestamp" | "ZonedTimestamp" | "IsoTimestamp", _) => "TIMESTAMP(6)",
         ("Time" | "MicroTime" | "NanoTime", _) => "TIME",
         ("Decimal", _) => match (parameter("connect.decimal.precision").unwrap_or(38), parameter("scale")) {
             (precision @ 1..=38, Some(scale)) if scale <= precision => return format!("DECIMAL({precision}, {scale})"),

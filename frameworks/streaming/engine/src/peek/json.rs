@@ -104,7 +104,12 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
             && unit.is_none_or(|unit| unit == *found)
         {
             *unit = Some(found);
-            return declared("TIMESTAMP".to_owned());
+            let data_type = if *found == "microseconds" {
+                "TIMESTAMP(6)"
+            } else {
+                "TIMESTAMP"
+            };
+            return declared(data_type.to_owned());
         }
     }
     let texts: Option<Vec<&str>> = values
@@ -118,7 +123,7 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
         Some(texts) => {
             let typed = Notation::default().infer_column("", &texts);
             // Quoted numbers are usually identifiers.
-            match ["TIMESTAMP", "DATE"].contains(&typed.data_type.as_str()) {
+            match ["TIMESTAMP", "TIMESTAMP(6)", "DATE"].contains(&typed.data_type.as_str()) {
                 true => InferredColumn {
                     name: name.to_owned(),
                     ..typed

@@ -8,6 +8,7 @@ mod csv;
 mod debezium;
 mod json;
 mod logs;
+mod partitions;
 #[cfg(feature = "kafka")]
 mod topic;
 mod verify;
@@ -18,8 +19,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Component, Path};
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use flate2::read::MultiGzDecoder;
 
+use crate::connect::files::Compression;
 use crate::format::Lines;
 
 /// The sample size. The sample grows if the first line is longer.
@@ -127,7 +128,9 @@ pub fn peek(path: &Path) -> Result<String, PeekError> {
         ],
         is_topic: false,
     };
-    verified_statement(&input, infer_from_sample(&path)?)
+    let mut declaration = infer_from_sample(&path)?;
+    partitions::declare(&path, &mut declaration);
+    verified_statement(&input, declaration)
 }
 
 /// Returns the statement that declares the topic `kafka://HOST:PORT/TOPIC` as a source. `options` are further options
@@ -157,22 +160,18 @@ fn verified_statement(input: &Input, mut declaration: Declaration) -> Result<Str
 /// Infers columns and options from the beginning of a file.
 fn infer_from_sample(path: &Path) -> Result<Declaration, PeekError> {
     let mut file = File::open(path)?;
-    let mut head = [0; 4];
+    let mut head = [0; Compression::MAGIC_BYTES];
     let length = file.read(&mut head)?;
     file.seek(SeekFrom::Start(0))?;
-    if head[..length] == *b"PAR1" {
+    if head.starts_with(b"PAR1") {
         return parquet(&file);
     }
-    if head[..length] == *b"Obj\x01" {
+    if head.starts_with(b"Obj\x01") {
         return avro(&file);
     }
-    let is_gzip = head.starts_with(&[0x1f, 0x8b]);
-    if is_gzip && path.extension().is_none_or(|extension| extension != "gz") {
-        return Err(unsupported("the file is gzip-compressed, so its name must end in .gz"));
-    }
-    let bytes: Box<dyn Read> = match is_gzip {
-        true => Box::new(MultiGzDecoder::new(file)),
-        false => Box::new(file),
+    let bytes: Box<dyn Read> = match Compression::detect(path, &head[..length]) {
+        Some(compression) => compression.decompress(file)?,
+        None => Box::new(file),
     };
     let mut text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(bytes);
     let mut sample = Vec::new();
@@ -186,10 +185,9 @@ fn infer_from_sample(path: &Path) -> Result<Declaration, PeekError> {
         }
     };
     let (text, encoding) = decode_sample(&sample, is_complete)?;
-    let name = path.to_string_lossy().to_lowercase();
-    let is_csv = [".csv", ".tsv"]
-        .iter()
-        .any(|end| name.trim_end_matches(".gz").ends_with(end));
+    let name = Compression::from_extension(path).map_or(path.file_name(), |_| path.file_stem());
+    let name = name.unwrap_or_default().to_string_lossy().to_lowercase();
+    let is_csv = name.ends_with(".csv") || name.ends_with(".tsv");
     let mut declaration = infer(&text, is_csv)?;
     declaration.has_unicode = encoding.is_none() && !text.is_ascii();
     declaration
@@ -319,7 +317,7 @@ fn statement(input: &Input, declaration: &Declaration, is_bounded: bool) -> Stri
     let time = declaration
         .columns
         .iter()
-        .find(|column| column.data_type == "TIMESTAMP" && column.out_of_orderness_ms.is_some());
+        .find(|column| column.data_type.starts_with("TIMESTAMP") && column.out_of_orderness_ms.is_some());
     if let Some(column) = time {
         let (name, ms) = (column::quoted(&column.name), column.out_of_orderness_ms.unwrap_or(0));
         // Twice the observed out-of-orderness, plus 5 s.

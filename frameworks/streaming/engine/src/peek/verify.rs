@@ -4,17 +4,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use proffer_errors::with_causes;
 
 use super::{Declaration, InferredColumn, Input, PeekError, statement};
-use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch, SchemaRef};
+use crate::batch::{ROWS_MAX, RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, Progress, ReadResult, SourceContext, Waker, open_source};
 use crate::format::BATCH_BYTES_MAX;
 use crate::plan::{Kind, SourceSpec};
 use crate::read_result::RejectionKind;
 use crate::sql;
+use crate::timestamp;
 
 /// The maximum number of bytes to read.
 const BYTES_MAX: u64 = 64 << 20;
@@ -177,9 +176,9 @@ impl TrialRead {
 
     fn observe(&mut self, batch: &RecordBatch) {
         let columns = batch.schema_ref().fields().iter().zip(batch.columns());
-        for (field, column) in columns.filter(|(field, _)| *field.data_type() == EVENT_TIME) {
+        for (field, column) in columns.filter(|(field, _)| timestamp::is_timestamp(field.data_type())) {
             let (latest, out_of_orderness) = self.times.entry(field.name().clone()).or_insert((i64::MIN, 0));
-            for time in column.as_primitive::<TimestampMillisecondType>().iter().flatten() {
+            for time in timestamp::event_times(column).iter().flatten() {
                 *latest = time.max(*latest);
                 *out_of_orderness = latest.saturating_sub(time).max(*out_of_orderness);
             }

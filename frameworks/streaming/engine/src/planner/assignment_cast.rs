@@ -2,9 +2,23 @@
 
 use super::builder::Planner;
 use super::relation::Column;
-use crate::batch::{DataType, Field};
+use crate::batch::{DataType, EVENT_TIME, Field, TIMESTAMP_MICROS};
 use crate::expr::{Expr, Function, common_type, type_name};
-use crate::plan::{Kind, OverFunction, Statistic};
+use crate::plan::{Kind, OverFunction, SinkSpec, Statistic};
+
+/// Rejects the implicit rounding of a sink's key, which would merge distinct rows.
+pub(super) fn check_key_precision(sink: &SinkSpec, column: &Column, field: &Field) -> Result<(), String> {
+    let name = field.name();
+    let is_key = |names: &String| names.split(',').any(|key| key.trim() == name);
+    let is_rounded = *column.expr.data_type() == TIMESTAMP_MICROS && *field.data_type() == EVENT_TIME;
+    match is_rounded && sink.options.get("key").is_some_and(is_key) {
+        true => Err(format!(
+            "key column `{name}` has type TIMESTAMP, but the query returns TIMESTAMP(6), so distinct keys could \
+             merge; declare the column as TIMESTAMP(6)"
+        )),
+        false => Ok(()),
+    }
+}
 
 impl Planner {
     /// Converts a column of `node` to the type of a sink column. Numbers may be widened.

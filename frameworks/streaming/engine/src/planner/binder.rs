@@ -16,7 +16,7 @@ use super::relation::{self, Column, Ranking};
 use super::scalar_subquery::Subquery;
 use super::subquery_predicate::comparisons;
 use super::{routines, window};
-use crate::batch::{DataType, EVENT_TIME};
+use crate::batch::{DataType, EVENT_TIME, TIMESTAMP_MICROS};
 use crate::calendar::Length;
 use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, budget, compat, unit};
 use crate::plan::Descending;
@@ -75,6 +75,7 @@ impl<'a> Binder<'a> {
                     // Planner version 1 typed DATE literals as TIMESTAMP, and stored state depends on that. If the
                     // other operand is a DATE, [`Expr::midnight_to_date`] converts such a literal back.
                     SqlType::Date if compat::is_version_1() => EVENT_TIME,
+                    SqlType::Timestamp(None, _) if value.has_microsecond_text() => TIMESTAMP_MICROS,
                     ref other => self::data_type(other).at(text.value.span)?,
                 };
                 let cast = value.cast(&data_type).at(text.value.span)?;

@@ -59,7 +59,7 @@ pub(super) struct Planner {
     pub(super) dead_letters: Vec<(usize, Ident)>,
     /// The nodes of queries without a sink.
     pub(super) roots: Vec<usize>,
-    settings: ChangelogSettings,
+    pub(super) settings: ChangelogSettings,
 }
 
 #[derive(Debug)]
@@ -70,6 +70,8 @@ pub(super) struct Sink {
     pub(super) inputs: Vec<usize>,
     /// The position in the script of each input, for errors.
     pub(super) positions: Vec<Location>,
+    /// The sink for the rows that this one rejects.
+    pub(super) dead_letter: Option<Ident>,
 }
 
 impl Planner {
@@ -127,19 +129,7 @@ impl Planner {
                 self.dead_letter(source, &sink)?;
             }
         }
-        for sink in std::mem::take(&mut self.sinks) {
-            if !sink.inputs.is_empty() {
-                self.settings.positions.insert(sink.spec.name.clone(), sink.positions);
-                let schema = Arc::clone(&sink.spec.schema);
-                self.nodes.push(Node {
-                    name: sink.spec.name.clone(),
-                    inputs: sink.inputs,
-                    schema,
-                    event_time: None,
-                    kind: Kind::Sink(sink.spec),
-                });
-            }
-        }
+        self.add_sink_nodes()?;
         self.normalize_upserts(self.settings.changelog_enabled)?;
         let (plan, roots) = optimize(Plan { nodes: self.nodes }, &self.roots);
         let (plan, roots) = changelog::apply(&plan, &roots, &self.settings)?;
@@ -376,7 +366,14 @@ impl Planner {
             let unchanged = exprs.iter().position(|(_, expr)| expr.as_column() == Some(time));
             // The last millisecond of a window works as event time, like its end.
             let last = || exprs.iter().position(|(_, expr)| is_last_millisecond(expr, time));
-            unchanged.or_else(|| self.window_ends.contains(&node).then(last).flatten())
+            let cast = || exprs.iter().position(|(_, expr)| expr.as_time_column() == Some(time));
+            unchanged.or_else(|| {
+                if self.window_ends.contains(&node) {
+                    last()
+                } else {
+                    cast()
+                }
+            })
         });
         let exprs = exprs.into_iter().map(|(_, expr)| expr).collect();
         self.push(name, vec![node], schema, event_time, Kind::Project(exprs))

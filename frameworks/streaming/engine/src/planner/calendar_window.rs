@@ -93,7 +93,7 @@ impl Planner {
                 "CUMULATE and calendar windows do not support processing time"
             );
         };
-        let time = Expr::column(&node.schema, column);
+        let time = Expr::column(&node.schema, column).cast_to(&EVENT_TIME);
         Ok(match is_window_end {
             // The input rows are results of an upstream window, and their event time is its exclusive end. Subtract one
             // millisecond, so that they do not fall into the next window.

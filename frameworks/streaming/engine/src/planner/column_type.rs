@@ -2,8 +2,8 @@
 
 use sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, StructField};
 
-use crate::batch::{DataType, EVENT_TIME, Field, TIME};
-use crate::expr::{INTERVAL, list_of};
+use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS};
+use crate::expr::{INTERVAL, compat, list_of};
 
 pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
     let decimal = |precision: u64, scale: i64| {
@@ -31,6 +31,9 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
         },
         SqlType::Varchar(_) | SqlType::Text | SqlType::String(_) | SqlType::Char(_) | SqlType::CharacterVarying(_) => {
             DataType::Utf8
+        }
+        SqlType::Timestamp(Some(4..=9), _) | SqlType::Datetime(Some(4..=9)) if !compat::is_before_version_3() => {
+            TIMESTAMP_MICROS
         }
         SqlType::Timestamp(precision, _) | SqlType::Datetime(precision)
             if precision.is_none_or(|precision| precision <= 9) =>
@@ -69,7 +72,7 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
         other => {
             return Err(format!(
                 "unsupported type {other}; supported types: BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL(p, s), \
-                 VARCHAR, BYTES, DATE, TIME, ARRAY<...>, ROW<name TYPE, ...>, TIMESTAMP (UTC, in milliseconds)"
+                 VARCHAR, BYTES, DATE, TIME, ARRAY<...>, ROW<name TYPE, ...>, TIMESTAMP (UTC, in milliseconds), TIMESTAMP(6)"
             ));
         }
     })

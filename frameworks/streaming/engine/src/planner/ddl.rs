@@ -13,10 +13,12 @@ use super::error::{AtPosition, PlanError};
 use super::parse::{ColumnKind, Declaration, Setting, find_index, validated_name};
 use super::relation::{Column, Relation, Windows, append_fields};
 use super::{flink_options, volatile};
-use crate::batch::{EVENT_TIME, Field, Schema};
-use crate::expr::{Expr, Function, Value, type_name};
+use crate::batch::{Field, Schema};
+use crate::capabilities::{CONVERSION_OPTION, LEGACY_CONVERSION};
+use crate::expr::{Expr, Function, Value, compat, type_name};
 use crate::options::OptionError;
 use crate::plan::{Kind, Node, SourceSpec, Watermark};
+use crate::timestamp;
 
 impl Planner {
     pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
@@ -84,7 +86,7 @@ impl Planner {
             let time = all_columns[index].expr.clone();
             let column = time.as_column().unwrap_or_else(|| {
                 // A computed event time is evaluated in the source, which generates the watermarks.
-                let field = Field::new(&all_columns[index].name, EVENT_TIME, time.nullable());
+                let field = Field::new(&all_columns[index].name, time.data_type().clone(), time.nullable());
                 output = append_fields(&output, [field]);
                 spec.computed.push((all_columns[index].name.clone(), time.clone()));
                 let column = output.fields().len() - 1;
@@ -113,6 +115,12 @@ impl Planner {
         }
         let (options, dead_letter) = options(&declaration.options, Some("dead_letter"))?;
         spec.options = options;
+        mark_precision(&mut spec);
+        super::connector_defaults::add_to_source(&mut spec.options);
+        if crate::expr::compat::is_before_version_3() && spec.has_option("connector", "postgres") {
+            let conversion = spec.options.entry(CONVERSION_OPTION.to_owned());
+            conversion.or_insert_with(|| LEGACY_CONVERSION.to_owned());
+        }
         if spec.is_cdc() {
             check_cdc_source(declaration, &spec)?;
         }
@@ -166,20 +174,39 @@ impl Planner {
         if let Some(key) = declaration.primary_key.first() {
             return plan_err!(key.span, "a sink cannot have a primary key");
         }
-        let (options, ttl) = options(&declaration.options, Some(STATE_TTL))?;
+        let (mut options, ttl) = options(&declaration.options, Some(STATE_TTL))?;
+        super::connector_defaults::add_to_sink(&mut options);
         if let Some((value, at)) = ttl {
             let key = STATE_TTL.to_owned();
             self.set_state_ttl(Some(&declaration.name.value), &Setting { key, value, at })?;
         }
+        options.remove("dead_letter");
+        let dead_letter = declaration.option("dead_letter");
+        let dead_letter =
+            dead_letter.map(|setting| Ident::with_span(Span::new(setting.at, setting.at), &setting.value));
         let schema = Arc::new(Schema::new(fields));
         if !schema.fields().is_empty() {
             self.connectors
                 .check_sink(&schema, &options)
                 .map_err(|error| option_error(declaration, &error))?;
         }
-        self.add_sink(validated_name(&declaration.name)?, options, schema);
+        self.add_sink(validated_name(&declaration.name)?, options, schema)
+            .dead_letter = dead_letter;
         Ok(())
     }
+}
+
+/// Tells the reader of a source, through the metadata of its fields, where it must not round and where it must.
+fn mark_precision(spec: &mut SourceSpec) {
+    let is_binary = |format: &String| ["avro", "protobuf", "parquet"].iter().any(|name| format.contains(name));
+    let has_legacy_rules = spec.options.get("format").is_some_and(is_binary) || spec.options.contains_key("timestamps");
+    let fields = spec.schema.fields().iter().enumerate();
+    let fields = fields.map(|(index, field)| match compat::is_before_version_3() {
+        true if has_legacy_rules => timestamp::as_legacy(field),
+        false if spec.primary_key.contains(&index) => timestamp::as_exact_key(field),
+        _ => Field::clone(field),
+    });
+    spec.schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
 }
 
 /// Checks that a CDC source can represent deletes, which may carry only the primary key.
@@ -256,7 +283,7 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
     let names = columns.iter().map(|column| column.name.as_str());
     let index = find_index(&watermark.column, "column", names)?;
     let time = &columns[index].expr;
-    if *time.data_type() != EVENT_TIME {
+    if !timestamp::is_timestamp(time.data_type()) {
         return plan_err!(
             watermark.column.span,
             "the watermark column must be a TIMESTAMP, found {}",
@@ -264,9 +291,10 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
         );
     }
     let expr = Binder::new(columns).bind(&watermark.expr)?;
+    let is_time = |expr: &Expr| expr.without_precision_cast() == time.without_precision_cast();
     let delay = match expr.as_call() {
-        _ if expr == *time => Some(0),
-        Some((Function::Subtract, [operand, interval])) if operand == time => match interval.as_literal() {
+        _ if is_time(&expr) => Some(0),
+        Some((Function::Subtract, [operand, interval])) if is_time(operand) => match interval.as_literal() {
             Some(Value::Interval(ms)) if *ms >= 0 => Some(*ms),
             _ => None,
         },

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use super::{aggregate_function, json_constructor, over, routines, window};
-use crate::batch::{DataType, EVENT_TIME, TIME};
+use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
 use crate::expr::{ScalarFunction, function_names, list_of};
 
 /// By upper-case name.
@@ -113,7 +113,7 @@ pub(super) fn check_function_name(name: &str) -> Result<String, String> {
 fn is_sql_type(data_type: &DataType) -> bool {
     match data_type {
         DataType::Boolean | DataType::Int32 | DataType::Int64 | DataType::Float64 => true,
-        DataType::Utf8 | DataType::Binary | DataType::Date32 | &EVENT_TIME | &TIME => true,
+        DataType::Utf8 | DataType::Binary | DataType::Date32 | &EVENT_TIME | &TIMESTAMP_MICROS | &TIME => true,
         DataType::Decimal128(precision @ 1..=38, scale @ 0..) => scale.unsigned_abs() <= *precision,
         DataType::List(item) => *data_type == list_of(item.data_type().clone()) && is_sql_type(item.data_type()),
         DataType::Struct(fields) => fields

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sqlparser::ast::{Ident, Query};
 use sqlparser::tokenizer::{Location, Span};
 
+use super::assignment_cast::check_key_precision;
 use super::builder::{Planner, Sink};
 use super::column_type::is_storable;
 use super::error::{AtPosition, PlanError};
@@ -15,7 +16,7 @@ use super::select::{limit, offset};
 use crate::batch::{Field, Schema, SchemaRef, rejected_schema};
 use crate::capabilities;
 use crate::expr::{Expr, type_name};
-use crate::plan::{Kind, SinkSpec};
+use crate::plan::{Kind, Node, SinkSpec};
 
 impl Planner {
     pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), PlanError> {
@@ -31,13 +32,54 @@ impl Planner {
     }
 
     /// Declares a sink. A sink without declared columns takes the columns of the first query that writes to it.
-    pub(super) fn add_sink(&mut self, name: String, options: BTreeMap<String, String>, schema: SchemaRef) {
-        self.sinks.push(Sink {
+    pub(super) fn add_sink(&mut self, name: String, options: BTreeMap<String, String>, schema: SchemaRef) -> &mut Sink {
+        self.sinks.push_mut(Sink {
             infers_columns: schema.fields().is_empty(),
             spec: SinkSpec { name, options, schema },
             inputs: Vec::new(),
             positions: Vec::new(),
+            dead_letter: None,
+        })
+    }
+
+    /// Adds the nodes of all sinks that are written. Those with dead letters come first, because they feed the others.
+    pub(super) fn add_sink_nodes(&mut self) -> Result<(), PlanError> {
+        for index in 0..self.sinks.len() {
+            let Some(target) = self.sinks[index].dead_letter.clone() else {
+                continue;
+            };
+            if self.sinks[self.find_sink(&target)?].dead_letter.is_some() {
+                return plan_err!(
+                    target.span,
+                    "sink `{target}` cannot take dead letters, because it has the option dead_letter itself"
+                );
+            }
+            if let Some(node) = self.add_sink_node(index) {
+                self.dead_letter(node, &target)?;
+            }
+        }
+        for index in 0..self.sinks.len() {
+            self.add_sink_node(index);
+        }
+        Ok(())
+    }
+
+    /// Moves the inputs of a sink to a new node. Returns `None` if it has none.
+    fn add_sink_node(&mut self, index: usize) -> Option<usize> {
+        let sink = &mut self.sinks[index];
+        if sink.inputs.is_empty() {
+            return None;
+        }
+        let name = sink.spec.name.clone();
+        self.settings.positions.insert(name.clone(), sink.positions.clone());
+        self.nodes.push(Node {
+            name,
+            inputs: std::mem::take(&mut sink.inputs),
+            schema: Arc::clone(&sink.spec.schema),
+            event_time: None,
+            kind: Kind::Sink(sink.spec.clone()),
         });
+        Some(self.nodes.len() - 1)
     }
 
     /// Writes a query without a sink to a new sink that prints a table.
@@ -108,7 +150,10 @@ impl Planner {
         let mut exprs = Vec::new();
         for (field, column) in schema.fields().iter().zip(assigned) {
             let expr = match column {
-                Some(column) => self.assignment_cast(relation.node, column, field).at(at.span)?,
+                Some(column) => {
+                    check_key_precision(&self.sinks[sink].spec, column, field).at(at.span)?;
+                    self.assignment_cast(relation.node, column, field).at(at.span)?
+                }
                 None => Expr::null(field.data_type().clone()),
             };
             if expr.nullable() && !field.is_nullable() {
@@ -179,10 +224,11 @@ impl Planner {
         self.insert(relation, index, &[], sink, scope)
     }
 
-    pub(super) fn dead_letter(&mut self, source: usize, sink: &Ident) -> Result<(), PlanError> {
+    /// Writes the dead letters of the source or sink node `origin` to a sink.
+    pub(super) fn dead_letter(&mut self, origin: usize, sink: &Ident) -> Result<(), PlanError> {
         let schema = rejected_schema();
-        let name = format!("{}.rejected", self.nodes[source].name);
-        let node = self.push(&name, vec![source], Arc::clone(&schema), None, Kind::Rejected)?;
+        let name = format!("{}.rejected", self.nodes[origin].name);
+        let node = self.push(&name, vec![origin], Arc::clone(&schema), None, Kind::Rejected)?;
         self.write_side_output(Relation::of_node(node, &schema, Windows::None), sink, &name)
     }
 }

@@ -16,9 +16,10 @@ use super::builder::{Planner, conjunction};
 use super::error::{PlanError, column_names};
 use super::relation::{Bounds, Relation, WindowShape, Windows, inlined, uses};
 use super::{disjunction, join_keys, volatile};
-use crate::batch::{EVENT_TIME, Field, Schema};
+use crate::batch::{Field, Schema, TIMESTAMP_MICROS};
 use crate::expr::{Comparison, Expr, Function, Value, compat};
 use crate::plan::{JoinKind, Kind};
+use crate::timestamp::is_timestamp;
 
 /// Limit on the branches of an OR that is split into one join per branch. Each of those joins stores both sides.
 const KEYED_BRANCHES_MAX: usize = 8;
@@ -361,7 +362,7 @@ impl Planner {
             );
         }
         let event_time = self.nodes[left.node].event_time;
-        let Some(left_time) = event_time.filter(|column| left.resolve(time).as_column() == Some(*column)) else {
+        let Some(left_time) = event_time.filter(|column| left.resolve(time).as_time_column() == Some(*column)) else {
             return plan_err!(
                 span,
                 "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()"
@@ -479,12 +480,12 @@ impl Planner {
         let mut time_bounds = TimeBounds::default();
         if let Some((lhs, rhs)) = times {
             condition.keys.retain(|(left, right)| {
-                let same = left.as_column() == Some(lhs) && right.as_column() == Some(rhs);
+                let same = left.as_time_column() == Some(lhs) && right.as_time_column() == Some(rhs);
                 if same {
                     time_bounds.at_least(0);
                     time_bounds.at_most(0);
                 }
-                !same
+                !same || has_micros(left) || has_micros(right)
             });
         }
         let is_interval =
@@ -696,24 +697,32 @@ impl TimeBounds {
             _ => return false,
         };
         let Some(ms) = ms else { return false };
+        // The bounds apply to whole milliseconds. With microseconds they only narrow the search.
+        let is_exact = !has_micros(condition);
+        let step = i64::from(is_exact);
         match comparison {
             Comparison::Equal => {
                 self.at_least(ms);
                 self.at_most(ms);
             }
             Comparison::NotEqual => return false,
-            Comparison::Less => self.at_most(ms.saturating_sub(1)),
+            Comparison::Less => self.at_most(ms.saturating_sub(step)),
             Comparison::LessEqual => self.at_most(ms),
-            Comparison::Greater => self.at_least(ms.saturating_add(1)),
+            Comparison::Greater => self.at_least(ms.saturating_add(step)),
             Comparison::GreaterEqual => self.at_least(ms),
         }
-        true
+        is_exact
     }
+}
+
+fn has_micros(expr: &Expr) -> bool {
+    *expr.data_type() == TIMESTAMP_MICROS || expr.arguments().iter().any(has_micros)
 }
 
 /// Matches a timestamp column plus a constant offset in milliseconds.
 fn column_with_offset(expr: &Expr) -> Option<(usize, i64)> {
-    if *expr.data_type() != EVENT_TIME {
+    let expr = expr.without_precision_cast();
+    if !is_timestamp(expr.data_type()) {
         return None;
     }
     if let Some(column) = expr.as_column() {

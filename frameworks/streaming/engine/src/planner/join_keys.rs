@@ -1,10 +1,11 @@
 //! Hash keys for join conditions that are not plain equalities, and checks for joins without any key.
 
 use super::builder::Planner;
-use crate::batch::{DataType, EVENT_TIME};
+use crate::batch::DataType;
 use crate::capabilities;
 use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, SourceSpec, Window};
+use crate::timestamp::is_timestamp;
 
 /// Returns the two operands if the condition is `=` or IS NOT DISTINCT FROM.
 pub(super) fn equality_operands(condition: &Expr) -> Option<(&Expr, &Expr)> {
@@ -32,7 +33,7 @@ fn placeholder(data_type: &DataType) -> Option<Expr> {
         DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Decimal128(..) => Value::Int(0),
         DataType::Utf8 => Value::Text(String::new()),
         DataType::Date32 => Value::Date(0),
-        other if *other == EVENT_TIME => Value::Timestamp(0),
+        other if is_timestamp(other) => Value::Timestamp(0),
         _ => return None,
     };
     Some(Expr::literal(value).cast_to(data_type))

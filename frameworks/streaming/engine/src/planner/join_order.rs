@@ -19,9 +19,9 @@ use super::join_keys::equality_operands;
 use super::relation::{self, Column, Relation};
 use super::subquery_predicate::equal;
 use super::volatile::is_random;
-use crate::batch::EVENT_TIME;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::JoinKind;
+use crate::timestamp::is_timestamp;
 
 /// A table of FROM, and how it is joined to the tables before it.
 pub(super) struct FromItem<'a> {
@@ -320,7 +320,7 @@ impl<'a> JoinOrder<'a> {
             };
             is_split(&lhs, &other) || is_split(&other, &lhs)
         };
-        let compares_times = matches!(conjunct.expr.as_call(), Some((Function::Compare(_), [lhs, _])) if *lhs.data_type() == EVENT_TIME)
+        let compares_times = matches!(conjunct.expr.as_call(), Some((Function::Compare(_), [lhs, _])) if is_timestamp(lhs.data_type()))
             && conjunct.tables.iter().all(|table| self.has_event_time[*table]);
         let has_key = |branch: &Vec<Expr>| branch.iter().filter_map(equality_operands).any(splits);
         match compares_times || branches(&conjunct.expr).iter().all(has_key) {

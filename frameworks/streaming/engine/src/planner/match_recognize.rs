@@ -20,7 +20,7 @@ use super::column_type::is_storable;
 use super::error::{AtPosition, PlanError};
 use super::relation::{Column, Relation, Windows, intern, is_last_millisecond, named_columns, uses};
 use super::table_factor::TableRef;
-use crate::batch::{EVENT_TIME, Field, Schema};
+use crate::batch::{EVENT_TIME, Field, Schema, TIMESTAMP_MICROS};
 use crate::expr::{Expr, type_name};
 use crate::key::can_be_key;
 use crate::plan::{
@@ -155,7 +155,14 @@ impl Planner {
         let last_variables = bound.rules.automaton.last_variables();
         let is_match_time = |term: &BoundTerm| bound.scope.is_match_time(term, last_variables);
         let mut measured = terms_of(bound.measures.iter().map(|measure| &measure.expr));
-        measured.retain(|term| !is_match_time(&bound.scope.terms[*term].0));
+        let is_match_time = |term: &usize| is_match_time(&bound.scope.terms[*term].0);
+        // The operator keeps time in milliseconds. So a finer time is measured and sorted like any other value.
+        let has_micros = *bound.time.data_type() == TIMESTAMP_MICROS;
+        let measured_time = measured.iter().copied().find(|term| has_micros && is_match_time(term));
+        measured.retain(|term| Some(*term) == measured_time || !is_match_time(term));
+        if has_micros {
+            bound.tie_breakers.insert(0, (bound.time.clone(), Descending(false)));
+        }
         let arguments = bound.arguments(&measured);
 
         let mut inputs: Vec<Expr> = Vec::new();
@@ -188,7 +195,8 @@ impl Planner {
         let key_field = |key: &Column| Field::new(&key.name, key.expr.data_type().clone(), key.expr.nullable());
         let mut fields: Vec<Field> = bound.keys.iter().map(key_field).collect();
         fields.extend(pattern.measures.iter().map(|term| term.field.clone()));
-        let match_time = fields.len();
+        let time_position = measured.iter().position(|term| Some(*term) == measured_time);
+        let match_time = time_position.map_or(fields.len(), |position| bound.keys.len() + position);
         fields.push(Field::new("MATCH_ROWTIME()", EVENT_TIME, false));
         let schema = Arc::new(Schema::new(fields));
         let key_count = bound.keys.len();

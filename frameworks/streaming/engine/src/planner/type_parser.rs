@@ -79,11 +79,11 @@ fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError
         // All timestamps are UTC, so these are the same as TIMESTAMP.
         "TIMESTAMP_LTZ" | "TIMESTAMP_NTZ" | "TIMESTAMPTZ" => {
             parser.next_token();
-            if parser.consume_token(&Token::LParen) {
-                parser.next_token();
-                parser.expect_token(&Token::RParen)?;
-            }
-            (DataType::Timestamp(None, TimezoneInfo::None), false)
+            // A lower precision is ignored: a cast to it does not truncate.
+            let precision = parser
+                .parse_optional_precision()?
+                .filter(|digits| (4..=9).contains(digits));
+            (DataType::Timestamp(precision, TimezoneInfo::None), false)
         }
         _ => (parser.parse_data_type()?, false),
     };

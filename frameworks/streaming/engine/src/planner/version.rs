@@ -52,11 +52,11 @@ thread_local! {
 }
 
 /// The script of a plan, and the arguments that it was planned with.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct PlanOrigin {
-    pub(super) script: String,
-    pub(super) mode: super::Mode,
-    pub(super) version: u32,
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PlanOrigin {
+    pub(crate) script: String,
+    pub(crate) mode: super::Mode,
+    pub(crate) version: u32,
 }
 
 /// Appends `SET planner_version` to a script, so that every later release plans it with this version. A version that
@@ -154,7 +154,17 @@ impl PlanOrigin {
             .insert(ORIGIN_METADATA_KEY.to_owned(), text);
     }
 
-    fn of(plan: &Plan) -> Option<PlanOrigin> {
+    pub(crate) fn without_credentials(self) -> Option<PlanOrigin> {
+        let script = super::credentials::without_credentials(&self.script)?;
+        Some(PlanOrigin { script, ..self })
+    }
+
+    /// Plans the script again, with its own version.
+    pub(crate) fn replan(&self, connectors: &'static dyn Connectors) -> Option<Plan> {
+        self.plan(PlanVersion::from_number(self.version)?, connectors)
+    }
+
+    pub(crate) fn of(plan: &Plan) -> Option<PlanOrigin> {
         let text = plan
             .nodes
             .iter()

@@ -10,10 +10,10 @@ use super::literal::interval_length;
 use super::relation::{
     Column, Pending, Relation, Windows, is_last_millisecond, last_millisecond, window_end, window_start,
 };
-use crate::batch::EVENT_TIME;
 use crate::calendar::Length;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::{Kind, Node, Window};
+use crate::timestamp::is_timestamp;
 
 /// Limit on the number of overlapping windows that contain one row, and on the number of slices into which a HOP window
 /// is divided.
@@ -153,12 +153,12 @@ impl Planner {
         let time = time.and_then(|time| Binder::new(&relation.columns).bind(unwrap_descriptor(time).ok()?).ok());
         // A join may have the event time of one side while the window uses another time.
         let is_event_time = |column: usize| {
-            let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_millisecond(time, column);
+            let is_time = |time: &Expr| time.as_time_column() == Some(column) || is_last_millisecond(time, column);
             compat::is_version_1() || time.as_ref().is_some_and(is_time)
         };
         let lacks_event_time =
             !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
-        let Some(time) = time.filter(|time| *time.data_type() == EVENT_TIME && (lacks_event_time || is_table)) else {
+        let Some(time) = time.filter(|time| is_timestamp(time.data_type()) && (lacks_event_time || is_table)) else {
             return Ok(false);
         };
         if matches!(time.as_call(), Some((Function::Now, _))) {
@@ -377,8 +377,9 @@ pub(super) fn time_column(
          INTERVAL '4' SECOND, or use PROCTIME() for processing time"
         );
     };
-    let is_time =
-        |expr: &Expr| expr.as_column() == Some(event_time) || (is_window_end && is_last_millisecond(expr, event_time));
+    let is_time = |expr: &Expr| {
+        expr.as_time_column() == Some(event_time) || (is_window_end && is_last_millisecond(expr, event_time))
+    };
     if is_time(&time) {
         return Ok(Some(event_time));
     }

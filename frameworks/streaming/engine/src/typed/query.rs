@@ -7,12 +7,13 @@ use arrow_select::filter::filter_record_batch;
 use super::dead_letters::DeadLetters;
 use super::record::{build_batch, schema};
 use super::{JobError, Record};
-use crate::batch::{Schema, SchemaRef, row_text};
-use crate::dataflow::{Edge, Graph, Vertex};
+use crate::batch::{EVENT_TIME, Schema, SchemaRef, TIMESTAMP_MICROS, row_text};
+use crate::dataflow::{Edge, Graph, Layouts, Vertex};
 use crate::expr::type_name;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Kind, Node, SinkSpec};
 use crate::sql;
+use crate::timestamp;
 
 /// The vertices of a query, and the edge that carries its result.
 pub(super) struct PlannedQuery {
@@ -22,6 +23,7 @@ pub(super) struct PlannedQuery {
     pub(super) without_watermark: Vec<String>,
     /// The names of the query's lookup joins.
     pub(super) lookup_joins: Vec<String>,
+    pub(super) layouts: Layouts,
 }
 
 /// Plans a query whose rows are records of type `T`. The names of its vertices get the prefix `name`.
@@ -50,7 +52,8 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
         mut vertices,
         without_watermark,
         lookup_joins,
-        triggers: _,
+        layouts,
+        ..
     } = plan.graph().map_err(|error| query_error(error.to_string()))?;
     let mut last = vertices.pop().expect("the placeholder sink is the last vertex");
     let result_edge = last.inputs.remove(0);
@@ -63,6 +66,10 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery,
         result_edge,
         without_watermark: without_watermark.iter().map(|source| prefixed(source)).collect(),
         lookup_joins: lookup_joins.iter().map(|step| prefixed(step)).collect(),
+        layouts: layouts
+            .into_iter()
+            .map(|(step, columns)| (prefixed(&step), columns))
+            .collect(),
     };
     Ok((query, mapping))
 }
@@ -88,7 +95,8 @@ impl ColumnMapping {
                     "the query has no column `{name}` of type {expected}; its columns are: {found}"
                 ));
             };
-            if found.data_type() != field.data_type() {
+            let is_rounded = *found.data_type() == TIMESTAMP_MICROS && *field.data_type() == EVENT_TIME;
+            if found.data_type() != field.data_type() && !is_rounded {
                 let found = type_name(found.data_type());
                 return Err(format!(
                     "column `{name}` has type {found}, but the record expects {expected}; use CAST"
@@ -151,7 +159,11 @@ impl Operator for MapColumns {
             batch = self.reject(&batch)?;
             self.dead_letters.flush(output);
         }
-        let columns = self.mapping.columns.iter().map(|&column| batch.column(column).clone());
+        let columns = self.mapping.columns.iter().map(|&column| batch.column(column));
+        let columns = columns.map(|column| match *column.data_type() {
+            TIMESTAMP_MICROS => timestamp::convert(column, &EVENT_TIME),
+            _ => column.clone(),
+        });
         output.emit(build_batch(&self.mapping.schema, columns.collect(), batch.num_rows()));
         Ok(())
     }

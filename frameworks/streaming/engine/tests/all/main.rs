@@ -9,6 +9,7 @@ mod joins;
 mod kafka;
 mod lookups;
 mod memory;
+mod microseconds;
 #[cfg(feature = "models")]
 mod models;
 mod nexmark;
@@ -25,6 +26,8 @@ mod restarts;
 mod s3_files;
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 mod schemas;
+mod script_updates;
+mod sinks;
 mod sql;
 mod sql_expr;
 mod sql_jobs;

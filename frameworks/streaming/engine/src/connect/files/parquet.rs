@@ -7,25 +7,32 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, ArrayRef, BooleanArray, new_empty_array, new_null_array};
+use arrow_array::types::{TimestampMicrosecondType, TimestampMillisecondType};
+use arrow_array::{Array, ArrayRef, BooleanArray, UInt32Array, new_empty_array, new_null_array};
 use arrow_schema::{FieldRef, Fields};
 use arrow_select::filter::filter;
+use arrow_select::take::take;
 use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, RowSelection, RowSelector};
 use parquet::arrow::{ArrowWriter, ProjectionMask, parquet_to_arrow_field_levels};
 use parquet::basic::Compression;
 use parquet::errors::ParquetError;
-use parquet::file::metadata::ParquetMetaData;
+use parquet::file::metadata::{KeyValue, ParquetMetaData};
 use parquet::file::properties::WriterProperties;
 
 use super::parquet_footer::Footer;
 use super::parquet_pages::FileRowGroups;
-use super::parquet_types::{convert, sql_type};
+use super::parquet_types::{as_legacy, convert, rounded_rows, sql_type};
+use super::partition::Partition;
 use super::random_access::Cursor;
 use super::source_file::SourceFile;
 use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, batch_with_rows, type_name};
 use crate::connect::{BoxError, ConnectError, OptionError, Progress, ReadResult, Split};
+use crate::encoding::rows::build_column;
 use crate::format::{Columns, DecodeError, check_types};
+use crate::timestamp;
+
+/// The prefix of the footer keys with [`Partition::exact_values`]. The name of the column follows it.
+const PARTITION_KEY_PREFIX: &str = "proffer.partition.";
 
 /// The columns of a file, with the SQL types that hold their values.
 pub(crate) fn parquet_fields(file: &File) -> Result<Fields, BoxError> {
@@ -134,9 +141,20 @@ pub(super) fn open(
 
 impl ParquetRows {
     fn open_reader(&mut self, file: Cursor) -> Result<ParquetRecordBatchReader, ConnectError> {
-        let (columns, rows) = (&self.columns, self.rows);
+        let (columns, rows) = (&mut self.columns, self.rows);
         let opened = catch_panic(|| {
             let footer = Footer::read(&file)?;
+            for pair in footer
+                .metadata
+                .file_metadata()
+                .key_value_metadata()
+                .into_iter()
+                .flatten()
+            {
+                if let Some(name) = pair.key.strip_prefix(PARTITION_KEY_PREFIX) {
+                    columns.set_partition_value(name, Some(pair.value.clone().unwrap_or_default().into_bytes()));
+                }
+            }
             let roots = columns.field_indices(footer.fields.iter().map(|field| field.name().as_str()))?;
             for (field, root) in columns.wanted().fields().iter().zip(&roots) {
                 root.map_or(Ok(()), |root| check_column(field, &footer.fields[root]))?;
@@ -144,8 +162,11 @@ impl ParquetRows {
             let selected: BTreeSet<_> = roots.iter().flatten().copied().collect();
             let source = |root: usize| (selected.range(..root).count(), Arc::clone(&footer.fields[root]));
             let sources = roots.iter().map(|root| root.map(source)).collect();
-            Ok((reader(file, &footer, &selected, rows)?, sources))
+            Ok((reader(file.clone(), &footer, &selected, rows)?, sources))
         });
+        if opened.is_err() {
+            self.source_file.check_uncompressed(&file)?;
+        }
         let (reader, sources) = opened.map_err(|error| match error.downcast::<DecodeError>() {
             Ok(decode_error) => self
                 .source_file
@@ -164,11 +185,25 @@ impl ParquetRows {
     fn convert_batch(&self, actual: &RecordBatch, result: &mut ReadResult) -> Result<RecordBatch, BoxError> {
         let mut reasons: BTreeMap<usize, DecodeError> = BTreeMap::new();
         let mut columns = Vec::new();
-        for (field, source) in self.columns.wanted().fields().iter().zip(&self.sources) {
+        let fields = self.columns.wanted().fields().iter();
+        for ((field, source), default) in fields.zip(&self.sources).zip(self.columns.defaults()) {
             let (name, mut failed) = (field.name(), Vec::new());
-            let column = match source {
-                Some((index, decoded)) => convert(actual.column(*index), decoded, field.data_type(), &mut failed)?,
-                None => new_null_array(field.data_type(), actual.num_rows()),
+            let column = match (source, default) {
+                (Some((index, decoded)), _) => {
+                    let (array, target) = (actual.column(*index), field.data_type());
+                    if timestamp::is_exact_key(field) && timestamp::is_timestamp(target) {
+                        let reason = DecodeError::new(timestamp::rounded_key_reason(field));
+                        reasons.extend(rounded_rows(array, target).into_iter().map(|row| (row, reason.clone())));
+                    }
+                    let legacy = timestamp::is_legacy(field).then(|| as_legacy(decoded));
+                    convert(array, legacy.as_ref().unwrap_or(decoded), target, &mut failed)?
+                }
+                (None, Some(text)) => {
+                    let value = build_column(field, 1, |_, column| column.put_default(&text));
+                    failed.extend(0..value.null_count() * actual.num_rows());
+                    take(&value, &UInt32Array::from(vec![0; actual.num_rows()]), None)?
+                }
+                (None, None) => new_null_array(field.data_type(), actual.num_rows()),
             };
             for row in failed {
                 reasons.entry(row).or_insert_with(|| mistyped(field));
@@ -308,8 +343,13 @@ fn write_error(error: ParquetError) -> ConnectError {
 }
 
 impl ParquetBuffer {
-    pub(super) fn new(schema: &SchemaRef) -> Result<ParquetBuffer, ConnectError> {
-        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
+    pub(super) fn new(schema: &SchemaRef, partition: &Partition) -> Result<ParquetBuffer, ConnectError> {
+        let pair =
+            |(name, value): &(String, String)| KeyValue::new(format!("{PARTITION_KEY_PREFIX}{name}"), value.clone());
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::SNAPPY)
+            .set_key_value_metadata(Some(partition.exact_values.iter().map(pair).collect()))
+            .build();
         let schema = with_utc(schema);
         let writer = ArrowWriter::try_new(Vec::new(), Arc::clone(&schema), Some(properties));
         let writer = writer.map_err(write_error)?;
@@ -320,6 +360,10 @@ impl ParquetBuffer {
         let columns = batch.columns().iter().map(|column| match column.data_type() {
             DataType::Timestamp(TimeUnit::Millisecond, None) => {
                 let with_utc = column.as_primitive::<TimestampMillisecondType>().clone();
+                Arc::new(with_utc.with_timezone(TIME_ZONE)) as ArrayRef
+            }
+            DataType::Timestamp(TimeUnit::Microsecond, None) => {
+                let with_utc = column.as_primitive::<TimestampMicrosecondType>().clone();
                 Arc::new(with_utc.with_timezone(TIME_ZONE)) as ArrayRef
             }
             _ => Arc::clone(column),
@@ -440,7 +484,7 @@ mod tests {
         let schema = schema(&[("at", EVENT_TIME)]);
         let times = TimestampMillisecondArray::from(vec![Some(FOR_EVER), None]);
         let batch = RecordBatch::try_new(schema.clone(), vec![Arc::new(times)]).unwrap();
-        let mut buffer = ParquetBuffer::new(&schema).unwrap();
+        let mut buffer = ParquetBuffer::new(&schema, &Partition::default()).unwrap();
         buffer.write(&batch).unwrap();
         let bytes = buffer.finish().unwrap();
         let reader = SerializedFileReader::new(bytes::Bytes::from(bytes.clone())).unwrap();

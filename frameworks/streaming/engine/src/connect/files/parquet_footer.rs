@@ -10,9 +10,9 @@ use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
 
-use super::parquet_types::LogicalText;
+use super::parquet_types::{LogicalText, int96_field};
 use super::random_access::Cursor;
-use crate::batch::{DataType, EVENT_TIME};
+use crate::batch::DataType;
 use crate::encoding::varint;
 
 const MAGIC: &[u8] = b"PAR1";
@@ -119,8 +119,7 @@ fn annotate(field: &FieldRef, leaves: &mut std::slice::Iter<'_, ColumnDescPtr>) 
 
 fn annotate_leaf(field: &FieldRef, leaf: &ColumnDescPtr) -> FieldRef {
     let data_type = match field.data_type() {
-        // As nanoseconds, INT96 covers only 1677 to 2262, but some programs write 9999 for "never".
-        _ if leaf.physical_type() == PhysicalType::INT96 => &EVENT_TIME,
+        _ if leaf.physical_type() == PhysicalType::INT96 => return Arc::new(int96_field(field)),
         DataType::Dictionary(_, values) => values,
         other => other,
     };

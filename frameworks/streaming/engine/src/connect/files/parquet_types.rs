@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use arrow_array::{Array, ArrayRef, ListArray, StringArray, StructArray, new_null_array};
 use arrow_buffer::OffsetBuffer;
 use arrow_cast::cast;
 use arrow_schema::{ArrowError, Fields};
 
-use crate::batch::{DataType, EVENT_TIME, Field, TIME, TimeUnit};
+use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS, TimeUnit};
 use crate::encoding::json_nested::{nested_from_json, nested_to_json};
+use crate::timestamp;
 
 /// A Parquet logical type that is decoded as bytes, and converted to text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,43 @@ impl LogicalText {
     }
 }
 
+const INT96_KEY: &str = "proffer.int96";
+
+/// The field as which an INT96 column is decoded. Nanoseconds would cover only 1677 to 2262, but some programs write
+/// 9999 for "never".
+pub(super) fn int96_field(field: &Field) -> Field {
+    timestamp::with_mark(field, INT96_KEY).with_data_type(TIMESTAMP_MICROS)
+}
+
+/// Applies [`timestamp::as_legacy`] to the leaves of a file's column.
+pub(super) fn as_legacy(field: &Field) -> Field {
+    let inner = |field: &Arc<Field>| Arc::new(as_legacy(field));
+    field.clone().with_data_type(match field.data_type() {
+        DataType::List(item) => DataType::List(inner(item)),
+        DataType::Map(entries, sorted) => DataType::Map(inner(entries), *sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(inner).collect()),
+        _ => return timestamp::as_legacy(field),
+    })
+}
+
+/// The rows of a file's column whose values the timestamp type `target` would round.
+pub(super) fn rounded_rows(array: &ArrayRef, target: &DataType) -> Vec<usize> {
+    let nanoseconds = DataType::Timestamp(TimeUnit::Nanosecond, None);
+    let array = match array.data_type() {
+        DataType::Timestamp(..) => Arc::clone(array),
+        text if text.is_string()
+            && let Ok(parsed) = cast(array, &nanoseconds) =>
+        {
+            parsed
+        }
+        _ => return Vec::new(),
+    };
+    let (from, to) = (timestamp::unit_nanos(array.data_type()), timestamp::unit_nanos(target));
+    let counts = timestamp::counts(&array);
+    let is_rounded = |row: &usize| counts.is_valid(*row) && i128::from(counts.value(*row)) * from % to != 0;
+    (0..counts.len()).filter(is_rounded).collect()
+}
+
 /// The SQL type that can hold all values of a column. The parameter `bytes` is the type to use for byte arrays without
 /// an annotation.
 pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
@@ -50,6 +87,9 @@ pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
         | DataType::Decimal64(precision, scale @ 0..)
         | DataType::Decimal128(precision, scale @ 0..)
         | DataType::Decimal256(precision @ ..=38, scale @ 0..) => DataType::Decimal128(*precision, *scale),
+        DataType::Timestamp(TimeUnit::Microsecond | TimeUnit::Nanosecond, _) if !timestamp::is_legacy(field) => {
+            TIMESTAMP_MICROS
+        }
         DataType::Timestamp(..) => EVENT_TIME,
         DataType::Date32 | DataType::Date64 => DataType::Date32,
         DataType::Time32(_) | DataType::Time64(_) => TIME,
@@ -158,21 +198,21 @@ fn convert_scalar(array: &ArrayRef, source: &Field, target: &DataType) -> Result
         let values = array.as_fixed_size_binary_opt().into_iter().flatten();
         Arc::new(values.map(|value| text(value?)).collect::<StringArray>()) as ArrayRef
     };
-    let milliseconds = |per_ms: i64| -> Result<ArrayRef, ArrowError> {
-        let numbers = cast(array, &DataType::Int64)?;
-        let numbers = numbers.as_primitive::<Int64Type>();
-        Ok(Arc::new(numbers.unary::<_, TimestampMillisecondType>(|number| {
-            number.div_euclid(per_ms)
-        })))
-    };
+    let is_int96 = source.metadata().contains_key(INT96_KEY);
     match (array.data_type(), LogicalText::from_field(source), target) {
         (source, _, target) if source == target => Ok(Arc::clone(array)),
         (DataType::FixedSizeBinary(_), Some(LogicalText::Uuid), DataType::Utf8) => Ok(texts(uuid)),
         (DataType::FixedSizeBinary(_), Some(LogicalText::Interval), DataType::Utf8) => Ok(texts(interval)),
         (DataType::FixedSizeBinary(_), _, DataType::Utf8) => cast(&cast(array, &DataType::Binary)?, target),
         // A cast would round times before 1970 up.
-        (DataType::Timestamp(TimeUnit::Microsecond, _), _, &EVENT_TIME) => milliseconds(1_000),
-        (DataType::Timestamp(TimeUnit::Nanosecond, _), _, &EVENT_TIME) => milliseconds(1_000_000),
+        (DataType::Timestamp(..), _, &EVENT_TIME | &TIMESTAMP_MICROS) => Ok(timestamp::convert(array, target)),
+        // An INT96 has no unit of its own. As a number, it is milliseconds.
+        _ if is_int96 && (*target != DataType::Utf8 || timestamp::is_legacy(source)) => {
+            cast(&timestamp::convert(array, &EVENT_TIME), target)
+        }
+        (number, _, &TIMESTAMP_MICROS) if number.is_numeric() => {
+            Ok(timestamp::convert(&cast(array, &EVENT_TIME)?, target))
+        }
         // The values are UTC, regardless of the zone annotation.
         (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, target),
         (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => Ok(

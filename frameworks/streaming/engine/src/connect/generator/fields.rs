@@ -12,8 +12,9 @@ use proffer_units::unix_time;
 
 use super::RowGenerator;
 use super::numbers::{RowNumbers, RowRng};
-use crate::batch::{DataType, Field, SchemaRef};
+use crate::batch::{DataType, EVENT_TIME, Field, SchemaRef, TIMESTAMP_MICROS};
 use crate::connect::{OptionError, Options};
+use crate::timestamp;
 
 #[derive(Debug, Clone)]
 enum FieldKind {
@@ -221,7 +222,11 @@ impl Column {
                 value
             }
         });
-        self.cast_array(&(Arc::new(Int64Array::from_iter_values(values)) as ArrayRef))
+        let values = Int64Array::from_iter_values(values);
+        match self.data_type {
+            TIMESTAMP_MICROS => timestamp::convert(&timestamp::from_counts(&values, &EVENT_TIME), &TIMESTAMP_MICROS),
+            _ => self.cast_array(&(Arc::new(values) as ArrayRef)),
+        }
     }
 
     /// A value out of the type's range becomes NULL.

@@ -9,9 +9,11 @@ use arrow_array::{
 };
 use krafka::ConsumerRecord;
 
+use super::key_layout::KeyLayout;
 use crate::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef, batch_with_rows};
 use crate::connect::{DELETES, OptionError};
 use crate::format::{Columns, DecodeError};
+use crate::timestamp;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MetadataColumn {
@@ -64,7 +66,10 @@ impl MetadataColumn {
             }
             MetadataColumn::Timestamp => {
                 let time = |record: &ConsumerRecord| Some(record.timestamp).filter(|time| *time != NO_TIMESTAMP);
-                Arc::new(TimestampMillisecondArray::from_iter(records.iter().map(time)))
+                timestamp::convert(
+                    &TimestampMillisecondArray::from_iter(records.iter().map(time)),
+                    data_type,
+                )
             }
             MetadataColumn::Key if *data_type == DataType::Binary => Arc::new(BinaryArray::from_iter(
                 records.iter().map(|record| record.key.as_deref()),
@@ -88,18 +93,26 @@ fn headers(record: &ConsumerRecord) -> String {
     serde_json::Value::Object(record.headers.iter().map(header).collect()).to_string()
 }
 
-/// Maps each column of the source either to the decoded record value or to the record's metadata.
+/// Maps each column of the source to the decoded value, to the decoded key or to the record's metadata.
 #[derive(Debug, Clone)]
 pub(super) struct ColumnLayout {
     schema: SchemaRef,
     /// One entry for each column of `schema`. It is `None` for a column that is decoded from the record value.
     metadata_columns: Vec<Option<MetadataColumn>>,
+    /// For each column of `schema`, its index among the key columns.
+    key_fields: Vec<Option<usize>>,
+    /// True if all rows take the key columns from the key. Otherwise only deletions do.
+    rows_use_keys: bool,
 }
 
 impl ColumnLayout {
     /// Separates a source's metadata columns from its value columns, which are returned. `format_has_deletes` is true
     /// if the value format itself marks deletions.
-    pub(super) fn new(columns: &Columns, format_has_deletes: bool) -> Result<(ColumnLayout, Columns), OptionError> {
+    pub(super) fn new(
+        columns: &Columns,
+        key: Option<&KeyLayout>,
+        format_has_deletes: bool,
+    ) -> Result<(ColumnLayout, Columns), OptionError> {
         let metadata_column = |name: &str| {
             metadata_column(name)
                 .filter(|metadata_column| !format_has_deletes || *metadata_column != MetadataColumn::Deletes)
@@ -108,23 +121,46 @@ impl ColumnLayout {
         for field in declared.clone() {
             check_field(field)?;
         }
-        let values: Vec<_> = declared
-            .filter(|field| metadata_column(field.name()).is_none())
-            .cloned()
+        let key_columns = key.iter().flat_map(|key| &key.columns);
+        let key_names: Vec<&str> = key_columns
+            .map(|index| &**columns.declared().field(*index).name())
             .collect();
+        if key_names.iter().any(|name| metadata_column(name).is_some()) {
+            return Err(OptionError::new("key", "columns whose names do not begin with kafka_"));
+        }
+        let key_field = |name: &str| key_names.iter().position(|key| *key == name);
+        let rows_use_keys = key.is_some_and(|key| key.format.is_some() || !key.is_in_value);
+        let values = declared.enumerate().filter(|(index, field)| {
+            metadata_column(field.name()).is_none() && key.is_none_or(|key| key.is_value_column(*index))
+        });
+        let values: Vec<_> = values.map(|(_, field)| Arc::clone(field)).collect();
         let wanted = columns.wanted().fields().iter();
         let value_index = |name: &str| values.iter().position(|field| field.name() == name);
-        let used: Vec<usize> = wanted.clone().filter_map(|field| value_index(field.name())).collect();
+        let used = wanted
+            .clone()
+            .filter(|field| !rows_use_keys || key_field(field.name()).is_none());
+        let used: Vec<usize> = used.filter_map(|field| value_index(field.name())).collect();
         let layout = ColumnLayout {
+            key_fields: wanted.clone().map(|field| key_field(field.name())).collect(),
+            rows_use_keys,
             schema: Arc::clone(columns.wanted()),
             metadata_columns: wanted.map(|field| metadata_column(field.name())).collect(),
         };
         Ok((layout, Columns::new(&Arc::new(Schema::new(values)), &used)))
     }
 
-    /// Returns true if no metadata column is used.
-    pub(super) fn has_no_metadata(&self) -> bool {
-        self.metadata_columns.iter().all(Option::is_none)
+    /// Returns true if rows have only columns of the value.
+    pub(super) fn has_only_values(&self) -> bool {
+        !self.rows_use_keys && self.metadata_columns.iter().all(Option::is_none)
+    }
+
+    pub(super) fn rows_use_keys(&self) -> bool {
+        self.rows_use_keys
+    }
+
+    /// Returns true if tombstones delete rows.
+    pub(super) fn has_deletions(&self) -> bool {
+        self.index_of(MetadataColumn::Deletes).is_some()
     }
 
     fn index_of(&self, metadata_column: MetadataColumn) -> Option<usize> {
@@ -135,7 +171,7 @@ impl ColumnLayout {
 
     /// Returns true if the record is a tombstone that the table uses as a deletion.
     pub(super) fn is_deletion(&self, record: &ConsumerRecord) -> bool {
-        record.is_tombstone() && self.index_of(MetadataColumn::Deletes).is_some() && self.check(record).is_ok()
+        record.is_tombstone() && self.has_deletions() && self.check(record).is_ok()
     }
 
     /// Returns true if `kafka_timestamp` is used.
@@ -162,39 +198,43 @@ impl ColumnLayout {
         }
     }
 
-    /// Builds deletion rows for tombstones. Only their metadata columns are meaningful.
-    pub(super) fn deletions(&self, records: &[ConsumerRecord]) -> RecordBatch {
-        let fields = self.schema.fields().iter().zip(&self.metadata_columns);
-        let values = fields
-            .filter(|(_, metadata_column)| metadata_column.is_none())
-            .map(|(field, _)| {
-                let nulls = new_null_array(field.data_type(), records.len());
-                let zeros = || nulls.to_data().into_builder().nulls(None).build().map(make_array);
-                match field.is_nullable() {
-                    true => nulls,
-                    false => zeros().expect("a NULL array has valid zeroed values"),
-                }
-            });
-        self.build_batch(&values.collect::<Vec<_>>(), records)
+    /// Builds deletion rows for tombstones. Only their key and metadata columns are meaningful.
+    pub(super) fn deletions(&self, keys: &[ArrayRef], records: &[ConsumerRecord]) -> RecordBatch {
+        self.build_batch(keys, records, |field| {
+            let nulls = new_null_array(field.data_type(), records.len());
+            let zeros = || nulls.to_data().into_builder().nulls(None).build().map(make_array);
+            match field.is_nullable() {
+                true => nulls,
+                false => zeros().expect("a NULL array has valid zeroed values"),
+            }
+        })
     }
 
-    /// Combines decoded values with the metadata of their records.
-    pub(super) fn with_metadata(&self, values: &RecordBatch, records: &[ConsumerRecord]) -> RecordBatch {
-        self.build_batch(values.columns(), records)
+    /// Combines decoded values with the metadata of their records, and with their decoded keys if rows use them.
+    pub(super) fn rows(&self, keys: &[ArrayRef], values: &RecordBatch, records: &[ConsumerRecord]) -> RecordBatch {
+        let mut values = values.columns().iter();
+        self.build_batch(keys, records, |_| {
+            Arc::clone(values.next().expect("there is a decoded column for each value column"))
+        })
     }
 
-    fn build_batch(&self, values: &[ArrayRef], records: &[ConsumerRecord]) -> RecordBatch {
-        let mut values = values.iter();
-        let column = |(metadata_column, field): (&Option<MetadataColumn>, &Arc<Field>)| match metadata_column {
-            Some(metadata_column) => metadata_column.column(field.data_type(), records),
-            None => Arc::clone(values.next().expect("there is a decoded column for each value column")),
-        };
-        let columns = self
-            .metadata_columns
-            .iter()
-            .zip(self.schema.fields())
-            .map(column)
-            .collect();
+    fn build_batch(
+        &self,
+        keys: &[ArrayRef],
+        records: &[ConsumerRecord],
+        mut next_value: impl FnMut(&Field) -> ArrayRef,
+    ) -> RecordBatch {
+        let columns = self.schema.fields().iter().enumerate().map(|(index, field)| {
+            match (
+                self.metadata_columns[index],
+                self.key_fields[index].and_then(|key| keys.get(key)),
+            ) {
+                (Some(metadata_column), _) => metadata_column.column(field.data_type(), records),
+                (None, Some(key)) => Arc::clone(key),
+                (None, None) => next_value(field),
+            }
+        });
+        let columns = columns.collect();
         batch_with_rows(&self.schema, columns, records.len())
             .expect("the types were validated, and each row has a record")
     }
@@ -203,6 +243,7 @@ impl ColumnLayout {
 fn check_field(field: &Field) -> Result<(), OptionError> {
     match metadata_column(field.name()) {
         Some(MetadataColumn::Key) if *field.data_type() == DataType::Binary => Ok(()),
+        Some(MetadataColumn::Timestamp) if timestamp::is_timestamp(field.data_type()) => Ok(()),
         Some(metadata_column) if metadata_column.data_type() != *field.data_type() => {
             let expected = format!("the type {}", crate::expr::type_name(&metadata_column.data_type()));
             Err(OptionError::new(field.name(), expected))

@@ -6,6 +6,7 @@ use crate::expr::function::Function;
 use crate::expr::types::{DIGITS_MAX, common_type, decimal_result, is_integer, is_number};
 use crate::expr::value::{INTERVAL, Value, type_name};
 use crate::expr::{Expr, compat};
+use crate::timestamp::is_timestamp;
 
 impl Expr {
     /// Binds `+`, `-`, `*`, `/` or `%`. Two integer constants are folded, to the smallest type that holds the result.
@@ -89,8 +90,9 @@ impl Expr {
                 Some(DataType::Float64)
             }
             (_, lhs, rhs) if is_number(lhs) && is_number(rhs) => decimal_result(&function, &left, &right),
-            (Add | Subtract, &EVENT_TIME, &INTERVAL) | (Add, &INTERVAL, &EVENT_TIME) => Some(EVENT_TIME),
-            (Subtract, &EVENT_TIME, &EVENT_TIME) | (Add | Subtract, &INTERVAL, &INTERVAL) => Some(INTERVAL),
+            (Add | Subtract, time, &INTERVAL) | (Add, &INTERVAL, time) if is_timestamp(time) => Some(time.clone()),
+            (Subtract, lhs, rhs) if is_timestamp(lhs) && is_timestamp(rhs) => Some(INTERVAL),
+            (Add | Subtract, &INTERVAL, &INTERVAL) => Some(INTERVAL),
             (Multiply | Divide, &INTERVAL, factor) | (Multiply, factor, &INTERVAL) if is_integer(factor) => {
                 Some(INTERVAL)
             }

@@ -3,11 +3,12 @@
 use arrow_cast::can_cast_types;
 
 use super::{CallError, bytes};
-use crate::batch::{DataType, EVENT_TIME, TIME};
-use crate::expr::Expr;
+use crate::batch::{DataType, TIME, TIMESTAMP_MICROS};
 use crate::expr::function::Function;
 use crate::expr::types::{is_integer, is_number};
 use crate::expr::value::{INTERVAL, Value, type_name};
+use crate::expr::{Expr, compat};
+use crate::timestamp::is_timestamp;
 
 impl Expr {
     /// Casts to another type. A value that cannot be converted becomes NULL.
@@ -18,14 +19,13 @@ impl Expr {
         bytes::check_cast(&self, data_type)?;
         let from = &self.data_type;
         let is_text = |ty: &DataType| *ty == DataType::Utf8;
-        let is_timestamp = |ty: &DataType| *ty == EVENT_TIME;
         let is_date = |ty: &DataType| *ty == DataType::Date32;
         let same_nesting = matches!(
             (from, data_type),
             (DataType::List(_), DataType::List(_)) | (DataType::Struct(_), DataType::Struct(_))
         );
         let is_allowed = from == data_type
-            || (is_timestamp(from) && (is_date(data_type) || *data_type == TIME))
+            || (is_timestamp(from) && (is_timestamp(data_type) || is_date(data_type) || *data_type == TIME))
             || (is_date(from) && is_timestamp(data_type))
             || (same_nesting && can_cast_types(from, data_type))
             || *from == DataType::Null
@@ -52,7 +52,36 @@ impl Expr {
             (&self.data_type, data_type),
             (DataType::Int32, DataType::Int64 | DataType::Float64) | (DataType::Int64, DataType::Float64)
         );
-        let nullable = self.nullable || !is_widening;
+        let changes_precision = is_timestamp(&self.data_type) && is_timestamp(data_type);
+        let nullable = self.nullable || !(is_widening || changes_precision);
         Expr::new_call(Function::Cast, vec![self], data_type.clone(), nullable)
+    }
+
+    /// Skips any casts between TIMESTAMP and TIMESTAMP(6). They keep the millisecond, and so the event time.
+    pub(crate) fn without_precision_cast(&self) -> &Expr {
+        match self.as_call() {
+            Some((Function::Cast, [operand])) if is_timestamp(&self.data_type) && is_timestamp(&operand.data_type) => {
+                operand.without_precision_cast()
+            }
+            _ => self,
+        }
+    }
+
+    /// Like [`Expr::as_column`], for a timestamp in either precision.
+    pub(crate) fn as_time_column(&self) -> Option<usize> {
+        self.without_precision_cast().as_column()
+    }
+
+    /// Returns true for a string literal with a timestamp that only a TIMESTAMP(6) can hold.
+    pub(crate) fn has_microsecond_text(&self) -> bool {
+        let micros = || {
+            self.clone()
+                .cast_to(&TIMESTAMP_MICROS)
+                .as_literal()?
+                .as_timestamp_micros()
+        };
+        matches!(self.as_literal(), Some(Value::Text(_)))
+            && !compat::is_before_version_3()
+            && micros().is_some_and(|micros| micros % 1_000 != 0)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::signature::ArgumentType;
 use super::{CallError, constant_integer, constant_text, time_of_day};
-use crate::batch::{DataType, EVENT_TIME, TIME};
+use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
 use crate::calendar::{Length, TimePattern};
 use crate::expr::function::{Function, Part, Unit};
 use crate::expr::value::{INTERVAL, Value};
@@ -33,7 +33,10 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
         "CONVERT_TZ" => {
             let timestamp = next();
             let is_text = timestamp.data_type == DataType::Utf8;
-            let timestamp = timestamp.cast(&EVENT_TIME)?;
+            let timestamp = match timestamp.data_type {
+                TIMESTAMP_MICROS => timestamp,
+                _ => timestamp.cast(&EVENT_TIME)?,
+            };
             let result = timestamp.utc_time(&next(), 1)?.local_time(&next(), 2)?;
             match is_text {
                 true => formatted(result, "yyyy-MM-dd HH:mm:ss"),
@@ -99,7 +102,9 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             };
             let pattern = time_pattern(&pattern)?;
             pattern.check_reading().map_err(|message| CallError::at(1, message))?;
-            Ok(Function::Parse(pattern).apply(vec![text], EVENT_TIME))
+            let has_micros = pattern.has_microseconds() && !compat::is_before_version_3();
+            let data_type = if has_micros { TIMESTAMP_MICROS } else { EVENT_TIME };
+            Ok(Function::Parse(pattern).apply(vec![text], data_type))
         }
         "TO_TIMESTAMP_LTZ" => {
             let number = ArgumentType::Integer.coerce(next(), 0, name)?;
@@ -127,14 +132,16 @@ impl Expr {
         if zone.is_utc() {
             return Ok(timestamp);
         }
-        Ok(Function::Clock(zone).apply(vec![timestamp], EVENT_TIME))
+        let data_type = timestamp.data_type.clone();
+        Ok(Function::Clock(zone).apply(vec![timestamp], data_type))
     }
 
     pub(crate) fn into_utc(self, zone: Zone) -> Expr {
         if zone.is_utc() {
             return self;
         }
-        Function::Moment(zone).apply(vec![self], EVENT_TIME)
+        let data_type = self.data_type.clone();
+        Function::Moment(zone).apply(vec![self], data_type)
     }
 
     pub(crate) fn truncate_to(self, unit: Unit) -> Result<Expr, CallError> {
@@ -176,8 +183,9 @@ impl Expr {
                 let is_date = self.data_type == DataType::Date32;
                 let timestamp = ArgumentType::Time.coerce(self, 0, "+ INTERVAL")?;
                 let months = scaled(months)?.cast_to(&DataType::Int64);
-                let result = Function::AddMonths.apply(vec![timestamp, months], EVENT_TIME);
-                Ok(result.cast_to(if is_date { &DataType::Date32 } else { &EVENT_TIME }))
+                let data_type = timestamp.data_type.clone();
+                let result = Function::AddMonths.apply(vec![timestamp, months], data_type.clone());
+                Ok(result.cast_to(if is_date { &DataType::Date32 } else { &data_type }))
             }
         }
     }

@@ -6,7 +6,7 @@ use super::json_path;
 use super::nested::{element_type, list_of};
 use super::signature::ArgumentType;
 use super::{CallError, constant_text};
-use crate::batch::{DataType, EVENT_TIME, RecordBatch};
+use crate::batch::{DataType, RecordBatch};
 use crate::expr::function::{Function, Step};
 use crate::expr::matcher::Matcher;
 use crate::expr::value::INTERVAL;
@@ -232,7 +232,8 @@ impl Expr {
     fn convert_time_zone(self, function: Library, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         let time = ArgumentType::Time.coerce(self, 0, "AT TIME ZONE")?;
         let zone = ArgumentType::Text.coerce(zone.clone(), index, "time zone")?;
-        Ok(library(function, vec![time, zone], EVENT_TIME))
+        let data_type = time.data_type.clone();
+        Ok(library(function, vec![time, zone], data_type))
     }
 
     /// Turns a condition into an assertion: its filter fails the job with `message` if a row does not satisfy it.

@@ -3,16 +3,24 @@
 use std::sync::Arc;
 
 use super::CallError;
-use crate::batch::{DataType, EVENT_TIME, TIME};
+use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
 use crate::encoding::json_nested::is_nested;
 use crate::expr::function::{Comparison, Function, Keys, Set};
 use crate::expr::types::common_type;
-use crate::expr::value::{Value, type_name};
+use crate::expr::value::{INTERVAL, Value, type_name};
 use crate::expr::{Expr, compat};
 
 impl Expr {
     /// Binds a comparison such as `left = right`.
     pub fn compare(comparison: Comparison, left: Expr, right: Expr) -> Result<Expr, CallError> {
+        // An INTERVAL has only milliseconds, so `a - b < c` is exact only as `a < b + c`.
+        if let (Some((later, earlier)), &INTERVAL) = (microsecond_difference(&left), &right.data_type) {
+            let limit = Expr::arithmetic(Function::Add, earlier.clone(), right)?;
+            return Expr::compare(comparison, later.clone(), limit);
+        }
+        if left.data_type == INTERVAL && microsecond_difference(&right).is_some() {
+            return Expr::compare(comparison.swapped(), right, left);
+        }
         let (left, right) = comparable(left, right)?;
         Ok(nullable_predicate(Function::Compare(comparison), vec![left, right]))
     }
@@ -86,6 +94,7 @@ impl Expr {
             }
             common = match common_type(&common, &item.data_type) {
                 Some(common) => common,
+                None if common == EVENT_TIME && item.has_microsecond_text() => TIMESTAMP_MICROS,
                 None if text => common,
                 None => return Err(CallError::at(index + 1, incomparable(&self.data_type, &item.data_type))),
             };
@@ -119,6 +128,16 @@ impl Expr {
         }
         arguments.push(otherwise.cast_to(&common));
         Ok(Expr::new_call(Function::Case, arguments, common, nullable))
+    }
+}
+
+/// Returns the operands of a difference of timestamps, if one of them has microseconds.
+fn microsecond_difference(expr: &Expr) -> Option<(&Expr, &Expr)> {
+    match expr.as_call()? {
+        (Function::Subtract, [left, right]) if expr.data_type == INTERVAL => {
+            (left.data_type == TIMESTAMP_MICROS || right.data_type == TIMESTAMP_MICROS).then_some((left, right))
+        }
+        _ => None,
     }
 }
 
@@ -195,7 +214,8 @@ fn number_of(value: &Value) -> Option<i128> {
         }
         Value::Date(value) => i128::from(*value),
         Value::Decimal { digits, .. } => *digits,
-        Value::Null | Value::Double(_) | Value::Text(_) | Value::Bytes(_) | Value::Nested(_) => return None,
+        Value::Nested(_) => value.as_timestamp_micros()?.into(),
+        Value::Null | Value::Double(_) | Value::Text(_) | Value::Bytes(_) => return None,
     })
 }
 
@@ -207,7 +227,7 @@ fn incomparable(left: &DataType, right: &DataType) -> String {
 /// An example of a value, for the types that a string literal is coerced to in a comparison.
 fn example_literal(data_type: &DataType) -> Option<&'static str> {
     match *data_type {
-        EVENT_TIME => Some("'2026-01-31 12:00:00'"),
+        EVENT_TIME | TIMESTAMP_MICROS => Some("'2026-01-31 12:00:00'"),
         DataType::Date32 => Some("'2026-01-31'"),
         TIME => Some("'12:00:00'"),
         DataType::Binary => Some("X'00ff'"),
@@ -219,6 +239,10 @@ fn example_literal(data_type: &DataType) -> Option<&'static str> {
 /// type.
 pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallError> {
     for (text, typed, index) in [(&left, &right, 0), (&right, &left, 1)] {
+        if typed.data_type == EVENT_TIME && text.has_microsecond_text() {
+            let micros = |side: &Expr| side.clone().cast_to(&TIMESTAMP_MICROS);
+            return Ok((micros(&left), micros(&right)));
+        }
         let literal = matches!(text.as_literal(), Some(Value::Text(_)));
         if literal && let Some(example) = example_literal(&typed.data_type) {
             let parsed = text

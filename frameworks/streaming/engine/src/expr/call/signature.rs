@@ -1,7 +1,7 @@
 //! Function signatures: argument types, and the table of functions with fixed signatures.
 
 use super::CallError;
-use crate::batch::{DataType, EVENT_TIME};
+use crate::batch::{DataType, EVENT_TIME, TIMESTAMP_MICROS};
 use crate::expr::Expr;
 use crate::expr::function::{Change, Function, Math, Part, TrimSides, Unit};
 use crate::expr::types::{is_integer, is_number};
@@ -41,6 +41,9 @@ impl ArgumentType {
     }
 
     pub(super) fn coerce(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
+        if self == ArgumentType::Time && expr.data_type == TIMESTAMP_MICROS {
+            return Ok(expr);
+        }
         if self.accepts(&expr.data_type) {
             return Ok(expr.cast_to(&self.data_type()));
         }

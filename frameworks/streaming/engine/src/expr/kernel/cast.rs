@@ -4,7 +4,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::{ArrayRef, new_null_array};
 use arrow_cast::{CastOptions, cast_with_options};
 
-use super::{time, time_of_day};
+use super::{micros, time, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::encoding::json_nested::{is_nested, nested_from_json, nested_to_json};
 
@@ -19,6 +19,7 @@ pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
     match (array.data_type(), data_type) {
         (from, DataType::Utf8) if is_nested(from) => nested_to_json(array),
         (DataType::Utf8, to) if is_nested(to) => nested_from_json(array.as_string::<i32>().iter(), to),
+        (from, to) if let Some(converted) = micros::cast(array, from, to, cast) => converted,
         (from, DataType::Utf8) if *from == EVENT_TIME => time::texts(array),
         (from, DataType::Int32) if *from == EVENT_TIME => convert(&convert(array, &DataType::Int64), data_type),
         (DataType::Int32, to) if *to == EVENT_TIME => convert(&convert(array, &DataType::Int64), data_type),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_array::cast::AsArray;
 use arrow_array::types::{
     Date32Type, Decimal128Type, DurationMillisecondType, Float64Type, Int32Type, Int64Type, Time64MicrosecondType,
-    TimestampMillisecondType,
+    TimestampMicrosecondType, TimestampMillisecondType,
 };
 use arrow_array::{Array, ArrayRef, BooleanArray, new_null_array};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
@@ -15,7 +15,7 @@ use arrow_select::zip::zip;
 
 use super::three_valued::{and, is, is_not_null, not, or};
 use super::{Operand, Values};
-use crate::batch::DataType;
+use crate::batch::{DataType, TIMESTAMP_MICROS};
 use crate::compare;
 use crate::expr::Value;
 use crate::expr::call::float_bits;
@@ -135,6 +135,7 @@ fn in_set(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
         }
         (_, DataType::Int32) => integers!(Int32Type),
         (_, DataType::Int64) => integers!(Int64Type),
+        (_, &TIMESTAMP_MICROS) => integers!(TimestampMicrosecondType),
         (_, DataType::Timestamp(..)) => integers!(TimestampMillisecondType),
         (_, DataType::Time64(_)) => integers!(Time64MicrosecondType),
         (_, DataType::Date32) => integers!(Date32Type),

@@ -6,6 +6,7 @@ mod cast;
 mod json;
 mod library;
 mod logic;
+mod micros;
 mod nested;
 mod number;
 mod text;
@@ -142,6 +143,9 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
             .first()
             .is_some_and(|first| *first.array.data_type() == data_type)
     };
+    if let Some(result) = micros::call(function, operands, rows, data_type, call) {
+        return result;
+    }
     match function {
         Function::Add | Function::Subtract if first_is(TIME) => time_of_day::calculate(function, operands, rows),
         Function::Bytes | Function::Change(Change::Md5 | Change::Sha256) | Function::Join | Function::Substring

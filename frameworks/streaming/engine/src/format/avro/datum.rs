@@ -2,6 +2,7 @@
 //! size.
 
 use super::schema::{Schema, Temporal, Type, TypeId};
+use super::unions::{BranchPlan, TagPlan};
 use crate::encoding::cells::Cell;
 use crate::encoding::varint;
 use crate::format::binary::{DEPTH_MAX, InvalidValue, JsonWriter, MICROS_PER_DAY, unscaled};
@@ -35,12 +36,15 @@ pub(super) enum LogicalTypes {
 }
 
 /// A cursor in the encoding of one value.
+#[derive(Clone)]
 pub(super) struct DatumReader<'a> {
     schema: &'a Schema,
     rest: &'a [u8],
     input_len: usize,
     /// The number of nested values so far.
     values: usize,
+    /// True if JSON text has the branches of unions.
+    pub(super) tags_text: bool,
 }
 
 impl<'a> DatumReader<'a> {
@@ -50,6 +54,7 @@ impl<'a> DatumReader<'a> {
             rest: input,
             input_len: input.len(),
             values: 0,
+            tags_text: false,
         }
     }
 
@@ -150,6 +155,39 @@ impl<'a> DatumReader<'a> {
         logical: LogicalTypes,
         json: &mut JsonWriter,
     ) -> Result<(), InvalidValue> {
+        self.untagged_json(id, None, logical, json)
+    }
+
+    /// Converts a value of a branch of the type `union` to JSON, with the tags that `plan` or JSON text asks for.
+    pub(super) fn tagged_json(
+        &mut self,
+        (union, branch): (TypeId, TypeId),
+        plan: Option<&TagPlan>,
+        logical: LogicalTypes,
+        json: &mut JsonWriter,
+    ) -> Result<(), InvalidValue> {
+        let branch_plan = plan.and_then(|plan| plan.branch(branch));
+        let tag = match plan {
+            Some(_) => branch_plan.and_then(|plan| plan.tag.as_deref()),
+            None if self.tags_text => self.schema.tag_in_text(union, branch),
+            None => None,
+        };
+        let Some(tag) = tag else {
+            return self.untagged_json(branch, branch_plan, logical, json);
+        };
+        json.nested(*b"{}", |json| {
+            json.name(tag);
+            self.untagged_json(branch, branch_plan, logical, json)
+        })
+    }
+
+    fn untagged_json(
+        &mut self,
+        id: TypeId,
+        plan: Option<&BranchPlan>,
+        logical: LogicalTypes,
+        json: &mut JsonWriter,
+    ) -> Result<(), InvalidValue> {
         let value_type = &self.schema.types[id];
         if let Type::Float = value_type {
             return json.float(f32::from_le_bytes(self.array()?));
@@ -162,11 +200,14 @@ impl<'a> DatumReader<'a> {
         } else {
             b"{}"
         };
+        let mut index = 0;
         json.nested(*brackets, |json| {
             self.for_each_child(id, |datum, name, child| {
                 name.inspect(|name| json.name(name));
-                let child = datum.branch(child)?;
-                datum.json(child, logical, json)
+                let child_plan = plan.and_then(|plan| plan.child(index, name));
+                index += 1;
+                let branch = datum.branch(child)?;
+                datum.tagged_json((child, branch), child_plan, logical, json)
             })
         })
     }
@@ -236,7 +277,8 @@ impl Schema {
 fn temporal(count: i64, unit: Temporal) -> Cell<'static> {
     let converted = match unit {
         Temporal::Timestamp(1) => Some(Cell::Timestamp(count)),
-        Temporal::Timestamp(per_ms) => Some(Cell::Timestamp(count.div_euclid(per_ms))),
+        Temporal::Timestamp(1_000) => Some(Cell::TimestampMicros(count)),
+        Temporal::Timestamp(_) => Some(Cell::TimestampNanos(count.into())),
         Temporal::Date => count.try_into().ok().map(Cell::Date),
         Temporal::Time(per_ms) => {
             let micros = count.checked_mul(1_000).map(|count| count.div_euclid(per_ms));

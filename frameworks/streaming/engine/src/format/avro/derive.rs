@@ -3,7 +3,7 @@
 use arrow_schema::Fields;
 use serde_json::{Value, json};
 
-use crate::batch::{DataType, EVENT_TIME, TIME};
+use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
 use crate::format::binary::check_identifier;
 use crate::options::OptionError;
 
@@ -34,6 +34,7 @@ fn nullable(data_type: &DataType, namespace: &str) -> Result<Value, OptionError>
             json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale})
         }
         &EVENT_TIME => json!({"type": "long", "logicalType": "timestamp-millis"}),
+        &TIMESTAMP_MICROS => json!({"type": "long", "logicalType": "timestamp-micros"}),
         DataType::Date32 => json!({"type": "int", "logicalType": "date"}),
         &TIME => json!({"type": "long", "logicalType": "time-micros"}),
         DataType::List(item) => json!({"type": "array", "items": nullable(item.data_type(), namespace)?}),

@@ -81,7 +81,7 @@ impl Schema {
     /// Appends a value. Returns `None` if the type cannot hold it.
     fn write(&self, id: TypeId, cell: Cell<'_>, output: &mut Vec<u8>) -> Option<()> {
         match (&self.types[id], cell) {
-            (Type::Union(branches), _) => write_union(branches, output, |id, output| self.write(id, cell, output))?,
+            (Type::Union(branches), _) => self.write_branch((id, branches), cell, output)?,
             (Type::Null, Cell::Null) => {}
             (Type::Boolean, Cell::Boolean(value)) => output.push(value.into()),
             (Type::Int(unit), _) => write_long(i32::try_from(to_integer(cell, *unit)?).ok()?.into(), output),
@@ -103,6 +103,8 @@ impl Schema {
                 (0..elements.len()).try_for_each(|index| self.write(*item, cells.at(index), output))?;
                 output.push(0);
             }
+            // A ROW cannot be empty, so this is how an empty record is read.
+            (Type::Record(fields), Cell::Text("{}")) if fields.is_empty() => {}
             (Type::Record(fields), Cell::Nested(array, row)) => {
                 let array = array.as_struct_opt()?;
                 let names = array.fields().iter().map(|field| field.name().as_str());
@@ -120,6 +122,37 @@ impl Schema {
             _ => return None,
         }
         Some(())
+    }
+
+    /// Appends a value of a union. A ROW whose fields name branches selects the branch of its only non-NULL field.
+    fn write_branch(&self, (id, branches): (TypeId, &[TypeId]), cell: Cell<'_>, output: &mut Vec<u8>) -> Option<()> {
+        if let Cell::Nested(array, row) = cell
+            && let Some(array) = array.as_struct_opt()
+            && self.is_tagged_in_row(id, array.fields())
+        {
+            let mut present = (0..array.num_columns()).filter(|index| array.column(*index).is_valid(row));
+            let index = present.next().filter(|_| present.next().is_none())?;
+            let cell = Cells::new(array.column(index).as_ref()).at(row);
+            return write_union(branches, output, |branch, output| {
+                let is_selected = self.field_named_after(id, branch, array.fields()) == Some(index);
+                is_selected.then(|| self.write(branch, cell, output))?
+            });
+        }
+        // A `float` would round a DOUBLE, and either would turn an integer into another type.
+        let is_last_resort = |branch: TypeId| match self.types[branch] {
+            Type::Float => true,
+            Type::Double => !matches!(cell, Cell::Double(_)),
+            _ => false,
+        };
+        let start = output.len();
+        let preferred =
+            |branch, output: &mut Vec<u8>| (!is_last_resort(branch)).then(|| self.write(branch, cell, output))?;
+        write_union(branches, output, preferred).or_else(|| {
+            output.truncate(start);
+            write_union(branches, output, |branch, output| {
+                is_last_resort(branch).then(|| self.write(branch, cell, output))?
+            })
+        })
     }
 
     /// Appends the default of a field if it is a scalar or empty, and NULL if there is none.
@@ -167,6 +200,10 @@ fn to_integer(cell: Cell<'_>, unit: Option<Temporal>) -> Option<i64> {
     match (cell, unit) {
         (Cell::Integer(count), _) | (Cell::Timestamp(count), None) => Some(count),
         (Cell::Timestamp(ms), Some(Temporal::Timestamp(per_ms))) => ms.checked_mul(per_ms),
+        (Cell::TimestampMicros(micros), None | Some(Temporal::Timestamp(1))) => {
+            (micros % 1_000 == 0).then_some(micros / 1_000)
+        }
+        (Cell::TimestampMicros(micros), Some(Temporal::Timestamp(per_ms))) => micros.checked_mul(per_ms / 1_000),
         (Cell::Time(micros), Some(Temporal::Time(per_ms))) => Some(micros.checked_mul(per_ms)? / 1_000),
         (Cell::Date(days), None | Some(Temporal::Date)) => Some(days.into()),
         _ => None,

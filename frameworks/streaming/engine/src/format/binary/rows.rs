@@ -2,14 +2,15 @@
 
 use std::io::Write;
 
-use crate::batch::{RecordBatch, SchemaRef};
+use crate::batch::RecordBatch;
 use crate::encoding::cells::Cell;
 use crate::encoding::json_write;
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::{BatchBuilder, Column, Values, put};
 use crate::encoding::text::Timestamps;
-use crate::format::{BATCH_BYTES_MAX, DecodeError};
+use crate::format::{BATCH_BYTES_MAX, Columns, DecodeError};
 use crate::options::OptionError;
+use crate::timestamp::{self, NANOS_PER_MS};
 
 /// The maximum nesting depth of a value.
 pub(in crate::format) const DEPTH_MAX: usize = 64;
@@ -51,10 +52,17 @@ pub(in crate::format) struct RowBuilder {
 }
 
 impl RowBuilder {
-    pub(super) fn new(schema: &SchemaRef) -> Result<RowBuilder, OptionError> {
+    pub(super) fn new(columns: &Columns) -> Result<RowBuilder, OptionError> {
         Ok(RowBuilder {
-            builder: BatchBuilder::new(schema, &Patterns::default())?,
-            json: JsonWriter::default(),
+            builder: BatchBuilder::new(columns.wanted(), &Patterns::default())?.with_defaults(columns.defaults()),
+            json: JsonWriter {
+                has_millisecond_text: columns
+                    .wanted()
+                    .fields()
+                    .iter()
+                    .any(|field| timestamp::is_legacy(field)),
+                ..JsonWriter::default()
+            },
             bytes: 0,
         })
     }
@@ -95,6 +103,14 @@ impl RowBuilder {
                 texts.put(text.as_bytes())
             }
             (Cell::Null, _) => return column.null().then_some(()).ok_or_else(|| self.builder.missing(index)),
+            (Cell::Integer(millis), Values::PreciseTimestamps { .. }) => {
+                column.put_timestamp(i128::from(millis) * NANOS_PER_MS)
+            }
+            (_, Values::Timestamps(_) | Values::PreciseTimestamps { .. })
+                if let Some(nanos) = cell.timestamp_nanos() =>
+            {
+                column.put_timestamp(nanos)
+            }
             _ => convert(column, cell, &mut self.json)?,
         };
         fits.then_some(()).ok_or_else(|| self.builder.mistyped(index))
@@ -168,6 +184,8 @@ pub(in crate::format) struct JsonWriter {
     depth: usize,
     /// The number of bytes that the current record may still expand to.
     budget: usize,
+    /// See [`timestamp::as_legacy`].
+    has_millisecond_text: bool,
 }
 
 impl JsonWriter {
@@ -220,6 +238,10 @@ impl JsonWriter {
     }
 
     pub(in crate::format) fn scalar(&mut self, cell: Cell<'_>) -> Result<(), InvalidValue> {
+        let cell = match cell.timestamp_nanos() {
+            Some(nanos) if self.has_millisecond_text => Cell::Timestamp(nanos.div_euclid(NANOS_PER_MS) as i64),
+            _ => cell,
+        };
         json_write::put(Timestamps::Iso, cell, &mut self.bytes);
         self.end_value()
     }

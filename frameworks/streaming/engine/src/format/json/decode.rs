@@ -62,7 +62,9 @@ impl JsonDecoder {
     ) -> Result<JsonDecoder, OptionError> {
         patterns.check(columns.declared())?;
         Ok(JsonDecoder {
-            rows: BatchBuilder::new(columns.wanted(), patterns)?,
+            rows: BatchBuilder::new(columns.wanted(), patterns)?
+                .with_defaults(columns.defaults())
+                .with_nested_timestamps(timestamps),
             names: ColumnLookup::new(columns),
             shape: Vec::new(),
             mismatches: 0,
@@ -264,7 +266,7 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
             scale,
         } => put(values, text::parse_decimal(number.text, *precision, *scale)),
         Values::Texts(texts) => texts.put(number.text),
-        Values::Patterned { .. } => column.put_text(number.text, timestamps),
+        Values::Patterned { .. } | Values::PreciseTimestamps { .. } => column.put_text(number.text, timestamps),
         Values::Nested { .. } => false,
         Values::Timestamps(values) => match timestamps {
             Timestamps::Milliseconds => put(values, int64()),

@@ -4,10 +4,13 @@ use arrow_array::cast::AsArray;
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value};
 
+use super::json_value::{from_json, holds_json};
 use super::well_known::WellKnown;
 use crate::batch::SchemaRef;
 use crate::encoding::cells::{Cell, Cells};
-use crate::encoding::text;
+use crate::encoding::json_nested::{Kind as JsonKind, Node};
+use crate::encoding::text::Timestamps;
+use crate::encoding::{json_write, text};
 use crate::format::EncodeError;
 use crate::format::binary::{exact_double, field_of_each_column, find_field, rescale};
 
@@ -63,6 +66,24 @@ fn set_field(message: &mut DynamicMessage, field: &FieldDescriptor, cell: Cell<'
             let elements = (0..elements.len()).map(|index| value(&kind, cells.at(index)));
             Value::List(elements.collect::<Option<_>>()?)
         }
+        // A repeated `Value` is read as one JSON array.
+        Cell::Text(text) if field.is_list() => {
+            let (
+                kind,
+                Node {
+                    kind: JsonKind::List(elements),
+                    ..
+                },
+            ) = (field.kind(), Node::parse(text)?)
+            else {
+                return None;
+            };
+            let descriptor = kind.as_message().filter(|message| holds_json(message))?;
+            let elements = elements
+                .iter()
+                .map(|node| from_json(descriptor, node).map(Value::Message));
+            Value::List(elements.collect::<Option<_>>()?)
+        }
         _ => value(&field.kind(), cell)?,
     };
     // A second member of a `oneof` would replace the first.
@@ -76,6 +97,7 @@ fn set_field(message: &mut DynamicMessage, field: &FieldDescriptor, cell: Cell<'
 fn value(kind: &Kind, cell: Cell<'_>) -> Option<Value> {
     let integer = || match cell {
         Cell::Timestamp(ms) => Some(ms.into()),
+        Cell::TimestampMicros(micros) => (micros % 1_000 == 0).then_some((micros / 1_000).into()),
         Cell::Date(days) => Some(days.into()),
         _ => rescale(cell, 0),
     };
@@ -91,7 +113,7 @@ fn value(kind: &Kind, cell: Cell<'_>) -> Option<Value> {
         (Kind::Bytes, Cell::Bytes(bytes)) => Value::Bytes(bytes.to_vec().into()),
         (Kind::Enum(symbols), Cell::Text(name)) => Value::EnumNumber(symbols.get_value_by_name(name)?.number()),
         (Kind::Enum(_), Cell::Integer(number)) => Value::EnumNumber(number.try_into().ok()?),
-        (Kind::Message(message), _) => Value::Message(nested(message, cell)?),
+        (Kind::Message(message), _) => Value::Message(nested(message, cell).or_else(|| json(message, cell))?),
         _ => return None,
     })
 }
@@ -102,6 +124,7 @@ fn string(cell: Cell<'_>) -> Option<String> {
         Cell::Text(text) => return Some(text.to_owned()),
         Cell::Decimal(units, scale) => text::write_decimal(units, scale, &mut bytes),
         Cell::Timestamp(ms) => text::write_timestamp(ms, &mut bytes),
+        Cell::TimestampMicros(micros) => text::Timestamps::Iso.write_micros(micros, &mut bytes),
         Cell::Date(days) => text::write_date(days.into(), &mut bytes),
         Cell::Time(micros) => text::write_time(micros, &mut bytes),
         _ => return None,
@@ -109,10 +132,27 @@ fn string(cell: Cell<'_>) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
+/// Converts a value to a message that holds JSON. A VARCHAR is JSON text, or else a string.
+fn json(descriptor: &MessageDescriptor, cell: Cell<'_>) -> Option<DynamicMessage> {
+    if !holds_json(descriptor) {
+        return None;
+    }
+    if let Cell::Text(text) = cell
+        && let Some(node) = Node::parse(text)
+    {
+        return from_json(descriptor, &node);
+    }
+    let mut text = Vec::new();
+    json_write::put(Timestamps::Iso, cell, &mut text);
+    from_json(descriptor, &Node::parse(std::str::from_utf8(&text).ok()?)?)
+}
+
 fn nested(descriptor: &MessageDescriptor, cell: Cell<'_>) -> Option<DynamicMessage> {
     let mut message = DynamicMessage::new(descriptor.clone());
     match (cell, WellKnown::of(descriptor)) {
         (Cell::Null, _) => return None,
+        // A ROW cannot be empty, so this is how an empty message is read.
+        (Cell::Text("{}"), _) if descriptor.fields().len() == 0 => {}
         (Cell::Nested(array, row), _) => {
             let (array, fields) = (array.as_struct_opt()?, descriptor.fields().collect::<Vec<_>>());
             for (name, column) in array.column_names().into_iter().zip(array.columns()) {

@@ -3,8 +3,9 @@
 use arrow_schema::Fields;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
+use super::json_value::holds_json;
 use super::well_known::WellKnown;
-use crate::batch::{DataType, EVENT_TIME, Field, TIME};
+use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS};
 use crate::format::binary::{TypeBudget, check_identifier};
 use crate::options::OptionError;
 
@@ -35,7 +36,7 @@ fn message(name: &str, fields: &Fields, indent: &str) -> Result<String, OptionEr
             DataType::Int64 => "int64",
             DataType::Float64 => "double",
             DataType::Binary => "bytes",
-            &EVENT_TIME => TIMESTAMP,
+            &EVENT_TIME | &TIMESTAMP_MICROS => TIMESTAMP,
             DataType::List(_) => {
                 let expected = format!("another format for {name}: Protobuf has no arrays of arrays");
                 return Err(OptionError::new("format", expected));
@@ -62,6 +63,7 @@ fn fields(message: &MessageDescriptor, parents: &[&str], budget: &mut TypeBudget
     let column = |field: FieldDescriptor| {
         let data_type = match (field.is_map(), field.is_list()) {
             (true, _) => DataType::Utf8,
+            _ if field.kind().as_message().is_some_and(holds_json) => DataType::Utf8,
             (_, true) => DataType::new_list(sql_type(&field.kind(), &parents, budget), true),
             _ => sql_type(&field.kind(), &parents, budget),
         };
@@ -80,7 +82,7 @@ fn sql_type(kind: &Kind, parents: &[&str], budget: &mut TypeBudget) -> DataType 
         Kind::String | Kind::Enum(_) => DataType::Utf8,
         Kind::Bytes => DataType::Binary,
         Kind::Message(message) => match (WellKnown::of(message), message.get_field(1)) {
-            (Some(WellKnown::Timestamp), _) => EVENT_TIME,
+            (Some(WellKnown::Timestamp), _) => TIMESTAMP_MICROS,
             (Some(WellKnown::Date), _) => DataType::Date32,
             (Some(WellKnown::TimeOfDay), _) => TIME,
             (Some(WellKnown::Wrapper), Some(field)) => sql_type(&field.kind(), parents, budget),

@@ -71,7 +71,7 @@ impl WellKnown {
         match self {
             WellKnown::Timestamp => {
                 let ms = message.get_field_by_number(1)?.as_i64()?.checked_mul(1_000)?;
-                ms.checked_add(int(2)?.div_euclid(1_000_000)).map(Cell::Timestamp)
+                Some(Cell::TimestampNanos(i128::from(ms) * 1_000_000 + i128::from(int(2)?)))
             }
             WellKnown::Date => {
                 let (year, month, day) = (int(1)?, int(2)?, int(3)?);
@@ -95,9 +95,10 @@ impl WellKnown {
     pub(super) fn fields(self, cell: Cell<'_>) -> Option<Vec<Value>> {
         let ints = |numbers: &[i64]| numbers.iter().map(|number| Value::I32(*number as i32)).collect();
         Some(match (self, cell) {
-            (WellKnown::Timestamp, Cell::Timestamp(ms)) => {
-                let nanos = ms.rem_euclid(1_000) as i32 * 1_000_000;
-                vec![Value::I64(ms.div_euclid(1_000)), Value::I32(nanos)]
+            (WellKnown::Timestamp, _) => {
+                let nanos = cell.timestamp_nanos()?;
+                let (seconds, nanos) = (nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
+                vec![Value::I64(seconds.try_into().ok()?), Value::I32(nanos as i32)]
             }
             (WellKnown::Date, Cell::Date(days)) => {
                 let Date { year, month, day } = Date::from_days(days.into());

@@ -6,11 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, TimestampMillisecondType};
-use arrow_array::{
-    Array, ArrayRef, BooleanArray, Date32Array, Float64Array, Int32Array, Int64Array, StringArray,
-    TimestampMillisecondArray,
-};
+use arrow_array::types::{Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type};
+use arrow_array::{Array, ArrayRef, BooleanArray, Date32Array, Float64Array, Int32Array, Int64Array, StringArray};
 
 use super::average::Average;
 use super::collect::{Collect, RowMinMax};
@@ -19,9 +16,10 @@ use super::first_last::{FirstOrLast, NthValue};
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::{ExactMoments, Moments};
-use crate::batch::{DataType, TimeUnit};
+use crate::batch::DataType;
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::{Reader, put_bytes};
+use crate::timestamp;
 
 /// The state of one aggregate function for all groups of a GROUP BY. Groups are numbered from 0, and the number of a
 /// group is its *slot*.
@@ -183,9 +181,9 @@ pub(super) fn integers<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i64 + 'a
             let values = array.as_primitive::<Int32Type>().values();
             Box::new(|row| i64::from(values[row]))
         }
-        DataType::Timestamp(TimeUnit::Millisecond, _) => {
-            let values = array.as_primitive::<TimestampMillisecondType>().values();
-            Box::new(|row| values[row])
+        DataType::Timestamp(..) => {
+            let values = timestamp::counts(array);
+            Box::new(move |row| values.value(row))
         }
         DataType::Date32 => {
             let values = array.as_primitive::<Date32Type>().values();
@@ -219,7 +217,7 @@ fn column(data_type: &DataType, values: impl Iterator<Item = Option<i64>>) -> Ar
 
     match data_type {
         DataType::Int32 => build::<_, Int32Array>(values, |value| value as i32),
-        DataType::Timestamp(..) => Arc::new(values.collect::<TimestampMillisecondArray>()),
+        DataType::Timestamp(..) => timestamp::from_counts(&values.collect(), data_type),
         DataType::Date32 => build::<_, Date32Array>(values, |value| value as i32),
         DataType::Boolean => build::<_, BooleanArray>(values, |value| value != 0),
         DataType::Float64 => build::<_, Float64Array>(values, |value| f64::from_bits(value as u64)),

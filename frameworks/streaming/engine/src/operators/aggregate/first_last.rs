@@ -2,7 +2,6 @@
 //! of the GROUP BY.
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, Int64Array};
 
 use super::accumulator::{Accumulator, AccumulatorInput, deserialize_option, downcast, serialize_option};
@@ -10,14 +9,15 @@ use crate::batch::DataType;
 use crate::operators::groups::RowFormat;
 use crate::plan::Function;
 use crate::state::codec::{Reader, put_bytes};
+use crate::timestamp;
 
 /// Splits an argument of the form ROW(time, value) into its columns. A NULL time is replaced by the earliest time if
 /// the `last` value is wanted, and otherwise by the latest, so that it never wins.
 pub(super) fn times_and_values(argument: &ArrayRef, last: bool) -> (Int64Array, &ArrayRef) {
     let rows = argument.as_struct();
     let missing = if last { i64::MIN } else { i64::MAX };
-    let times = rows.column(0).as_primitive::<TimestampMillisecondType>().iter();
-    let times = Int64Array::from_iter_values(times.map(|time| time.unwrap_or(missing)));
+    let times = timestamp::counts(rows.column(0));
+    let times = Int64Array::from_iter_values(times.iter().map(|time| time.unwrap_or(missing)));
     (times, rows.column(1))
 }
 

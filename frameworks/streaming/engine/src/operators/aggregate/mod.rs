@@ -51,6 +51,7 @@ use crate::operators::snapshot::write_blocks;
 use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Window};
 use crate::state::{Part, Writer};
+use crate::timestamp;
 
 /// The assignment of rows to slices.
 #[derive(Debug, Clone, Copy)]
@@ -209,9 +210,10 @@ impl WindowAggregate {
     fn update(&mut self, slice: i64, batch: &RecordBatch) {
         self.ensure_pane(slice);
         let times = match self.slicing {
-            Slicing::Event { time, .. } => batch.column(time).as_primitive::<TimestampMillisecondType>().values(),
-            _ => &[][..],
+            Slicing::Event { time, .. } => Some(timestamp::counts(batch.column(time))),
+            _ => None,
         };
+        let times = times.as_ref().map_or(&[][..], |times| times.values());
         let input = Input {
             batch,
             hashes: &self.hashes,

@@ -2,12 +2,11 @@
 //!
 //! Each row is aggregated once, in its slice. A window merges its slices when it fires.
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch};
 
 use crate::batch::EventTime;
 use crate::operators::batches::split_by;
+use crate::timestamp;
 
 /// The geometry of fixed-size windows, in milliseconds: their `size`, the `slide` between their starts, the `offset` of
 /// their starts, and the length of a `slice`. A window or slice is identified by its start time.
@@ -50,7 +49,7 @@ impl Slices {
 
     /// Splits a batch by the slice of its `time` column. Rows with a NULL time get `None`.
     pub(crate) fn split(&self, batch: RecordBatch, time: usize) -> Vec<(Option<i64>, RecordBatch)> {
-        let times = batch.column(time).as_primitive::<TimestampMillisecondType>();
+        let times = timestamp::event_times(batch.column(time));
         if times.null_count() == 0 {
             // Use `fold`, because `Iterator::min` would call a function for each row.
             let bounds = (i64::MAX, i64::MIN);

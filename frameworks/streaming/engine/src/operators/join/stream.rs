@@ -14,8 +14,7 @@
 use std::collections::HashMap;
 
 use arrow_array::RecordBatch;
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
+use arrow_buffer::ScalarBuffer;
 
 use super::JoinSpec;
 use super::buffer::JoinBuffer;
@@ -30,6 +29,7 @@ use crate::operators::row_codec::RowCodec;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
+use crate::timestamp;
 
 /// The time bounds of an interval join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +131,7 @@ impl Side {
             let rows = batch.num_rows();
             let first = self
                 .buffer
-                .push(batch.clone(), hashes, times(self.time_bounds, &batch))?;
+                .push(batch.clone(), hashes, times(self.time_bounds, &batch).as_deref())?;
             for (row, &(group, number, matched)) in (first..).zip(numbers.by_ref().take(rows)) {
                 self.restored_rows.insert((group, number), row);
                 if matched {
@@ -225,7 +225,7 @@ impl StreamJoin {
         }
         let side = &mut self.sides[port];
         let times = times(side.time_bounds, &batch);
-        let first = side.buffer.push(batch.clone(), &self.hashes, times)?;
+        let first = side.buffer.push(batch.clone(), &self.hashes, times.as_deref())?;
         let found = (first..).zip(matched).filter(|(_, matched)| *matched);
         found.for_each(|(row, _)| side.buffer.set_matched(row));
         Ok(())
@@ -237,7 +237,7 @@ impl StreamJoin {
         let times = times(side.time_bounds, batch);
         let is_expired = |(row, hash): (usize, &u64)| {
             let watermark = self.restored_watermarks.effective(self.watermark, *hash);
-            let time = times.map_or(0, |times| times[row]);
+            let time = times.as_ref().map_or(0, |times| times[row]);
             side.buffer.is_expired(time, watermark)
         };
         self.hashes.iter().enumerate().map(is_expired).collect()
@@ -250,9 +250,9 @@ fn retain<T>(values: &mut Vec<T>, expired: &[bool]) {
     values.retain(|_| expired.next() == Some(&false));
 }
 
-fn times(time_bounds: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<&[i64]> {
+fn times(time_bounds: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<ScalarBuffer<i64>> {
     let (time, ..) = time_bounds?;
-    Some(batch.column(time).as_primitive::<TimestampMillisecondType>().values())
+    Some(timestamp::event_times(batch.column(time)).into_parts().1)
 }
 
 impl Operator for StreamJoin {
@@ -268,7 +268,8 @@ impl Operator for StreamJoin {
         let [left, right] = &mut self.sides;
         let (own, other_side) = if port == LEFT { (left, right) } else { (right, left) };
         key::hashes(&batch, &own.keys, &mut self.hashes);
-        let own_times = times(own.time_bounds, &batch).unwrap_or_default();
+        let own_times = times(own.time_bounds, &batch);
+        let own_times = own_times.as_deref().unwrap_or_default();
         let probe = ProbeBatch {
             side: port,
             batch: &batch,

@@ -12,8 +12,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, RecordBatch};
 
 use super::JoinSpec;
@@ -32,6 +30,7 @@ use crate::operators::upsert::{RowStore, Upserts};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
+use crate::timestamp;
 
 /// The tag bytes of the blocks in a snapshot.
 const VERSIONS_TAG: u8 = 0;
@@ -47,6 +46,8 @@ pub struct TemporalJoin {
     formats: [RowFormat; 2],
     keys: [Vec<usize>; 2],
     times: [usize; 2],
+    /// The unit of the times in `versions`, which is that of the table's column.
+    counts_per_ms: i64,
     outer: bool,
     groups: Groups,
     /// The versions of each key, sorted by time.
@@ -61,12 +62,12 @@ pub struct TemporalJoin {
     slots: Vec<u32>,
 }
 
-fn times(batch: &RecordBatch, column: usize) -> Vec<Option<EventTime>> {
-    batch
-        .column(column)
-        .as_primitive::<TimestampMillisecondType>()
-        .iter()
-        .collect()
+/// The times of a column, in the unit with `counts_per_ms`.
+fn times(batch: &RecordBatch, column: usize, counts_per_ms: i64) -> Vec<Option<i64>> {
+    match counts_per_ms {
+        1 => timestamp::event_times(batch.column(column)).iter().collect(),
+        _ => timestamp::micros(batch.column(column)).iter().collect(),
+    }
 }
 
 impl TemporalJoin {
@@ -81,6 +82,7 @@ impl TemporalJoin {
             stream: Arc::clone(left),
             keys: spec.keys.clone(),
             times,
+            counts_per_ms: timestamp::counts_per_ms(right.field(times[1]).data_type()),
             outer: spec.is_outer(LEFT),
             groups: Groups::new(&types_of(right, &spec.keys[1])),
             versions: Vec::new(),
@@ -101,7 +103,7 @@ impl TemporalJoin {
         self.changed.resize(self.groups.len(), false);
         records.resolve(&self.keys[1], &self.slots, self, output)?;
         let rows = self.formats[1].rows(records.rows.columns());
-        for (row, (time, slot)) in times(&records.rows, self.times[1])
+        for (row, (time, slot)) in times(&records.rows, self.times[1], self.counts_per_ms)
             .into_iter()
             .zip(&self.slots)
             .enumerate()
@@ -123,7 +125,8 @@ impl TemporalJoin {
                 None => versions.insert(index, version),
             }
             // Versions older than the one valid at the watermark are no longer needed.
-            let past = versions.partition_point(|(valid_from, _)| *valid_from <= self.watermark);
+            let has_passed = |time: i64| time.div_euclid(self.counts_per_ms) <= self.watermark;
+            let past = versions.partition_point(|(valid_from, _)| has_passed(*valid_from));
             versions.drain(..past.saturating_sub(1));
             self.changed[*slot as usize] = true;
         }
@@ -134,7 +137,7 @@ impl TemporalJoin {
         key::hashes(batch, &self.keys[LEFT], &mut self.hashes);
         let rows = self.formats[LEFT].rows(batch.columns());
         let mut late = Vec::new();
-        for (row, time) in times(batch, self.times[LEFT]).into_iter().enumerate() {
+        for (row, time) in times(batch, self.times[LEFT], 1).into_iter().enumerate() {
             let hash = self.hashes[row];
             match time.filter(|time| *time > self.restored_watermarks.effective(self.watermark, hash)) {
                 Some(time) => {
@@ -158,7 +161,11 @@ impl TemporalJoin {
         let keys = columns_of(&batch, &self.keys[LEFT]);
         self.groups.find(&keys, &self.hashes, &mut self.slots);
         let (mut matched_rows, mut table_rows) = (Vec::new(), Vec::new());
-        for (row, (time, slot)) in times(&batch, self.times[LEFT]).into_iter().zip(&self.slots).enumerate() {
+        for (row, (time, slot)) in times(&batch, self.times[LEFT], self.counts_per_ms)
+            .into_iter()
+            .zip(&self.slots)
+            .enumerate()
+        {
             let versions = match *slot != NO_SLOT && keys.iter().all(|key| key.is_valid(row)) {
                 true => &self.versions[*slot as usize][..],
                 false => &[],
@@ -213,6 +220,15 @@ impl Operator for TemporalJoin {
             _ if batch.num_rows() == 0 => Ok(()),
             LEFT => self.buffer_stream_rows(&batch, output),
             _ => self.update(Upserts::new(batch), output),
+        }
+    }
+
+    /// Like a deletion without a time, for each key.
+    fn truncate(&mut self, port: usize) {
+        if port != LEFT {
+            let newest = self.versions.iter_mut().filter_map(|versions| versions.last_mut());
+            newest.for_each(|(_, row)| *row = Row::default());
+            self.changed.fill(true);
         }
     }
 

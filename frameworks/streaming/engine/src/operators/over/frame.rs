@@ -10,6 +10,7 @@ use arrow_array::{Array, ArrayRef};
 use crate::batch::EventTime;
 use crate::operators::aggregate::accumulator::{digits, to_ordered};
 use crate::plan::{Bound, Descending, Frame};
+use crate::timestamp;
 
 /// The rows of one partition within [`SortedRows`].
 #[derive(Debug, Clone)]
@@ -189,6 +190,8 @@ impl<'a> Frames<'a> {
     /// The watermark that completes the frame of a row, if it ends at a later event time.
     pub(super) fn completes_at(&self, position: usize) -> Option<EventTime> {
         let keys = self.keys.as_ref().filter(|_| matches!(self.end, Bound::Range(1..)))?;
-        Some(EventTime::try_from(keys.with_offset(position, self.end)).unwrap_or(EventTime::MAX))
+        let per_ms = timestamp::counts_per_ms(keys.column.data_type());
+        let end = keys.with_offset(position, self.end).div_euclid(per_ms.into());
+        Some(EventTime::try_from(end).unwrap_or(EventTime::MAX))
     }
 }

@@ -16,8 +16,6 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
 
@@ -35,6 +33,7 @@ use crate::operators::snapshot::write_blocks;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Descending, OverCall, OverTrigger};
 use crate::state::{Part, Writer};
+use crate::timestamp;
 
 /// Computes window functions over partitions.
 #[derive(Debug)]
@@ -121,7 +120,7 @@ impl Over {
         output: &mut Output,
     ) -> (RecordBatch, Vec<EventTime>) {
         let is_window_end = matches!(self.due, OverTrigger::Window(_));
-        let values = batch.column(column).as_primitive::<TimestampMillisecondType>();
+        let values = timestamp::event_times(batch.column(column));
         let time = |row: usize| match (values.is_valid(row), is_window_end) {
             (false, _) => BEGINNING,
             (true, true) => values.value(row).saturating_sub(1),

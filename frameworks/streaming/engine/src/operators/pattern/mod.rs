@@ -25,8 +25,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef};
 use arrow_buffer::BooleanBuffer;
 
@@ -46,6 +44,7 @@ use crate::operators::{Operator, OperatorError, Output, restore};
 use crate::plan::{Rules, Variables};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
+use crate::timestamp;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -221,7 +220,7 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
         let keys = columns_of(&batch, &self.keys);
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
         self.partitions.resize_with(self.groups.len(), Partition::new);
-        let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
+        let times = timestamp::event_times(batch.column(self.time));
         let mut encode = self.evaluator.encoder(&batch);
         let mut late = Vec::new();
         for (row, (&slot, &time)) in self.slots.iter().zip(times.values()).enumerate() {

@@ -16,7 +16,6 @@ mod tests;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, RecordBatch, TimestampMillisecondArray};
 
 use self::open_sessions::OpenSessions;
@@ -33,6 +32,7 @@ use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
+use crate::timestamp;
 
 /// Aggregates by key and session window.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl SessionAggregate {
 
     /// Appends the session of each row to `slots`. Returns the late rows, which get no slot.
     fn assign(&mut self, batch: &RecordBatch, slots: &mut Vec<u32>) -> Vec<u32> {
-        let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
+        let times = timestamp::event_times(batch.column(self.time));
         let mut late = Vec::new();
         for (row, &key) in self.key_slots.iter().enumerate() {
             let effective_watermark = self.restored_watermarks.effective(self.watermark, self.hashes[row]);
@@ -117,7 +117,7 @@ impl SessionAggregate {
 
     fn update(&mut self, batch: &RecordBatch, slots: &[u32]) {
         let sessions = self.open.slots();
-        let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
+        let times = timestamp::counts(batch.column(self.time));
         for (accumulator, aggregate) in self.accumulators.iter_mut().zip(&self.aggregates) {
             accumulator.resize(sessions);
             let rows = AccumulatorInput {

@@ -2,6 +2,7 @@
 //! watermark can close a window. The window's start and end become ordinary keys of a node that accepts retractions.
 
 use super::ChangelogPlanner;
+use crate::batch::EVENT_TIME;
 use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, Node, Window};
 use crate::planner::builder::conjunction;
@@ -68,10 +69,11 @@ impl ChangelogPlanner<'_> {
                 condition,
             } if !left_keys.is_empty() => {
                 let bound = |comparison: Comparison, ms: i64| {
-                    let left = Expr::column(&node.schema, left_time);
+                    let [left, right] = [left_time, width + right_time]
+                        .map(|column| Expr::column(&node.schema, column).cast_to(&EVENT_TIME));
                     let offset = Expr::literal(Value::Interval(ms));
                     let bound = Expr::arithmetic(Function::Add, left, offset).ok()?;
-                    Expr::compare(comparison, Expr::column(&node.schema, width + right_time), bound).ok()
+                    Expr::compare(comparison, right, bound).ok()
                 };
                 let bounds = [
                     bound(Comparison::GreaterEqual, lower_ms)?,

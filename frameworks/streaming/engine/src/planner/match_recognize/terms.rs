@@ -8,7 +8,7 @@ use sqlparser::ast::{
     DuplicateTreatment, Expr as Ast, Function as Call, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Spanned,
 };
 
-use crate::batch::{DataType, EVENT_TIME, Field};
+use crate::batch::{DataType, Field};
 use crate::expr::{Expr, Value, type_name};
 use crate::plan::{Access, Aggregate, Variables};
 use crate::planner::aggregate_function::{AggregateCall, is_aggregate};
@@ -174,7 +174,8 @@ impl Binder<'_> {
                     access: Access::Last(0),
                     argument: Some(scope.event_time.clone()),
                 };
-                Ok(scope.register(term, "MATCH_ROWTIME()", &EVENT_TIME))
+                let data_type = scope.event_time.data_type().clone();
+                Ok(scope.register(term, "MATCH_ROWTIME()", &data_type))
             }
             _ if is_aggregate(name) || ["NEXT", "CLASSIFIER", "MATCH_NUMBER"].contains(&name) => plan_err!(
                 span,

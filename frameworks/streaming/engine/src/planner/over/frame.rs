@@ -14,6 +14,7 @@ use crate::planner::binder::Binder;
 use crate::planner::decorrelation::KEY_WINDOW;
 use crate::planner::error::PlanError;
 use crate::planner::literal::interval_length;
+use crate::timestamp;
 
 /// Limit on `n` in `n PRECEDING` and `n FOLLOWING` of a ROWS or GROUPS frame.
 const FRAME_OFFSET_MAX: i32 = 100_000;
@@ -220,7 +221,9 @@ impl FrameEdge<'_> {
             (Value::Decimal { digits, .. }, _) if fits => {
                 i64::try_from(*digits).map_err(|_| "the RANGE offset has more than 18 digits")?
             }
-            (Value::Interval(ms), key) if *key == EVENT_TIME => *ms,
+            (Value::Interval(ms), key) if timestamp::is_timestamp(key) => {
+                ms.saturating_mul(timestamp::counts_per_ms(key))
+            }
             (Value::Interval(ms), DataType::Date32) if ms % DAY == 0 => ms / DAY,
             _ => return Err(invalid_offset),
         };

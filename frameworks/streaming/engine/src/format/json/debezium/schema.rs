@@ -46,12 +46,11 @@ pub(super) enum Unit {
 }
 
 impl Unit {
-    /// Converts to microseconds, rounding down.
-    pub(super) fn micros(self, count: i64) -> i128 {
+    pub(super) fn nanos(self, count: i64) -> i128 {
         match self {
-            Unit::Milliseconds => i128::from(count) * 1_000,
-            Unit::Microseconds => count.into(),
-            Unit::Nanoseconds => count.div_euclid(1_000).into(),
+            Unit::Milliseconds => i128::from(count) * 1_000_000,
+            Unit::Microseconds => i128::from(count) * 1_000,
+            Unit::Nanoseconds => count.into(),
         }
     }
 }

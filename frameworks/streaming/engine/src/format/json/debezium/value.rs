@@ -3,12 +3,13 @@
 use std::fmt::Write as _;
 
 use super::schema::{Encoding, Unit};
-use crate::batch::{DataType, EVENT_TIME, Field, TIME, type_name};
+use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS, type_name};
 use crate::calendar::DAY;
 use crate::encoding::json_nested::{Kind, Node};
 use crate::encoding::json_write::put_text;
 use crate::encoding::text::{self, Timestamps};
 use crate::format::{DecodeError, toast_placeholder};
+use crate::timestamp::{self, NANOS_PER_MICRO, NANOS_PER_MS};
 
 /// The dates 0001-01-01 and 9999-12-31 as days since the Unix epoch. They stand for `-infinity` and `infinity`.
 const FIRST_DAY: i64 = -719_162;
@@ -46,6 +47,8 @@ pub(super) struct ValueWriter {
     pub(super) json: Vec<u8>,
     /// The unit of timestamps for which neither the schema nor an option names one.
     timestamps: Timestamps,
+    /// True while a key column is written.
+    is_key: bool,
 }
 
 impl ValueWriter {
@@ -53,11 +56,13 @@ impl ValueWriter {
         ValueWriter {
             json: Vec::new(),
             timestamps,
+            is_key: false,
         }
     }
 
     pub(super) fn column(&mut self, value: &[u8], encoding: &Encoding, field: &Field) -> Result<(), DecodeError> {
         let target = field.data_type();
+        self.is_key = timestamp::is_exact_key(field);
         let written = if toast_placeholder::is_in_json(value) {
             toast_placeholder::write_json(target, &mut self.json).ok_or(ValueError::Unavailable)
         } else if needs_no_conversion(value, encoding, target) {
@@ -148,10 +153,10 @@ impl ValueWriter {
             (Encoding::Text | Encoding::Unknown, DataType::Float64, _) => Some(special_double(input).to_owned()),
             // A numeric column receives the raw count.
             _ if target.is_numeric() => Some(input.to_owned()),
-            (Encoding::Timestamp(unit), _, Some(count)) => timestamp(count, *unit, target),
+            (Encoding::Timestamp(unit), _, Some(count)) => self.typed_timestamp(count, *unit, target),
             (Encoding::Time(unit), _, Some(count)) => time(count, *unit),
             (Encoding::Date, _, Some(count)) => date(count),
-            (_, &EVENT_TIME, _) => Some(self.untyped_timestamp(input)?),
+            (_, &EVENT_TIME | &TIMESTAMP_MICROS, _) => Some(timestamp_text(self.untyped_timestamp(input, target)?)),
             (_, &TIME, Some(_)) => return Err(ValueError::TimeUnit),
             (_, DataType::Date32, Some(count)) if !is_text && self.timestamps != Timestamps::Iso => date(count),
             // `IsoDate` ends with a Z.
@@ -161,23 +166,44 @@ impl ValueWriter {
         converted.ok_or(ValueError::Mistyped)
     }
 
-    /// Converts a timestamp without a schema: a string, or a number in the table's default unit.
-    fn untyped_timestamp(&self, input: &str) -> Result<String, ValueError> {
+    /// Converts a count of `unit`. A VARCHAR gets ISO 8601 with microseconds, or with nanoseconds if it is a key.
+    fn typed_timestamp(&self, count: i64, unit: Unit, target: &DataType) -> Option<String> {
+        let nanos = infinite_timestamp(count, target).unwrap_or_else(|| unit.nanos(count));
+        if timestamp::is_timestamp(target) {
+            return Some(timestamp_text(nanos));
+        }
+        let day = i128::from(DAY) * NANOS_PER_MS;
+        let (date, nanos) = (date(nanos.div_euclid(day) as i64)?, nanos.rem_euclid(day) as i64);
+        Some(match self.is_key && nanos % 1_000 != 0 {
+            true => {
+                let (seconds, fraction) = (
+                    text::time_text(nanos / 1_000_000_000 * 1_000_000),
+                    nanos % 1_000_000_000,
+                );
+                format!("{date}T{seconds}.{fraction:09}")
+            }
+            false => format!("{date}T{}", text::time_text(nanos / 1_000)),
+        })
+    }
+
+    /// Converts a timestamp without a schema to nanoseconds: a string, or a number in the table's default unit.
+    fn untyped_timestamp(&self, input: &str, target: &DataType) -> Result<i128, ValueError> {
+        let number = text::strip_zero_fraction(input.as_bytes());
         let count = match input {
             "infinity" => Some(i64::MAX),
             "-infinity" => Some(i64::MIN),
-            _ => text::parse_integer(text::strip_zero_fraction(input.as_bytes())),
+            _ => text::parse_integer(number),
         };
-        if let Some(micros) = count.and_then(infinite_timestamp) {
-            return Ok(micros.div_euclid(1_000).to_string());
+        if let Some(nanos) = count.and_then(|count| infinite_timestamp(count, target)) {
+            return Ok(nanos);
         }
-        let Some(ms) = self
+        let nanos = self
             .timestamps
-            .parse_number(text::strip_zero_fraction(input.as_bytes()))
-        else {
-            return text::parse_timestamp(input.as_bytes())
-                .map(|ms| ms.to_string())
-                .ok_or(ValueError::Mistyped);
+            .parse_nanos(number)
+            .filter(|_| *target == TIMESTAMP_MICROS || self.timestamps.parse_number(number).is_some());
+        let ms = nanos.and_then(|nanos| timestamp::count_of(nanos, &EVENT_TIME));
+        let (None, Some(nanos), Some(ms)) = (text::parse_timestamp(input.as_bytes()), nanos, ms) else {
+            return text::parse_timestamp_nanos(input.as_bytes()).ok_or(ValueError::Mistyped);
         };
         let day = ms.div_euclid(DAY);
         let is_plausible = match self.timestamps {
@@ -188,7 +214,7 @@ impl ValueWriter {
             // Tables use the first and the last day for "always" and "never".
             _ => ms.unsigned_abs() < PLAUSIBLE_MS || day == FIRST_DAY || day == LAST_DAY,
         };
-        is_plausible.then(|| ms.to_string()).ok_or(ValueError::TimestampUnit)
+        is_plausible.then_some(nanos).ok_or(ValueError::TimestampUnit)
     }
 }
 
@@ -216,30 +242,38 @@ fn is_valid_text(converted_text: &[u8], target: &DataType) -> bool {
         DataType::Binary => text::parse_base64(converted_text).is_some(),
         DataType::Date32 => text::parse_date(converted_text).is_some(),
         &TIME => text::parse_time(converted_text).is_some(),
-        &EVENT_TIME => Timestamps::Milliseconds.parse_text(converted_text).is_some(),
+        &EVENT_TIME | &TIMESTAMP_MICROS => {
+            let nanos = Timestamps::Milliseconds.parse_nanos(converted_text);
+            nanos.is_some_and(|nanos| timestamp::count_of(nanos, target).is_some())
+        }
         _ => false,
     }
 }
 
-/// If `count` encodes an infinite timestamp, returns the microseconds that represent it.
-fn infinite_timestamp(count: i64) -> Option<i128> {
-    let micros = if count > 0 {
-        (LAST_DAY + 1) * DAY * 1_000 - 1
+/// If `count` encodes an infinite timestamp, returns the nanoseconds that represent it in the type `target`.
+fn infinite_timestamp(count: i64, target: &DataType) -> Option<i128> {
+    let unit = if *target == EVENT_TIME {
+        NANOS_PER_MS
     } else {
-        FIRST_DAY * DAY * 1_000
+        NANOS_PER_MICRO
     };
-    (count.unsigned_abs() >= TIMESTAMP_INFINITY).then_some(micros.into())
+    let midnight = |day: i64| i128::from(day * DAY) * NANOS_PER_MS;
+    let nanos = if count > 0 {
+        midnight(LAST_DAY + 1) - unit
+    } else {
+        midnight(FIRST_DAY)
+    };
+    (count.unsigned_abs() >= TIMESTAMP_INFINITY).then_some(nanos)
 }
 
-/// Milliseconds for a TIMESTAMP, and otherwise ISO 8601 with microseconds.
-fn timestamp(count: i64, unit: Unit, target: &DataType) -> Option<String> {
-    let micros = infinite_timestamp(count).unwrap_or_else(|| unit.micros(count));
-    let ms = i64::try_from(micros.div_euclid(1_000)).ok()?;
-    if *target == EVENT_TIME {
-        return Some(ms.to_string());
+/// The exact text of a timestamp, which the JSON decoder rounds to its column: milliseconds, or else ISO 8601.
+fn timestamp_text(nanos: i128) -> String {
+    if nanos % NANOS_PER_MS == 0 {
+        return (nanos / NANOS_PER_MS).to_string();
     }
-    let time = text::time_text(micros.rem_euclid(i128::from(DAY) * 1_000) as i64);
-    Some(format!("{}T{time}", date(ms.div_euclid(DAY))?))
+    let mut bytes = Vec::new();
+    text::write_timestamp_nanos(nanos, 3, &mut bytes);
+    bytes.into_iter().map(char::from).collect()
 }
 
 /// A duration may be negative or longer than a day.
@@ -247,7 +281,7 @@ fn time(count: i64, unit: Unit) -> Option<String> {
     let sign = if count < 0 { "-" } else { "" };
     Some(format!(
         "{sign}{}",
-        text::time_text(unit.micros(count).abs().try_into().ok()?)
+        text::time_text(unit.nanos(count).div_euclid(NANOS_PER_MICRO).abs().try_into().ok()?)
     ))
 }
 

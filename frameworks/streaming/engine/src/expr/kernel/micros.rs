@@ -1,0 +1,147 @@
+//! Kernels for TIMESTAMP(6). Calendar functions run the TIMESTAMP kernel on the whole milliseconds, and then account
+//! for the remaining microseconds.
+
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::{DurationMillisecondType, Int64Type, Time64MicrosecondType};
+use arrow_array::{Array, ArrayRef, Int64Array, ListArray, StringArray, StructArray};
+
+use super::Operand;
+use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
+use crate::calendar::{DAY, TimePattern};
+use crate::expr::call::library::Library;
+use crate::expr::function::Function;
+use crate::expr::value::INTERVAL;
+use crate::timestamp;
+
+type Kernel = fn(&Function, &[Operand], usize, &DataType) -> ArrayRef;
+
+/// Evaluates a date or time function that takes or returns a TIMESTAMP(6). Returns `None` for any other call. `in_ms`
+/// evaluates it for TIMESTAMPs.
+pub(super) fn call(
+    function: &Function,
+    operands: &[Operand],
+    rows: usize,
+    data_type: &DataType,
+    in_ms: Kernel,
+) -> Option<ArrayRef> {
+    let is_micros = |operand: &Operand| *operand.array.data_type() == TIMESTAMP_MICROS;
+    if *data_type != TIMESTAMP_MICROS && !operands.iter().any(is_micros) {
+        return None;
+    }
+    let with_ms = |data_type: &DataType| {
+        let mut operands = operands.to_vec();
+        operands[0].array = timestamp::convert(&operands[0].array, &EVENT_TIME);
+        in_ms(function, &operands, rows, data_type)
+    };
+    let micros = |index: usize| as_micros(&operands[index].to_array(rows));
+    Some(match function {
+        Function::Add => timestamp::from_counts(&zip(&micros(0), &micros(1), i64::checked_add), data_type),
+        Function::Subtract if *data_type == INTERVAL => {
+            let difference = zip(&micros(0), &micros(1), |left, right| {
+                Some(left.checked_sub(right)? / 1_000)
+            });
+            Arc::new(difference.reinterpret_cast::<DurationMillisecondType>())
+        }
+        Function::Subtract => timestamp::from_counts(&zip(&micros(0), &micros(1), i64::checked_sub), data_type),
+        Function::Part(_) | Function::Floored(_) => with_ms(data_type),
+        Function::AddMonths
+        | Function::Clock(_)
+        | Function::Moment(_)
+        | Function::Library(Library::ToLocalTime | Library::FromLocalTime) => {
+            let join = |ms: i64, micros: i64| ms.checked_mul(1_000)?.checked_add(micros.rem_euclid(1_000));
+            let moved = timestamp::counts(&with_ms(&EVENT_TIME));
+            timestamp::from_counts(&zip(&moved, &micros(0), join), data_type)
+        }
+        Function::Between(_) => {
+            // The end moves to the last whole millisecond after the start that it has reached.
+            let end = |from: i64, to: i64| Some(from.div_euclid(1_000) + to.checked_sub(from)? / 1_000);
+            let from = timestamp::convert(&operands[0].to_array(rows), &EVENT_TIME);
+            let to = timestamp::from_counts(&zip(&micros(0), &micros(1), end), &EVENT_TIME);
+            in_ms(function, &[from, to].map(Operand::rows), rows, data_type)
+        }
+        Function::Format(pattern) => formatted(&micros(0), pattern),
+        Function::Parse(pattern) => {
+            let texts = operands[0].texts();
+            let parse = |row| timestamp::count_of(pattern.read_nanos(texts.get(row)?)?, data_type);
+            timestamp::from_counts(&(0..rows).map(parse).collect(), data_type)
+        }
+        _ => return None,
+    })
+}
+
+/// Converts timestamps or intervals to microseconds. A value out of range becomes NULL.
+fn as_micros(array: &ArrayRef) -> Int64Array {
+    match array.as_primitive_opt::<DurationMillisecondType>() {
+        Some(intervals) => intervals.unary_opt::<_, Int64Type>(|ms| ms.checked_mul(1_000)),
+        None => timestamp::counts(&timestamp::convert(array, &TIMESTAMP_MICROS)),
+    }
+}
+
+fn zip(left: &Int64Array, right: &Int64Array, combine: impl Fn(i64, i64) -> Option<i64>) -> Int64Array {
+    let pairs = left.iter().zip(right);
+    pairs.map(|(left, right)| combine(left?, right?)).collect()
+}
+
+fn formatted(micros: &Int64Array, pattern: &TimePattern) -> ArrayRef {
+    let format = |micros: i64| {
+        let mut text = String::new();
+        pattern.write_micros(micros.div_euclid(1_000), micros.rem_euclid(1_000), &mut text);
+        text
+    };
+    Arc::new(micros.iter().map(|micros| micros.map(format)).collect::<StringArray>())
+}
+
+/// Casts from or to TIMESTAMP(6), also in an ARRAY or ROW. Returns `None` where no special rule applies. `cast`
+/// converts any other types.
+pub(super) fn cast(
+    array: &ArrayRef,
+    from: &DataType,
+    to: &DataType,
+    cast: fn(&ArrayRef, &DataType) -> ArrayRef,
+) -> Option<ArrayRef> {
+    if from == to || !(has_micros(from) || has_micros(to)) {
+        return None;
+    }
+    Some(match (from, to) {
+        (DataType::List(_), DataType::List(item)) => {
+            let (_, offsets, values, nulls) = array.as_list::<i32>().clone().into_parts();
+            let values = cast(&values, item.data_type());
+            Arc::new(ListArray::try_new(Arc::clone(item), offsets, values, nulls).ok()?)
+        }
+        (DataType::Struct(_), DataType::Struct(fields)) => {
+            // As in Arrow's cast, fields match by name if all do, and otherwise by position.
+            let row = array.as_struct();
+            let named: Option<Vec<_>> = fields.iter().map(|field| row.column_by_name(field.name())).collect();
+            let columns = named.unwrap_or_else(|| row.columns().iter().collect());
+            let columns = columns.into_iter().zip(fields);
+            let columns = columns.map(|(column, field)| cast(column, field.data_type()));
+            Arc::new(StructArray::try_new(fields.clone(), columns.collect(), row.nulls().cloned()).ok()?)
+        }
+        (&TIMESTAMP_MICROS, DataType::Utf8) => {
+            let pattern = TimePattern::new("yyyy-MM-dd HH:mm:ss.SSSSSS").ok()?;
+            formatted(&timestamp::counts(array), &pattern)
+        }
+        (&TIMESTAMP_MICROS, &TIME) => Arc::new(
+            timestamp::counts(array).unary::<_, Time64MicrosecondType>(|micros| micros.rem_euclid(DAY * 1_000)),
+        ),
+        (&EVENT_TIME, &TIMESTAMP_MICROS) => timestamp::from_counts(&timestamp::micros(array), to),
+        (DataType::Utf8, _) => return None,
+        // An integer counts milliseconds in either precision.
+        (&TIMESTAMP_MICROS, _) => cast(&timestamp::convert(array, &EVENT_TIME), to),
+        (_, &TIMESTAMP_MICROS) => {
+            let millis = cast(array, &EVENT_TIME);
+            timestamp::convert(&millis, to)
+        }
+        _ => return None,
+    })
+}
+
+fn has_micros(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(item) => has_micros(item.data_type()),
+        DataType::Struct(fields) => fields.iter().any(|field| has_micros(field.data_type())),
+        other => *other == TIMESTAMP_MICROS,
+    }
+}
