@@ -34,6 +34,20 @@ pub const UPDATE_AFTER: i8 = 2;
 /// The old row of an update. Only sinks see this operation.
 pub const UPDATE_BEFORE: i8 = -2;
 
+/// The name of the only column of a [`truncation`].
+const TRUNCATION: &str = "\0truncation";
+
+/// Returns the marker by which the source of a table deletes all its earlier rows. It travels in order with the rows,
+/// through stateless operators and to every worker, until it reaches an operator with state.
+pub(crate) fn truncation() -> RecordBatch {
+    let column: ArrayRef = Arc::new(Int8Array::from(vec![DELETE]));
+    RecordBatch::try_from_iter([(TRUNCATION, column)]).expect("one column makes a batch")
+}
+
+pub(crate) fn is_truncation(batch: &RecordBatch) -> bool {
+    matches!(&batch.schema_ref().fields()[..], [field] if field.name() == TRUNCATION)
+}
+
 /// Returns true if a schema has the operation column.
 pub fn has_operation_column(schema: &Schema) -> bool {
     schema.fields().last().is_some_and(|field| field.name() == OPERATION)

@@ -213,7 +213,10 @@ impl Local {
         let (graph, sinks) = (Arc::new(graph), OpenedSinks::default());
         let build_graph = {
             let (graph, sinks) = (Arc::clone(&graph), sinks.clone());
-            move || sql::with_version(version, || sinks.watch(graph()))
+            move |restore: &mut Restore| {
+                let (graph, version) = sql::with_version(version, &*graph).map_err(|error| error.to_string())?;
+                Ok((sinks.watch(graph.migrate(restore)?), version))
+            }
         };
         let mut settings = self.settings.clone();
         settings.attempt = self.next_attempt()?;
@@ -263,7 +266,7 @@ impl Local {
 
     fn start(
         &self,
-        graph: impl Fn() -> Result<(Graph, PlanVersion), sql::VersionConflict> + Send + Sync + 'static,
+        graph: impl Fn(&mut Restore) -> Result<(Graph, PlanVersion), String> + Send + Sync + 'static,
         settings: &Settings,
         restores: Vec<Restore>,
         handle: &Handle,
@@ -299,16 +302,16 @@ impl Local {
             let workers = timely::execute(config, move |worker| {
                 let index = worker.index();
                 let input = worker_inputs.lock().unwrap_or_else(PoisonError::into_inner)[index].take();
-                let Some((orders, restore)) = input else { return };
+                let Some((orders, mut restore)) = input else { return };
                 handle.lock().workers[index].1 = Some(thread::current());
                 let events = sender.clone();
                 let send_event = move |event| drop(events.send(Message::Event(index, event)));
-                let run = || match graph() {
+                let run = || match graph(&mut restore) {
                     Ok((graph, version)) => {
                         let _ = sender.send(Message::Planned(version));
                         dataflow::run(worker, graph, &settings, restore, &orders, send_event)
                     }
-                    Err(mismatch) => End::Fault(mismatch.to_string()),
+                    Err(refusal) => End::Fault(refusal),
                 };
                 let result = panic::catch_unwind(AssertUnwindSafe(run));
                 let panicked = |_| End::Fault("a worker panicked; see standard error for details".to_owned());

@@ -4,12 +4,15 @@
 mod changing;
 mod deletions;
 mod lookup;
+pub(crate) mod merge;
+mod migration;
 mod triggers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use self::migration::{Role, Roles};
 use crate::batch::SchemaRef;
 use crate::connect::{self, OptionError};
 use crate::dataflow::{Body, Edge, EventTimes, Graph, Route, Vertex, rejected_schema};
@@ -30,7 +33,7 @@ use crate::operators::unnest::Unnest;
 use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{JoinKind, Kind, LowerError, Node, Plan, SinkSpec, SourceSpec, Window, any_join};
 
-/// The output port of a source for records that could not be decoded.
+/// The output port of a source or sink for its dead letters.
 const REJECTED_PORT: usize = 1;
 
 /// The source option for the idle timeout. The dataflow handles it, not the connector.
@@ -46,14 +49,23 @@ impl Plan {
         if let Some(plan) = crate::planner::replanned(self, &crate::connect::BuiltinConnectors) {
             return plan.graph();
         }
+        let mut graph = self.lower(&Roles::new())?;
+        graph.layouts = self.layouts();
+        graph.plan = Some(self.clone());
+        Ok(graph)
+    }
+
+    /// Builds the graph of a plan in which some nodes have a role in a migration.
+    pub(crate) fn lower(&self, roles: &Roles) -> Result<Graph, LowerError> {
         let mut lowering = Lowering {
             plan: self,
+            roles,
             vertices: Vec::new(),
             outputs_by_node: HashMap::new(),
             tables: HashMap::new(),
         };
         for index in self.lowering_order() {
-            lowering.node(index)?;
+            lowering.node_in_role(index)?;
         }
         let mut graph = Graph::new();
         graph.triggers = self.triggers();
@@ -84,6 +96,7 @@ struct OutputPort {
 
 struct Lowering<'a> {
     plan: &'a Plan,
+    roles: &'a Roles,
     vertices: Vec<Vertex>,
     outputs_by_node: HashMap<usize, OutputPort>,
     /// For each source whose records can delete rows: its vertex, and the column that marks a deletion.
@@ -101,7 +114,7 @@ impl Lowering<'_> {
         let schema = Arc::clone(&node.schema);
         match &node.kind {
             Kind::Source(spec) => self.source(index, node, spec)?,
-            Kind::Sink(spec) => self.sink(node, spec)?,
+            Kind::Sink(spec) => self.sink(index, node, spec)?,
             Kind::Filter(expr) => self.stateless(index, node, Box::new(Filter(expr.clone()))),
             Kind::Project(exprs) => self.stateless(index, node, Box::new(Project::new(exprs.clone(), schema))),
             Kind::Assign(window) => {
@@ -362,22 +375,27 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    fn sink(&mut self, node: &Node, spec: &SinkSpec) -> Result<(), LowerError> {
+    fn sink(&mut self, index: usize, node: &Node, spec: &SinkSpec) -> Result<(), LowerError> {
         connect::check_sink(&spec.schema, &spec.options).map_err(|source| LowerError::Options {
             name: spec.name.clone(),
             source,
         })?;
         let (schema, options) = (Arc::clone(&spec.schema), spec.options.clone());
-        let route = || crate::capabilities::routing_key(&spec.schema, &spec.options).map_or(Route::Here, Route::ByKey);
-        let inputs = node.inputs.iter().map(|input| self.edge(*input, route())).collect();
-        self.vertices.push(Vertex {
+        let is_dead_letters = |other: &Node| other.kind == Kind::Rejected && other.inputs == [index];
+        let mut inputs = self.sink_inputs(node, spec);
+        inputs.extend(self.stale_keys_input(spec));
+        let vertex = Vertex {
             name: node.name.clone(),
             inputs,
-            outputs: Vec::new(),
+            outputs: match self.plan.nodes.iter().any(is_dead_letters) {
+                true => vec![rejected_schema(); REJECTED_PORT + 1],
+                false => Vec::new(),
+            },
             body: Body::Sink {
                 open: Box::new(move |context| connect::open_sink(&schema, &options, context)),
             },
-        });
+        };
+        self.add(index, vertex);
         Ok(())
     }
 }

@@ -72,7 +72,15 @@ pub(super) trait SourceFactory {
 
 /// One worker's instance of a source. Methods may block only about as long as disk I/O.
 pub trait Source: fmt::Debug + Send {
-    /// Restore hook, called first: passes the splits that this worker had begun but not finished in the restored
+    /// Restore hook, called before all others if the job needs the whole input again. Returns true if the source reads
+    /// it again by itself, although its splits are opened at their stored positions. Otherwise these are discarded.
+    ///
+    /// The job commits no snapshot until all splits [have caught up](Split::has_caught_up).
+    fn reload(&mut self) -> bool {
+        false
+    }
+
+    /// Restore hook: passes the splits that this worker had begun but not finished in the restored
     /// snapshot. The worker opens each of them once [`Source::discover`] returns it.
     fn begun(&mut self, splits: &[&str]) {
         let _ = splits;

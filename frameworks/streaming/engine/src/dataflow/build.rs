@@ -33,6 +33,7 @@ use super::source_progress::{ProgressBoard, ProgressUpdate};
 use super::stage::{Emitter, Stage};
 use super::timestamp::{Time, min_frontier};
 use crate::batch::RecordBatch;
+use crate::changes;
 use crate::connect::{SinkContext, SourceContext, Waker};
 use crate::operators::Operator;
 
@@ -97,6 +98,7 @@ pub(super) fn build(
     settings: &Settings,
     shared: &WorkerContext,
 ) -> Result<Vec<Activate>, String> {
+    batch_message::register(changes::truncation().schema_ref());
     for vertex in &mut graph.vertices {
         vertex.outputs.iter().for_each(batch_message::register);
         let opened = vertex.body.open_operators();
@@ -224,8 +226,8 @@ fn add_vertex<'scope>(
                 is_failing: false,
             }));
             shared.sinks.borrow_mut().push(Rc::clone(&pending));
-            let operator = Box::new(SinkOperator::new(pending, shared.clone()));
-            add_stage(scope, name, &inputs, 0, streams, vec![operator], shared)
+            let operator = Box::new(SinkOperator::new(pending, !outputs.is_empty(), shared.clone()));
+            add_stage(scope, name, &inputs, outputs.len(), streams, vec![operator], shared)
         }
     }
 }
@@ -371,7 +373,7 @@ fn add_stage<'scope>(
             open = stage.advance(frontiers, &mut emitter);
             if !open {
                 capabilities.clear();
-            } else if stage.is_blocked() {
+            } else if stage.is_blocked() || stage.awaits_commit() {
                 activator.activate_after(BLOCKED_POLL_INTERVAL);
             } else if stage.is_ending() || stage.has_backlog() {
                 activator.activate();
@@ -410,7 +412,7 @@ fn add_async_stage<'scope>(
         move |frontiers| {
             input.for_each(|capability, message: &mut BatchMessage| {
                 let time = *capability.stamp().expect_singleton();
-                if let Some(batch) = message.take() {
+                if let Some(batch) = message.take().filter(|batch| !changes::is_truncation(batch)) {
                     stage.receive_batch([0, 1].map(|port| capability.delayed(&time, port)), batch);
                 }
             });

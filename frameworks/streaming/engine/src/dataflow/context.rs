@@ -9,6 +9,7 @@ use proffer_errors::with_causes;
 use super::backpressure::{Credit, Gate};
 use super::dropped_rows::DroppedRowCounters;
 use super::metrics::Meter;
+use super::migration::Migration;
 use super::snapshot_tracker::SnapshotTracker;
 use super::source::SourceVertex;
 use super::source_progress::ProgressBoard;
@@ -27,6 +28,8 @@ pub(super) struct WorkerContext {
     /// The number of operators that are blocked on external I/O. While any is blocked, all others pause too, or their
     /// output would pile up.
     pub(super) blocked: Rc<Cell<usize>>,
+    /// The epoch of the operator that was last found blocked.
+    pub(super) blocked_epoch: Rc<Cell<u64>>,
     /// The backpressure gates of the asynchronous operators downstream. Each vertex has its own list, and pauses while
     /// any of its gates is closed.
     pub(super) gates: Vec<Rc<Gate>>,
@@ -37,6 +40,7 @@ pub(super) struct WorkerContext {
     /// The names of the sources that never hold back the watermark, such as lookup tables.
     pub(super) without_watermark: Rc<HashSet<String>>,
     pub(super) source_progress: Rc<ProgressBoard>,
+    pub(super) migration: Rc<Migration>,
     /// Set by a source that waits for the end of the current epoch.
     pub(super) end_epoch_early: Rc<Cell<bool>>,
     pub(super) meters: Rc<RefCell<Vec<(String, Meter)>>>,
@@ -65,7 +69,14 @@ impl WorkerContext {
 
     /// Returns true if the vertex must not emit rows now.
     pub(super) fn is_paused(&self) -> bool {
-        self.blocked.get() > 0 || self.gates.iter().any(|gate| gate.is_closed())
+        self.is_paused_in(u64::MAX)
+    }
+
+    /// Like `is_paused`, for the rows of `epoch`. Epochs before that of a blocked sink continue, because the sink may be
+    /// waiting for their commit.
+    pub(super) fn is_paused_in(&self, epoch: u64) -> bool {
+        let is_blocked = self.blocked.get() > 0 && epoch >= self.blocked_epoch.get();
+        is_blocked || self.gates.iter().any(|gate| gate.is_closed())
     }
 
     pub(super) fn fail(&self, name: &str, error: impl std::fmt::Display) {

@@ -12,7 +12,7 @@ use timely::progress::Stamp;
 
 use super::backpressure::Credit;
 use super::batch_message::BatchMessage;
-use crate::key;
+use crate::{changes, key};
 
 /// Sends each row of a batch to the worker that owns its key group.
 pub(super) struct HashExchange {
@@ -64,6 +64,12 @@ impl Distributor<BatchMessage> for HashExchange {
         pushers: &mut [P],
     ) {
         let Some(batch) = message.take() else { return };
+        if changes::is_truncation(&batch) {
+            for (target, pusher) in pushers.iter_mut().enumerate() {
+                Message::push_at(&mut self.message(target, batch.clone()), stamp.clone(), pusher);
+            }
+            return;
+        }
         if self.columns.is_empty() || pushers.len() == 1 {
             let target = key::owner(key::group(0), pushers.len());
             return Message::push_at(&mut self.message(target, batch), stamp.clone(), &mut pushers[target]);

@@ -32,6 +32,7 @@ mod dropped_rows;
 mod exchange;
 mod graph;
 mod metrics;
+mod migration;
 mod reopen;
 mod sink;
 mod snapshot_tracker;
@@ -57,6 +58,8 @@ use self::context::{ReadLimit, WorkerContext};
 pub use self::dropped_rows::{DroppedRowCounters, DroppedRows};
 pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex};
 pub use self::metrics::OperatorMetrics;
+pub(crate) use self::migration::{DESCRIPTOR, Layouts, Migration};
+pub use self::migration::{PROGRESS_PREFIX, Resume, Script};
 pub use self::reopen::retry_opening;
 use self::snapshot_tracker::SnapshotTracker;
 use self::source::SourceVertex;
@@ -155,10 +158,10 @@ const METRICS_INTERVAL: Duration = Duration::from_millis(500);
 const COMMIT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs this worker's share of a job to its end, and passes events to `on_event`. Unpark the thread after sending a
-/// command (`Thread::unpark`); otherwise it is noticed within 10 ms.
+/// command (`Thread::unpark`); otherwise it is noticed within 10 ms. Call [`Graph::migrate`] first.
 pub fn run(
     worker: &mut Worker,
-    graph: Graph,
+    mut graph: Graph,
     settings: &Settings,
     restore: Restore,
     commands: &mpsc::Receiver<WorkerCommand>,
@@ -175,12 +178,14 @@ pub fn run(
         credit,
         tracker: Rc::new(RefCell::new(SnapshotTracker::new(restored, owned))),
         blocked: Rc::default(),
+        blocked_epoch: Rc::default(),
         gates: Vec::new(),
         epoch: Rc::new(Cell::new(restored + 1)),
         read_limit: Rc::new(Cell::new(ReadLimit::Unlimited)),
         restore: Rc::new(restore),
         without_watermark: Rc::new(graph.without_watermark.clone()),
         source_progress: build::source_progress(worker, source_dependencies::dependencies(&graph)),
+        migration: Rc::new(std::mem::take(&mut graph.migration)),
         end_epoch_early: Rc::default(),
         meters: Rc::default(),
         dropped_rows: Rc::default(),
@@ -199,8 +204,10 @@ pub fn run(
             return End::Fault(error);
         }
     };
+    shared.write_descriptor();
     let mut control = ControlLoop {
         settings,
+        is_migrating: shared.migration.pauses_sources(),
         shared,
         sources,
         committed: restored,
@@ -211,6 +218,7 @@ pub fn run(
         metrics_reported_at: Instant::now(),
         reported_last: false,
     };
+    control.report_migration();
     let mut last_wake_state = control.wake_state();
     let end = loop {
         worker.step_or_park(Some(PARK_TIMEOUT));
@@ -223,6 +231,7 @@ pub fn run(
         }
     };
     control.report_metrics();
+    control.report_migration();
     drop_dataflows(worker);
     end
 }
@@ -247,6 +256,8 @@ struct ControlLoop<'a> {
     stop_epoch: Option<u64>,
     metrics_reported_at: Instant,
     reported_last: bool,
+    /// True until the sinks have committed the output of a migration.
+    is_migrating: bool,
 }
 
 impl ControlLoop<'_> {
@@ -293,7 +304,10 @@ impl ControlLoop<'_> {
         self.commit();
         if self.metrics_reported_at.elapsed() >= METRICS_INTERVAL {
             self.report_metrics();
+            self.report_migration();
             self.check_expiry();
+        } else if self.has_migrated() {
+            self.report_migration();
         }
         if self.to_commit.is_none() {
             if self.reported_last && self.committed == LAST {
@@ -305,6 +319,17 @@ impl ControlLoop<'_> {
         }
         self.end_epoch_if_due();
         None
+    }
+
+    fn has_migrated(&self) -> bool {
+        self.committed > self.shared.restore.epoch() && self.to_commit.is_none()
+    }
+
+    fn report_migration(&mut self) {
+        if self.is_migrating {
+            self.is_migrating = !self.has_migrated();
+            self.shared.report_migration(!self.is_migrating);
+        }
     }
 
     fn end_epoch_if_due(&mut self) {

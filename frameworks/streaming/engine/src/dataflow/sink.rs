@@ -1,6 +1,10 @@
 //! The sink operator and its two-phase commit. At the end of each *epoch* (the interval between two snapshots), the
 //! sink stages its output and returns a commit *handle*: the bytes that it needs to commit that output later. The
 //! handle is stored in the snapshot. The output is published when that snapshot is committed.
+//!
+//! A sink with the option `dead_letter` emits the rows that it rejects. Some sinks find them only while they commit a
+//! handle. Such rows are emitted in the epoch whose snapshot is the first without that handle. A restart from an earlier
+//! snapshot commits the handle again, and gets the same rows, so each is emitted exactly once.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -11,14 +15,18 @@ use std::time::{Duration, Instant};
 use proffer_errors::with_causes;
 
 use super::context::{PendingCommits, WorkerContext};
-use crate::batch::{END, EventTime, RecordBatch};
-use crate::connect::{ConnectError, Sink};
+use super::source::now_ms;
+use crate::batch::{END, EventTime, ROWS_MAX, RecordBatch, row_text};
+use crate::changes::{self, DELETE};
+use crate::connect::{ConnectError, Rejected, Sink};
 use crate::operators::{Operator, OperatorError, Output};
+use crate::read_result::rejected_batch;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Restore, Writer};
 
 /// The retry interval for recovery.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const DEAD_LETTER_PORT: usize = 1;
 
 /// Adapts a sink to the [`Operator`] trait.
 pub(super) struct SinkOperator {
@@ -32,6 +40,13 @@ pub(super) struct SinkOperator {
     /// staged. The outer `None` means that `prepare` has not succeeded yet.
     prepared: Option<Option<Vec<u8>>>,
     is_failing: bool,
+    has_dead_letters: bool,
+    /// The rejected rows that were not emitted yet.
+    rejected: Vec<Rejected>,
+    /// True if rows have arrived since the last snapshot.
+    has_new_rows: bool,
+    /// The epochs of the handles in the last snapshot.
+    stored_epochs: Vec<u64>,
 }
 
 /// The recovery of a sink, which commits the output staged in the restored snapshot and aborts the rest. It is retried
@@ -74,7 +89,14 @@ impl fmt::Debug for SinkOperator {
 }
 
 impl SinkOperator {
-    pub(super) fn new(pending: Rc<RefCell<PendingCommits>>, shared: WorkerContext) -> SinkOperator {
+    pub(super) fn new(
+        pending: Rc<RefCell<PendingCommits>>,
+        has_dead_letters: bool,
+        shared: WorkerContext,
+    ) -> SinkOperator {
+        if has_dead_letters {
+            pending.borrow_mut().sink.enable_dead_letters();
+        }
         let recovery = (shared.index == 0).then(|| Recovery {
             handles: restored_handles(&pending.borrow().name, &shared.restore).map(VecDeque::from),
             retry_at: Instant::now(),
@@ -86,7 +108,68 @@ impl SinkOperator {
             backlog: VecDeque::new(),
             prepared: None,
             is_failing: false,
+            has_dead_letters,
+            rejected: Vec::new(),
+            has_new_rows: false,
+            stored_epochs: Vec::new(),
         }
+    }
+
+    /// Writes the first batch of the backlog. If a row is rejected, the batch is halved until that row is alone.
+    fn write_first(&mut self) -> Result<(), ConnectError> {
+        let sink = &mut *self.pending.borrow_mut().sink;
+        let batch = self.backlog[0].clone();
+        let written = sink.write(&batch);
+        let row_error = written.as_ref().err().and_then(ConnectError::row_error);
+        match (row_error.filter(|_| self.has_dead_letters), batch.num_rows()) {
+            (None, _) | (_, 0) => written?,
+            (Some(error), 1) => {
+                let (row, operations) = changes::split(batch.clone());
+                let is_delete = operations.is_some_and(|operations| operations.value(0) == DELETE);
+                if !is_delete {
+                    sink.delete_replaced(&batch)?;
+                }
+                self.rejected.push(Rejected {
+                    reason: format!("{}{}", if is_delete { "cannot delete: " } else { "" }, error.reason),
+                    place: error.place.clone(),
+                    record: row_text(&row, 0..row.num_columns(), 0).into(),
+                });
+            }
+            (Some(_), rows) => {
+                self.backlog[0] = batch.slice(rows / 2, rows - rows / 2);
+                self.backlog.push_front(batch.slice(0, rows / 2));
+                return Ok(());
+            }
+        }
+        self.backlog.pop_front();
+        Ok(())
+    }
+
+    fn collect_rejected(&mut self) {
+        self.rejected
+            .append(&mut self.pending.borrow_mut().sink.take_rejected());
+    }
+
+    fn emit_rejected(&mut self, output: &mut Output) {
+        self.collect_rejected();
+        if self.rejected.is_empty() {
+            return;
+        }
+        let (name, rejected) = (&self.pending.borrow().name, std::mem::take(&mut self.rejected));
+        if let Some((_, meter)) = self.shared.meters.borrow().iter().find(|(vertex, _)| vertex == name) {
+            meter.update(|metrics| metrics.rejected += rejected.len() as u64);
+        }
+        for Rejected { reason, place, record } in &rejected {
+            let first = || format!("{place}: {}", String::from_utf8_lossy(record));
+            self.shared.dropped_rows.borrow_mut().add(name, reason, 1, first);
+        }
+        for rejected in rejected.chunks(ROWS_MAX) {
+            output.emit_to(DEAD_LETTER_PORT, rejected_batch(name, rejected, now_ms()));
+        }
+    }
+
+    fn emits_after_commit(&self) -> bool {
+        self.has_dead_letters && self.pending.borrow().sink.rejects_at_commit()
     }
 
     /// Classifies the result of a sink call. A retriable error is reported, and yields `None`.
@@ -108,9 +191,29 @@ impl SinkOperator {
 }
 
 impl Operator for SinkOperator {
-    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
+        self.has_new_rows = true;
         self.backlog.push_back(batch);
-        self.is_ready().map(drop)
+        self.is_ready()?;
+        self.emit_rejected(output);
+        Ok(())
+    }
+
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
+        self.emit_rejected(output);
+        Ok(())
+    }
+
+    fn needs_another_epoch(&self) -> bool {
+        self.has_new_rows && self.emits_after_commit()
+    }
+
+    fn awaits_commit(&self) -> bool {
+        self.emits_after_commit() && !self.pending.borrow().handles.is_empty()
+    }
+
+    fn tells_late(&self) -> bool {
+        false
     }
 
     fn is_ready(&mut self) -> Result<bool, OperatorError> {
@@ -121,12 +224,11 @@ impl Operator for SinkOperator {
             }
             self.recovery = None;
         }
-        while let Some(batch) = self.backlog.front() {
-            let written = self.pending.borrow_mut().sink.write(batch);
+        while !self.backlog.is_empty() {
+            let written = self.write_first();
             if self.check_result(written)?.is_none() {
                 return Ok(false);
             }
-            self.backlog.pop_front();
         }
         Ok(true)
     }
@@ -139,7 +241,9 @@ impl Operator for SinkOperator {
             let prepared = self.pending.borrow_mut().sink.prepare(epoch);
             self.prepared = self.check_result(prepared)?;
         }
-        Ok(self.prepared.is_some())
+        // Rejected rows belong to this epoch. `end_epoch` is called again, and emits them.
+        self.collect_rejected();
+        Ok(self.prepared.is_some() && self.rejected.is_empty())
     }
 
     fn watermark(&mut self, watermark: EventTime, _: &mut Output) -> Result<(), OperatorError> {
@@ -159,6 +263,13 @@ impl Operator for SinkOperator {
         let pending = &mut *self.pending.borrow_mut();
         let epoch = writer.epoch();
         pending.handles.extend(handle.map(|handle| (epoch, handle)));
+        self.has_new_rows = false;
+        // A large handle can take many epochs to commit, and is not written again for each of them.
+        let epochs: Vec<u64> = pending.handles.iter().map(|(epoch, _)| *epoch).collect();
+        if epochs == self.stored_epochs && !writer.is_base() {
+            return Ok(());
+        }
+        self.stored_epochs = epochs;
         writer.force_base();
         writer.common(|bytes| {
             for (_, handle) in &pending.handles {

@@ -21,11 +21,11 @@ use super::timestamp::Time;
 use super::watermark::{STALL_PREFIX, WatermarkGenerator};
 use crate::batch::{BEGINNING, END, EventTime, row_text};
 use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Source};
-use crate::key;
 use crate::operators::{Operator, Output};
 use crate::read_result::rejected_batch;
 use crate::state::codec::Reader;
 use crate::state::{LAST, Writer};
+use crate::{changes, key};
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a source may read before it yields to other operators.
@@ -76,6 +76,17 @@ pub(super) struct SourceVertex {
     stall: Option<String>,
     stall_check_at: Instant,
     draining: bool,
+    phase: Phase,
+}
+
+/// The part of a source in a [migration](super::migration).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Stays in the first epoch until it has read its whole input.
+    Reloading,
+    /// Reads nothing until the first epoch is committed.
+    Paused,
+    Running,
 }
 
 /// Sends a batch to an output port.
@@ -101,6 +112,25 @@ impl SourceVertex {
                 }
             }
         }
+        let (source_index, dependencies) = shared
+            .source_progress
+            .find(&name)
+            .ok_or("the source is not in the job graph")?;
+        let mut phase = match shared.migration.pauses_sources() {
+            true => Phase::Paused,
+            false => Phase::Running,
+        };
+        if shared.migration.reloads.contains(&name) {
+            let keeps_positions = source.reload();
+            restored.retain(|_, checkpoint| {
+                checkpoint.extent = ReadExtent::Partial;
+                keeps_positions
+            });
+            // A source that waits for lookup tables must start in a later epoch than they do.
+            if keeps_positions || dependencies.tables.is_empty() {
+                phase = Phase::Reloading;
+            }
+        }
         let was_caught_up = !restored.is_empty()
             && restored
                 .values()
@@ -120,10 +150,6 @@ impl SourceVertex {
         } else {
             BEGINNING
         };
-        let (source_index, dependencies) = shared
-            .source_progress
-            .find(&name)
-            .ok_or("the source is not in the job graph")?;
         let mut event_time = event_times.map(|times| WatermarkGenerator::new(times, dependencies.triggers.clone()));
         if let Some(watermark) = &mut event_time {
             restored
@@ -131,7 +157,7 @@ impl SourceVertex {
                 .for_each(|checkpoint| watermark.restore(checkpoint.max_event_time));
         }
         let finished = shared.restore.is_finished();
-        let must_wait = !finished && !dependencies.tables.is_empty();
+        let must_wait = !finished && phase != Phase::Reloading && !dependencies.tables.is_empty();
         let participant = shared.tracker.borrow_mut().add(&name);
         Ok(SourceVertex {
             meter: shared.meter(&name),
@@ -162,6 +188,7 @@ impl SourceVertex {
             stall: None,
             stall_check_at: Instant::now(),
             draining: false,
+            phase,
             shared,
         })
     }
@@ -175,12 +202,23 @@ impl SourceVertex {
     ) -> Option<Duration> {
         let capabilities = capability.as_mut()?;
         let started_at = Instant::now();
-        self.advance_epoch();
+        if self.phase == Phase::Reloading && self.has_caught_up() {
+            self.phase = Phase::Paused;
+        }
+        if self.phase != Phase::Reloading {
+            self.advance_epoch();
+        }
         self.downgrade(capabilities);
-        match self.shared.read_limit.get() {
-            ReadLimit::Unlimited => {}
-            ReadLimit::Drain => self.drain(),
-            ReadLimit::Stop => return Some(IDLE_BACKOFF_MAX),
+        match (self.phase, self.shared.read_limit.get()) {
+            (Phase::Reloading, _) | (Phase::Running, ReadLimit::Unlimited) => {}
+            (Phase::Running, ReadLimit::Drain) => self.drain(),
+            (Phase::Running, ReadLimit::Stop) => return Some(IDLE_BACKOFF_MAX),
+            (Phase::Paused, _) => {
+                if self.epoch == self.shared.restore.epoch() + 1 {
+                    self.shared.end_epoch_early.set(true);
+                }
+                return Some(IDLE_BACKOFF_MAX);
+            }
         }
         self.discover_splits(started_at);
         if self.waiting_since.is_some_and(|since| !self.are_tables_loaded(since)) {
@@ -284,13 +322,16 @@ impl SourceVertex {
         }
     }
 
+    /// Returns true once this worker has read the input that existed at the start of the job.
+    fn has_caught_up(&self) -> bool {
+        let has_splits = self.has_discovered && (self.is_discovery_complete || !self.known_splits.is_empty());
+        has_splits && self.splits.iter().all(|split| split.caught_up || split.is_finished())
+    }
+
     /// Publishes this source's progress to other workers and sources.
     fn publish_progress(&mut self, activity: Activity) {
-        if self.dependencies.is_awaited && self.caught_up_epoch.is_none() {
-            let has_splits = self.has_discovered && (self.is_discovery_complete || !self.known_splits.is_empty());
-            if has_splits && self.splits.iter().all(|split| split.caught_up || split.is_finished()) {
-                self.caught_up_epoch = Some(self.epoch);
-            }
+        if self.dependencies.is_awaited && self.caught_up_epoch.is_none() && self.has_caught_up() {
+            self.caught_up_epoch = Some(self.epoch);
         }
         let progress = SourceProgress {
             activity,
@@ -382,6 +423,9 @@ impl SourceVertex {
 
     /// Notifies the splits of the positions that the snapshot of `epoch` has committed.
     pub(super) fn committed(&mut self, epoch: u64) {
+        if epoch > self.shared.restore.epoch() {
+            self.phase = Phase::Running;
+        }
         for split in &mut self.splits {
             let count = split.uncommitted.partition_point(|(stored_in, _)| *stored_in <= epoch);
             if let (Some((_, position)), Some(split)) = (split.uncommitted.drain(..count).next_back(), &mut split.split)
@@ -481,7 +525,8 @@ impl SourceVertex {
         if has_records {
             self.last_active = Instant::now();
         }
-        let rows: usize = result.batches.iter().map(RecordBatch::num_rows).sum();
+        let batches = result.batches.iter().filter(|batch| !changes::is_truncation(batch));
+        let rows: usize = batches.map(RecordBatch::num_rows).sum();
         self.meter.update(|metrics| {
             metrics.rows_in += rows as u64;
             metrics.bytes_in += result.bytes;
@@ -501,7 +546,7 @@ impl SourceVertex {
             }
         }
         for (port, batch) in head_output.drain() {
-            if port > 0 {
+            if port > 0 || changes::is_truncation(&batch) {
                 output.emit_to(port, batch);
                 continue;
             }

@@ -26,9 +26,9 @@ use super::metrics::Meter;
 use super::source::now_ms;
 use super::timestamp::{Time, min_frontier};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, RecordBatch, row_text};
-use crate::key;
 use crate::operators::{Operator, OperatorError, Output, Warning};
 use crate::state::LAST;
+use crate::{changes, key};
 
 /// The number of joined rows that a join may produce in one activation (one call by timely's scheduler) before it
 /// yields to downstream operators.
@@ -84,6 +84,9 @@ impl Stage {
         for part in shared.restore.parts(&name) {
             operator.restore(&part?).map_err(|error| error.to_string())?;
         }
+        if let Some(port) = shared.migration.truncations.get(&name) {
+            operator.truncate(*port);
+        }
         Ok(Stage {
             meter: shared.meter(&name),
             epoch: shared.epoch.get(),
@@ -109,7 +112,12 @@ impl Stage {
     pub(super) fn must_wait(&mut self) -> bool {
         let ready = self.operator.is_ready();
         self.record_readiness(ready);
-        self.shared.is_paused()
+        self.is_blocked || self.shared.is_paused_in(self.epoch)
+    }
+
+    /// Returns true if the operator's input has ended, and it must be polled until its earlier epochs are committed.
+    pub(super) fn awaits_commit(&self) -> bool {
+        self.watermark == END && self.operator.awaits_commit()
     }
 
     /// Returns true if the operator has more output for an epoch that has ended.
@@ -133,6 +141,9 @@ impl Stage {
         });
         let blocked = self.shared.blocked.get() - usize::from(self.is_blocked);
         self.is_blocked = !ready;
+        if self.is_blocked {
+            self.shared.blocked_epoch.set(self.epoch);
+        }
         self.shared.blocked.set(blocked + usize::from(self.is_blocked));
         ready
     }
@@ -152,6 +163,12 @@ impl Stage {
             (self.shared.acknowledge)(message.origin, message.size_bytes);
         }
         let Some(mut batch) = message.take() else { return };
+        if changes::is_truncation(&batch) {
+            return match self.participant {
+                Some(_) => self.operator.truncate(port),
+                None => emitter.emit(0, batch),
+            };
+        }
         let fan_out = self.operator.fan_out(port, &batch);
         let rows = self.join_row_budget.checked_div(fan_out).unwrap_or(usize::MAX).max(1);
         if rows < batch.num_rows() {
@@ -180,7 +197,11 @@ impl Stage {
             if frontier.epoch <= self.epoch || self.has_backlog() {
                 return true;
             }
-            let next = self.stash.keys().next().copied().unwrap_or(LAST).min(frontier.epoch);
+            let next = match self.stash.keys().next().copied().unwrap_or(LAST).min(frontier.epoch) {
+                LAST if self.operator.needs_another_epoch() => self.epoch + 1,
+                LAST if self.awaits_commit() => return true,
+                next => next,
+            };
             let through = if next == LAST { LAST } else { next - 1 };
             self.run_operator(emitter, |stage, output| stage.operator.end_epoch(output));
             if self.is_ending() {

@@ -12,7 +12,7 @@ use crate::operators::stateless::Union;
 use crate::plan::{Kind, LowerError, Node, Plan, SourceSpec};
 
 /// A lookup table, with the columns that the plan selects from it.
-struct LookupTable<'a> {
+pub(super) struct LookupTable<'a> {
     spec: &'a SourceSpec,
     /// The index of each column among the declared ones.
     columns: Vec<usize>,
@@ -38,7 +38,7 @@ impl Plan {
     }
 
     /// Returns the lookup table that a node joins with.
-    fn joined_lookup_table(&self, node: &Node) -> Option<LookupTable<'_>> {
+    pub(super) fn joined_lookup_table(&self, node: &Node) -> Option<LookupTable<'_>> {
         let is_join = matches!(node.kind, Kind::TableJoin { .. });
         is_join.then(|| self.lookup_table(node.inputs[1])).flatten()
     }

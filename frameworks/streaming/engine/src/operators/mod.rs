@@ -7,6 +7,8 @@ pub mod deduplicate;
 pub mod final_rows;
 pub(crate) mod groups;
 pub mod join;
+pub(crate) mod migration;
+pub(crate) mod merge;
 mod operator;
 pub mod over;
 pub(crate) mod pattern;

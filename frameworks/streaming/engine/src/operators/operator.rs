@@ -102,6 +102,11 @@ pub trait Operator: fmt::Debug {
     /// Processes a batch from input `port`.
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError>;
 
+    /// Deletes all rows of the table at input `port`, if the operator stores that table.
+    fn truncate(&mut self, port: usize) {
+        let _ = port;
+    }
+
     /// Advances the watermark: all further rows are newer, or late. The values increase strictly. [`crate::batch::END`]
     /// follows the last row.
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
@@ -143,6 +148,17 @@ pub trait Operator: fmt::Debug {
 
     /// Returns true if [`Operator::end_epoch`] has more to emit. It is called again after other operators have run.
     fn is_ending(&self) -> bool {
+        false
+    }
+
+    /// Returns true if the operator may emit rows after the current epoch is committed. That epoch is then not the last
+    /// one, even if the input has ended.
+    fn needs_another_epoch(&self) -> bool {
+        false
+    }
+
+    /// Returns true if the last epoch must not end yet, because the commit of an earlier one may produce rows.
+    fn awaits_commit(&self) -> bool {
         false
     }
 

@@ -22,7 +22,7 @@ pub(super) const BYTES_MAX: usize = 1 << 20;
 const RECURSION_MAX: usize = 50;
 /// The `sqlparser` dialect of streaming SQL.
 #[derive(Debug)]
-struct StreamingDialect;
+pub(super) struct StreamingDialect;
 
 impl Dialect for StreamingDialect {
     fn is_identifier_start(&self, character: char) -> bool {

@@ -14,6 +14,8 @@ pub struct Restore {
     finished: bool,
     groups: Range<usize>,
     parts: HashMap<String, Vec<(bool, Vec<u8>)>>,
+    /// The participants that restore the parts of another one, or none.
+    redirections: HashMap<String, Option<String>>,
 }
 
 impl Restore {
@@ -29,6 +31,7 @@ impl Restore {
             finished: false,
             groups,
             parts: HashMap::new(),
+            redirections: HashMap::new(),
         }
     }
 
@@ -59,8 +62,16 @@ impl Restore {
         self.finished
     }
 
+    /// Makes a participant restore the parts that `writer` wrote, or start empty.
+    pub(crate) fn redirect(&mut self, participant: &str, writer: Option<&str>) {
+        self.redirections
+            .insert(participant.to_owned(), writer.map(str::to_owned));
+    }
+
     pub(crate) fn parts<'a>(&'a self, participant: &str) -> impl Iterator<Item = Result<Part<'a>, String>> + use<'a> {
-        let parts = self.parts.get(participant).into_iter().flatten();
+        let redirection = self.redirections.get(participant);
+        let writer = redirection.map_or(Some(participant), Option::as_deref);
+        let parts = writer.and_then(|writer| self.parts.get(writer)).into_iter().flatten();
         parts.map(|(base, bytes)| {
             Part::read(*base, bytes, &self.groups).map_err(|error| format!("failed to decode a snapshot part: {error}"))
         })

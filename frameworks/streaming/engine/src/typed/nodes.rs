@@ -247,6 +247,7 @@ impl Nodes {
         let tables =
             event_time_check::check_event_times(&vertices, &lowering.time_requirements, &lowering.without_watermark)?;
         let mut graph = Graph::new();
+        graph.layouts = lowering.layouts;
         for (vertex, requirement) in &lowering.time_requirements {
             if *requirement == TimeRequirement::LookupJoin {
                 graph.mark_lookup_join(&vertices[*vertex].name);
@@ -278,6 +279,7 @@ struct Lowering {
     time_requirements: Vec<(usize, TimeRequirement)>,
     /// The lookup tables of SQL queries, which do not hold back the watermark.
     without_watermark: HashSet<String>,
+    layouts: crate::dataflow::Layouts,
     /// The lookup joins of queries.
     lookup_joins: Vec<String>,
 }
@@ -352,6 +354,7 @@ impl Lowering {
         let previous = self.vertices.len();
         self.without_watermark.extend(planned.without_watermark);
         self.lookup_joins.extend(planned.lookup_joins);
+        self.layouts.extend(planned.layouts);
         for mut vertex in planned.vertices {
             vertex.inputs.iter_mut().for_each(|edge| edge.from += previous);
             let is_source = matches!(vertex.body, Body::Source { .. });

@@ -8,6 +8,7 @@ use std::{fs, thread};
 use proffer_stream_engine::key::mix;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::sql;
+use proffer_stream_engine::update::{self, Action};
 use proptest::prelude::*;
 
 /// The sources and sinks that the scripts of `sql_plans.txt` and `sql_errors.txt` use.
@@ -49,6 +50,20 @@ fn transcript(file: &str, of: impl Fn(&str) -> String) {
             "{file} says something else than:\n{}",
             wrong.join("\n====\n")
         );
+    }
+}
+
+#[test]
+fn every_plan_keeps_its_state_when_it_is_planned_again() {
+    let scripts = include_str!("sql_plans.txt").split("\n====\n");
+    let scripts = scripts.map(|section| format!("{TABLES}{}", section.split("\n----").next().unwrap()));
+    let plans: Vec<_> = scripts
+        .filter_map(|script| sql::plan(&script).ok().zip(sql::plan(&script).ok()))
+        .collect();
+    assert!(plans.len() > 20);
+    for (old, new) in &plans {
+        let update = update::compare(old, new);
+        assert!(update.steps.iter().all(|step| step.action == Action::Keep), "{update}");
     }
 }
 

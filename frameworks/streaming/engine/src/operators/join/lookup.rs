@@ -19,7 +19,7 @@ use crate::operators::batches::{columns_of, take_columns};
 use crate::operators::groups::NO_SLOT;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
-use crate::operators::upsert::{LastRows, RowStore, Upserts};
+use crate::operators::upsert::{LastRows, RowStore, StoredColumns, Upserts};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
@@ -34,6 +34,7 @@ pub struct LookupJoin {
     deletes: Option<usize>,
     table: LastRows,
     codec: RowCodec,
+    stored: StoredColumns,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -54,6 +55,7 @@ impl LookupJoin {
             deletes: None,
             table: LastRows::new(right, &spec.keys[1]),
             codec: RowCodec::new(right),
+            stored: StoredColumns::unchanged(right),
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -65,6 +67,11 @@ impl LookupJoin {
             deletes: Some(column),
             ..self
         }
+    }
+
+    /// Declares the columns of the table's rows in the snapshot.
+    pub(crate) fn restoring(self, stored: StoredColumns) -> LookupJoin {
+        LookupJoin { stored, ..self }
     }
 
     fn update(&mut self, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
@@ -150,6 +157,12 @@ impl Operator for LookupJoin {
         }
     }
 
+    fn truncate(&mut self, port: usize) {
+        if port != LEFT {
+            self.table.truncate();
+        }
+    }
+
     fn is_stateful(&self) -> bool {
         true
     }
@@ -184,9 +197,10 @@ impl Operator for LookupJoin {
                 rows.push(reader.bytes().ok_or_else(corrupt_state)?);
             }
         }
+        let codec = RowCodec::new(&self.stored.schema);
         for (rows, deletes) in [(present, false), (deleted, true)] {
-            for batch in self.codec.batches(&rows)? {
-                self.table.restore(batch, deletes);
+            for batch in codec.batches(&rows)? {
+                self.table.restore(&self.stored, batch.columns(), deletes)?;
             }
         }
         self.table.compact()

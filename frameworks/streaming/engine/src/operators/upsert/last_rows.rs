@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch};
 
-use super::{RowStore, Upserts};
+use super::{RowStore, StoredColumns, Upserts};
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::key::{self, KeyGroup};
 use crate::operators::batches::{columns_of, types_of};
@@ -85,9 +85,29 @@ impl LastRows {
     }
 
     /// Restores rows or deletions from a snapshot.
-    pub(crate) fn restore(&mut self, rows: RecordBatch, are_deletions: bool) {
+    pub(crate) fn restore(
+        &mut self,
+        stored: &StoredColumns,
+        columns: &[ArrayRef],
+        are_deletions: bool,
+    ) -> Result<(), OperatorError> {
+        let rows = stored.select(columns, &self.schema)?;
         self.locate(&rows);
         self.store(rows, |_| are_deletions);
+        Ok(())
+    }
+
+    /// Deletes all rows.
+    pub(crate) fn truncate(&mut self) {
+        for entry in self.entries.iter_mut().filter(|entry| !entry.is_deleted) {
+            (entry.is_deleted, entry.is_dirty) = (true, true);
+        }
+        self.deleted = self.entries.len();
+    }
+
+    /// The number of rows.
+    pub(super) fn count(&self) -> usize {
+        self.entries.len() - self.deleted
     }
 
     /// Reads a key that [`Groups::serialize`] wrote, and removes its row.

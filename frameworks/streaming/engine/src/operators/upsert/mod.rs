@@ -15,6 +15,8 @@
 
 mod key_changes;
 mod last_rows;
+mod replay;
+mod stored_columns;
 #[cfg(test)]
 mod tests;
 mod upserts;
@@ -24,6 +26,9 @@ use arrow_select::filter::filter_record_batch;
 
 pub(crate) use self::key_changes::KeyChanges;
 pub(crate) use self::last_rows::LastRows;
+use self::replay::Replay;
+pub(crate) use self::replay::{REPLAY_PORT, ReplayProgress};
+pub(crate) use self::stored_columns::StoredColumns;
 pub(crate) use self::upserts::{RowStore, Upserts};
 use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
@@ -55,6 +60,8 @@ pub(crate) struct UpsertMaterializer {
     has_unemitted_rows: bool,
     /// True once the final rows are emitted. The next snapshot then drops them.
     is_emitted: bool,
+    stored: StoredColumns,
+    replay: Option<Replay>,
 }
 
 impl UpsertMaterializer {
@@ -69,7 +76,20 @@ impl UpsertMaterializer {
             is_pending: Vec::new(),
             has_unemitted_rows: false,
             is_emitted: false,
+            stored: StoredColumns::unchanged(&row_schema),
+            replay: None,
         }
+    }
+
+    /// Declares the columns of the rows in the snapshot.
+    pub(crate) fn restoring(self, stored: StoredColumns) -> UpsertMaterializer {
+        UpsertMaterializer { stored, ..self }
+    }
+
+    /// Makes [`REPLAY_PORT`] emit all rows at the end of the first epoch, and their changes in later epochs.
+    pub(crate) fn replaying(self, progress: ReplayProgress) -> UpsertMaterializer {
+        let replay = Some(Replay::new(progress));
+        UpsertMaterializer { replay, ..self }
     }
 
     fn retracts(&self) -> bool {
@@ -106,7 +126,11 @@ impl UpsertMaterializer {
             }
         }
         let batch = changes::batch(&self.schema, columns, operations)?;
-        output.emit(filter_record_batch(&batch, &differs.into())?);
+        let batch = filter_record_batch(&batch, &differs.into())?;
+        if self.replay.as_ref().is_some_and(Replay::is_complete) {
+            output.emit_to(REPLAY_PORT, batch.clone());
+        }
+        output.emit(batch);
         Ok(())
     }
 
@@ -141,6 +165,14 @@ impl UpsertMaterializer {
     }
 }
 
+/// Records the row that was last emitted for a key, at the key's first change in an epoch.
+fn queue_change(pending: &mut Vec<(u32, Option<u32>)>, is_pending: &mut Vec<bool>, slot: u32, old: Option<u32>) {
+    is_pending.resize(is_pending.len().max(slot as usize + 1), false);
+    if !std::mem::replace(&mut is_pending[slot as usize], true) {
+        pending.push((slot, old));
+    }
+}
+
 impl Operator for UpsertMaterializer {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if !self.retracts() {
@@ -150,11 +182,18 @@ impl Operator for UpsertMaterializer {
         self.queue_unemitted_rows();
         let (pending, is_pending) = (&mut self.pending, &mut self.is_pending);
         self.rows.apply(Upserts::new(batch), output, |slot, old| {
-            is_pending.resize(is_pending.len().max(slot as usize + 1), false);
-            if !std::mem::replace(&mut is_pending[slot as usize], true) {
-                pending.push((slot, old));
-            }
+            queue_change(pending, is_pending, slot, old);
         })
+    }
+
+    fn truncate(&mut self, _: usize) {
+        if self.retracts() {
+            self.queue_unemitted_rows();
+            for slot in self.rows.all_slots().filter(|slot| self.rows.has_row(*slot)) {
+                queue_change(&mut self.pending, &mut self.is_pending, slot, self.rows.row_of(slot));
+            }
+        }
+        self.rows.truncate();
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
@@ -180,14 +219,22 @@ impl Operator for UpsertMaterializer {
             self.emit_changes(keys, output)?;
         }
         // Pending keys refer to replaced records.
-        match self.pending.is_empty() {
-            true => self.rows.compact(),
-            false => Ok(()),
+        if !self.pending.is_empty() {
+            return Ok(());
+        }
+        self.rows.compact()?;
+        match &mut self.replay {
+            Some(replay) => replay.advance(&self.rows, &self.schema, output),
+            None => Ok(()),
         }
     }
 
     fn is_ending(&self) -> bool {
-        !self.pending.is_empty()
+        !self.pending.is_empty() || self.replay.as_ref().is_some_and(Replay::is_running)
+    }
+
+    fn tells_late(&self) -> bool {
+        false
     }
 
     /// The final rows can have any event time.
@@ -231,12 +278,12 @@ impl Operator for UpsertMaterializer {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let is_top_n_format = check_version(part, FORMAT_VERSION)?;
+        let format = RowFormat::for_schema(&self.stored.schema);
         for (_, block) in &part.blocks {
             let rows = self.read_block(block, is_top_n_format).ok_or_else(corrupt_state)?;
             for rows in rows.chunks(ROWS_MAX) {
-                let columns = self.format.columns(rows.iter().copied());
-                let rows = RecordBatch::try_new(changes::without(&self.schema), columns)?;
-                self.rows.restore(rows, false);
+                let columns = format.columns(rows.iter().copied());
+                self.rows.restore(&self.stored, &columns, false)?;
             }
         }
         if is_top_n_format && self.retracts() {

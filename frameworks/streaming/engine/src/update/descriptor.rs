@@ -1,0 +1,242 @@
+//! The *descriptor* of a snapshot says what its state is: the script that wrote it, and the columns of each step. It is
+//! one part of the snapshot, as JSON. Releases before 0.1.3 neither write nor read it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::analysis::Analysis;
+use super::{Resume, is_captured, tables};
+use crate::connect::BuiltinConnectors;
+use crate::dataflow::{DESCRIPTOR, Graph, Layouts};
+use crate::plan::{Plan, SourceSpec};
+use crate::planner::{Mode, PlanOrigin};
+use crate::state::{Restore, Writer};
+
+const VERSION: u32 = 1;
+const REMEDY: &str = "go back to the old script, or add --allow-state-loss";
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Descriptor {
+    version: u32,
+    /// The script without credentials. A Rust job has none.
+    origin: Option<PlanOrigin>,
+    steps: Layouts,
+    /// The last reload request that was served for each table.
+    reloads: BTreeMap<String, u64>,
+    /// The stored positions of the captured tables that updates have removed, by replication slot. They show that the
+    /// slot belongs to this job, if a later script uses it again.
+    former_slots: BTreeMap<String, Vec<u8>>,
+}
+
+impl Descriptor {
+    fn read(restore: &Restore) -> Result<Option<Descriptor>, String> {
+        let bytes = common_bytes(restore, DESCRIPTOR)?;
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        match serde_json::from_slice::<Descriptor>(&bytes) {
+            Ok(descriptor) if descriptor.version == VERSION => Ok(Some(descriptor)),
+            _ => Err("the snapshot was written by a newer release; upgrade Proffer on all agents".to_owned()),
+        }
+    }
+}
+
+/// The plan that wrote a snapshot.
+enum Writing {
+    Same,
+    Other(Plan),
+    Unknown,
+}
+
+impl Graph {
+    /// Sets the options of [`Graph::migrate`].
+    pub fn resume_with(&mut self, resume: Resume) {
+        self.resume = resume;
+    }
+
+    /// Adapts the graph and the snapshot to each other, if the job's script has changed or a reload is due. Every worker
+    /// calls this before [`crate::dataflow::run`]. Does no I/O.
+    ///
+    /// # Errors
+    /// The job would lose state without consent, or the snapshot is unreadable.
+    pub fn migrate(mut self, restore: &mut Restore) -> Result<Graph, String> {
+        let (plan, resume) = (self.plan.take(), std::mem::take(&mut self.resume));
+        let stored = Descriptor::read(restore)?;
+        let mut descriptor = Descriptor {
+            version: VERSION,
+            origin: plan
+                .as_ref()
+                .and_then(PlanOrigin::of)
+                .and_then(PlanOrigin::without_credentials),
+            steps: std::mem::take(&mut self.layouts),
+            ..stored.clone().unwrap_or_default()
+        };
+        let requests = resume.reloads.iter();
+        let due = requests.filter(|(table, request)| descriptor.reloads.get(*table) != Some(request));
+        let due: Vec<&str> = due.map(|(table, _)| table.as_str()).collect();
+        descriptor.reloads.extend(resume.reloads.clone());
+        let stored_steps = stored.as_ref().map(|stored| &stored.steps);
+        match (&plan, &descriptor.origin) {
+            // Only the sinks of a finished job have work left.
+            _ if restore.is_finished() && stored_steps.is_some_and(|steps| *steps != descriptor.steps) => {
+                descriptor.steps.keys().for_each(|step| restore.redirect(step, None));
+            }
+            _ if restore.epoch() == 0 => {}
+            (Some(plan), Some(origin)) => {
+                let writing = writing_plan(stored.as_ref(), &descriptor, origin, &resume);
+                let old = match &writing {
+                    Writing::Same => Some(plan),
+                    Writing::Other(old) => Some(old),
+                    Writing::Unknown => None,
+                };
+                if !matches!(writing, Writing::Same) || !due.is_empty() {
+                    check_consent(old, plan, &resume)?;
+                    let returning = descriptor.track_slots(old, plan, restore)?;
+                    let graph = Analysis::new(old, plan, &due).graph(restore);
+                    self = graph.map_err(|error| error.to_string())?;
+                    for (table, writer) in returning {
+                        restore.redirect(&table, Some(&writer));
+                        self.migration.reloads.insert(table);
+                    }
+                }
+            }
+            _ if !due.is_empty() => return Err("only a job that is a SQL script can reload a table".to_owned()),
+            _ => check_layouts(
+                stored_steps.unwrap_or(&Layouts::new()),
+                &descriptor.steps,
+                &resume,
+                restore,
+            )?,
+        }
+        if descriptor.origin.is_some() || !descriptor.steps.is_empty() {
+            self.migration.descriptor = serde_json::to_vec(&descriptor).ok();
+        }
+        Ok(self)
+    }
+}
+
+fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &PlanOrigin, resume: &Resume) -> Writing {
+    let old = match (stored, &resume.previous) {
+        (Some(stored), _) if stored.origin == current.origin && stored.steps == current.steps => return Writing::Same,
+        // Other columns mean that this release plans the script differently, or that a program modified the plan.
+        (Some(stored), _) => {
+            let old = stored
+                .origin
+                .as_ref()
+                .and_then(|origin| origin.replan(&BuiltinConnectors));
+            old.filter(|old| old.layouts() == stored.steps)
+        }
+        (None, Some(script)) => {
+            let previous = PlanOrigin {
+                script: script.text.clone(),
+                mode: if script.at_end { Mode::AtEnd } else { Mode::Accepted },
+                version: origin.version,
+            };
+            previous.replan(&BuiltinConnectors)
+        }
+        (None, None) if resume.allow_state_loss => None,
+        (None, None) => return Writing::Same,
+    };
+    old.map_or(Writing::Unknown, Writing::Other)
+}
+
+/// A requested reload was checked when it was requested.
+fn check_consent(old: Option<&Plan>, new: &Plan, resume: &Resume) -> Result<(), String> {
+    match old.map(|old| super::compare(old, new)) {
+        _ if resume.allow_state_loss => Ok(()),
+        Some(update) if update.loses_state() => {
+            Err(format!("the new script loses state: {}; {REMEDY}", update.losses()))
+        }
+        Some(_) => Ok(()),
+        None => Err(format!(
+            "the state does not fit: its steps and columns are not those of the script that wrote it; {REMEDY}"
+        )),
+    }
+}
+
+/// For SQL queries in a Rust job: refuses state with other columns, or with consent discards it.
+fn check_layouts(stored: &Layouts, current: &Layouts, resume: &Resume, restore: &mut Restore) -> Result<(), String> {
+    let list = |columns: &[(String, String)]| {
+        let columns: Vec<String> = columns
+            .iter()
+            .map(|(name, type_name)| format!("{name} {type_name}"))
+            .collect();
+        columns.join(", ")
+    };
+    for (step, columns) in current {
+        match stored.get(step).filter(|stored| *stored != columns) {
+            Some(_) if resume.allow_state_loss => restore.redirect(step, None),
+            Some(stored) => {
+                let (stored, columns) = (list(stored), list(columns));
+                return Err(format!(
+                    "{step}: its state has the columns {stored}, but it needs {columns}; {REMEDY}"
+                ));
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+impl Descriptor {
+    /// Remembers the positions of removed captured tables. Returns each new table whose slot the job has used before,
+    /// with the participant in `restore` that has its position.
+    fn track_slots(
+        &mut self,
+        old: Option<&Plan>,
+        new: &Plan,
+        restore: &mut Restore,
+    ) -> Result<Vec<(String, String)>, String> {
+        let Some(old) = old else { return Ok(Vec::new()) };
+        for (slot, table) in slots(old).filter(|slot| slots(new).all(|other| other != *slot)) {
+            self.former_slots.insert(slot.to_owned(), common_bytes(restore, table)?);
+        }
+        let mut returning = Vec::new();
+        for (slot, table) in slots(new) {
+            if let Some(positions) = self.former_slots.remove(slot) {
+                let mut writer = Writer::new(true, restore.epoch(), 0..0);
+                writer.common(|bytes| bytes.extend(positions));
+                let participant = format!("/slot {slot}");
+                restore.add(&participant, true, writer.finish().0);
+                returning.push((table.to_owned(), participant));
+            }
+        }
+        Ok(returning)
+    }
+}
+
+/// The replication slot and the name of each captured table.
+fn slots(plan: &Plan) -> impl Iterator<Item = (&str, &str)> {
+    let captured = tables(plan).filter(|spec| is_captured(spec));
+    captured.filter_map(|spec: &SourceSpec| Some((spec.options.get("slot")?.as_str(), spec.name.as_str())))
+}
+
+/// Concatenates the common blocks of a participant.
+fn common_bytes(restore: &Restore, participant: &str) -> Result<Vec<u8>, String> {
+    let parts = restore.parts(participant).map(|part| Ok(part?.common.concat()));
+    Ok(parts.collect::<Result<Vec<_>, String>>()?.concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restore(descriptor: &str) -> Restore {
+        let (mut restore, mut writer) = (Restore::new(7, 0..1), Writer::new(true, 1, 0..1));
+        writer.common(|bytes| bytes.extend(descriptor.trim_end().bytes()));
+        restore.add(DESCRIPTOR, true, writer.finish().0);
+        restore
+    }
+
+    #[test]
+    fn version_1_is_read_and_written_and_a_later_one_is_refused() {
+        let text = include_str!("../../tests/fixtures/state/descriptor-1.json");
+        let descriptor = Descriptor::read(&restore(text)).unwrap().unwrap();
+        assert_eq!(serde_json::to_string(&descriptor).unwrap(), text.trim_end());
+        let plan = descriptor.origin.unwrap().replan(&BuiltinConnectors).unwrap();
+        assert_eq!(plan.layouts(), descriptor.steps);
+        let newer = restore(&text.replacen(r#""version":1"#, r#""version":2"#, 1));
+        assert!(Descriptor::read(&newer).unwrap_err().contains("newer release"));
+    }
+}
