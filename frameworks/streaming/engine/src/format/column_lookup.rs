@@ -97,7 +97,7 @@ impl Columns {
         let found: Vec<_> = found.into_iter().collect();
         let names = ColumnLookup::new(self);
         let matches: Vec<_> = found.iter().map(|name| names.find(name.as_bytes())).collect();
-        if matches.iter().all(|name_match| *name_match == NameMatch::Unknown) && !names.0.is_empty() {
+        if matches.iter().all(|name_match| *name_match == NameMatch::Unknown) && self.data_columns().next().is_some() {
             let declared = self.declared().fields().iter().map(|field| field.name().as_str());
             return Err(DecodeError::new(format!(
                 "expected the columns {}, found {}",

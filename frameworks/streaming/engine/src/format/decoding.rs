@@ -6,7 +6,7 @@ use super::batcher::SkipBlankLines;
 use super::binary::BinaryDecoder;
 use super::charset::Charset;
 use super::debezium_avro::DebeziumAvroDecoder;
-use super::{BATCH_BYTES_MAX, BinaryFormat, Columns, Decoder, Format, csv, json, raw};
+use super::{BATCH_BYTES_MAX, BinaryFormat, Columns, Decoder, Format, JsonMapping, csv, json, raw};
 use crate::batch::{DataType, Field, SchemaRef};
 use crate::options::{OptionError, Options};
 
@@ -59,9 +59,13 @@ impl Decoding {
         let record_bytes_max = options.in_range("record_bytes_max", 1..=BATCH_BYTES_MAX, expected)?;
         let format = Format::parse(options)?;
         let is_text = !has_registry && format.binary().is_none();
+        let mut columns = columns.clone();
+        if format.binary().is_some() {
+            columns.json_mapping = JsonMapping::parse(options)?;
+        }
         let decoding = Decoding {
             format,
-            columns: columns.clone(),
+            columns,
             charset: if is_text { Charset::parse(options)? } else { None },
             record_bytes_max: record_bytes_max.unwrap_or(1 << 20),
             header: false,
@@ -99,6 +103,14 @@ impl Decoding {
             binary.record_type = Some(super::binary::RecordType::Avro(schema));
         }
         Ok(decoding)
+    }
+
+    /// The decoding of the files in a directory, which may have the values of partition columns in its path.
+    pub(crate) fn in_directory(&self, directory: &std::path::Path) -> Decoding {
+        Decoding {
+            columns: self.columns.in_directory(directory),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn binary_format(&self) -> Option<BinaryFormat> {
@@ -166,7 +178,8 @@ impl Decoding {
     /// Returns true if records are not text, so that a byte order mark is data.
     pub(super) fn is_binary(&self) -> bool {
         let is_bytes = |field: &Arc<Field>| *field.data_type() == DataType::Binary;
-        let is_raw_bytes = matches!(self.format, Format::Raw) && self.columns.declared().fields().iter().all(is_bytes);
+        let is_raw_bytes =
+            matches!(self.format, Format::Raw) && self.columns.declared().fields().first().is_some_and(is_bytes);
         is_raw_bytes || self.format.binary().is_some()
     }
 

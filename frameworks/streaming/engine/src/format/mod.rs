@@ -14,13 +14,16 @@ mod debezium_avro;
 mod decoding;
 mod encoding;
 mod json;
+mod json_mapping;
 mod line_reader;
 mod lines;
+mod partition_values;
 #[cfg(feature = "protobuf")]
 mod protobuf;
 mod raw;
 pub(crate) mod toast_placeholder;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -36,8 +39,10 @@ pub use self::decoding::Decoding;
 pub(crate) use self::encoding::SchemaDefinition;
 pub use self::encoding::{EncodeError, Encoding};
 pub use self::json::ArrayLines;
+use self::json_mapping::JsonMapping;
 pub use self::line_reader::LineReader;
 pub use self::lines::{LinePosition, Lines, Piece};
+pub(crate) use self::partition_values::{HIVE_NULL, partition_directories};
 use crate::batch::{RecordBatch, SchemaRef};
 #[allow(deprecated)]
 pub use crate::deprecated::{Mark, Unfit};
@@ -153,6 +158,11 @@ impl Records {
 pub struct Columns {
     declared: SchemaRef,
     wanted: SchemaRef,
+    /// The declared columns that are in the directory of the file, with their values as text.
+    partition_values: BTreeMap<String, Option<Vec<u8>>>,
+    json_mapping: JsonMapping,
+    /// True for the key of a record. In Avro, a key of one column may be a bare value.
+    is_key: bool,
 }
 
 impl Columns {
@@ -163,8 +173,8 @@ impl Columns {
     pub fn new(declared: &SchemaRef, used: &[usize]) -> Columns {
         let wanted = declared.project(used).expect("the used columns are declared");
         Columns {
-            declared: Arc::clone(declared),
             wanted: Arc::new(wanted),
+            ..Columns::all(declared)
         }
     }
 
@@ -173,6 +183,18 @@ impl Columns {
         Columns {
             declared: Arc::clone(schema),
             wanted: Arc::clone(schema),
+            partition_values: BTreeMap::new(),
+            json_mapping: JsonMapping::Legacy,
+            is_key: false,
+        }
+    }
+
+    /// The columns of a record's key.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn of_key(schema: &SchemaRef) -> Columns {
+        Columns {
+            is_key: true,
+            ..Columns::all(schema)
         }
     }
 

@@ -1,7 +1,8 @@
-//! The raw format: each record is the value of a single VARCHAR or BYTES column.
+//! The raw format: each record is the value of a single VARCHAR or BYTES column. A file source can have partition
+//! columns after it.
 
 use super::{Columns, DecodeError, Decoder, Encoder, Records};
-use crate::batch::{DataType, RecordBatch, SchemaRef};
+use crate::batch::{DataType, Field, RecordBatch, SchemaRef};
 use crate::encoding::cells::{Cell, cells};
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::{BatchBuilder, Values};
@@ -12,14 +13,18 @@ use crate::options::OptionError;
 pub(super) struct RawDecoder {
     rows: BatchBuilder,
     is_text: bool,
+    /// The index of the record among the used columns. A job that only counts rows does not use it.
+    column: Option<usize>,
 }
 
 #[derive(Debug)]
 pub(super) struct RawEncoder;
 
-fn check(schema: &SchemaRef) -> Result<(), OptionError> {
-    match schema.fields().iter().as_slice() {
-        [field] if matches!(field.data_type(), DataType::Utf8 | DataType::Binary) => Ok(()),
+/// Returns the column that holds the record.
+fn record_column(columns: &Columns) -> Result<&Field, OptionError> {
+    let is_only = |first: &&Field| columns.data_columns().all(|name| name == first.name());
+    match columns.declared().fields().first().map(AsRef::as_ref).filter(is_only) {
+        Some(field) if matches!(field.data_type(), DataType::Utf8 | DataType::Binary) => Ok(field),
         _ => Err(OptionError::new(
             "format",
             "a single VARCHAR or BYTES column for the raw format",
@@ -29,10 +34,11 @@ fn check(schema: &SchemaRef) -> Result<(), OptionError> {
 
 impl RawDecoder {
     pub(super) fn new(columns: &Columns) -> Result<RawDecoder, OptionError> {
-        check(columns.declared())?;
+        let field = record_column(columns)?;
         Ok(RawDecoder {
-            rows: BatchBuilder::new(columns.wanted(), &Patterns::default())?,
-            is_text: *columns.declared().field(0).data_type() == DataType::Utf8,
+            rows: BatchBuilder::new(columns.wanted(), &Patterns::default())?.with_defaults(columns.defaults()),
+            is_text: *field.data_type() == DataType::Utf8,
+            column: columns.wanted().index_of(field.name()).ok(),
         })
     }
 }
@@ -42,13 +48,12 @@ impl Decoder for RawDecoder {
         if self.is_text {
             text::utf8(record)?;
         }
-        // A job that only counts rows uses no column.
-        if !self.rows.schema().fields().is_empty()
-            && let Values::Texts(texts) | Values::Bytes(texts) = &mut self.rows.column(0).values
+        if let Some(column) = self.column
+            && let Values::Texts(texts) | Values::Bytes(texts) = &mut self.rows.column(column).values
         {
             texts.put(record);
         }
-        self.rows.end()
+        self.rows.end().inspect_err(|_| self.rows.roll_back())
     }
 
     fn rows(&self) -> usize {
@@ -62,7 +67,7 @@ impl Decoder for RawDecoder {
 
 impl RawEncoder {
     pub(super) fn new(schema: &SchemaRef) -> Result<RawEncoder, OptionError> {
-        check(schema)?;
+        record_column(&schema.into())?;
         Ok(RawEncoder)
     }
 }

@@ -2,7 +2,13 @@
 
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 mod binary;
-#[cfg(any(feature = "s3", all(feature = "avro", feature = "protobuf")))]
+mod compression;
+#[cfg(all(feature = "avro", feature = "parquet", feature = "protobuf"))]
+mod partitions;
+#[cfg_attr(
+    not(any(feature = "s3", all(feature = "avro", feature = "protobuf"))),
+    allow(dead_code)
+)]
 pub(crate) mod reader;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,7 @@
 //! Fuzzing of the Avro and Protobuf decoders and schema parsers, and records that are built to exhaust them.
 
+mod branches;
+
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -162,7 +164,7 @@ fn the_fuzzed_records_are_valid_before_their_mutation() {
     );
     assert_eq!(
         rows(&protobuf),
-        [r#"1.27 1970-01-01T00:00:01.000Z 01:00:00 0001-02-03 ["X",5] {"k":true}"#],
+        [r#"1.27 1970-01-01T00:00:01.000000001Z 01:00:00 0001-02-03 ["X",5] {"k":true}"#],
         "{protobuf:?}"
     );
 }

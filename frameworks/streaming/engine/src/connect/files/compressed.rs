@@ -1,8 +1,8 @@
-//! Support for logrotate's `compress`: detects the gzip copy of a log that was already read, so that its lines are not
+//! Support for logrotate's `compress`: detects the compressed copy of a log that was already read, so that its lines are not
 //! read twice.
 //!
-//! `gzip` preserves the modification time, and stores the uncompressed size in its trailer. Together with the log's
-//! base name, these identify the original, whatever its rotation number is now.
+//! Compression preserves the modification time. Together with the log's base name, and the uncompressed size in the
+//! trailer of a gzip file, it identifies the original, whatever its rotation number is now.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use proffer_files::platform::FileExt;
+
+use super::compression::Compression;
 
 /// The attributes that survive compression: base name, modification time, and size modulo 2^32.
 type LogSignature = (PathBuf, Option<SystemTime>, u32);
@@ -25,24 +27,34 @@ pub(super) struct CompressedLogs {
     is_copy_by_split: HashMap<String, bool>,
 }
 
-pub(super) fn is_gzip(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == "gz")
+pub(super) fn has_compressed_name(path: &Path) -> bool {
+    Compression::from_extension(path).is_some()
 }
 
-fn log_signature(path: &Path, metadata: &Metadata, size: u32) -> LogSignature {
-    (log_name(path), metadata.modified().ok(), size)
+/// The size of a gzip file's content, modulo 2^32. The other formats need not store it.
+fn uncompressed_size(path: &Path, metadata: &Metadata) -> io::Result<Option<u32>> {
+    if Compression::from_extension(path) != Some(Compression::Gzip) {
+        return Ok(None);
+    }
+    let mut size = [0; 4];
+    File::open(path)?.read_exact_at(&mut size, metadata.len().saturating_sub(4))?;
+    Ok(Some(u32::from_le_bytes(size)))
 }
 
 /// Strips rotation and compression suffixes: `a.log` for `a.log.2.gz` and `a.log-20260301`.
 pub(super) fn log_name(path: &Path) -> PathBuf {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let name = name.strip_suffix(".gz").unwrap_or(&name);
+    let name = if has_compressed_name(path) {
+        path.file_stem()
+    } else {
+        path.file_name()
+    };
+    let name = name.unwrap_or_default().to_string_lossy();
     path.with_file_name(name.trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_')))
 }
 
 impl CompressedLogs {
     pub(super) fn observe(&mut self, split: &str, path: &Path, metadata: &Metadata) {
-        let signature = log_signature(path, metadata, metadata.len() as u32);
+        let signature = (log_name(path), metadata.modified().ok(), metadata.len() as u32);
         self.uncompressed.insert(split.to_owned(), signature);
     }
 
@@ -56,10 +68,11 @@ impl CompressedLogs {
         paths: &BTreeSet<PathBuf>,
     ) -> io::Result<bool> {
         if !self.is_copy_by_split.contains_key(split) && !paths.contains(&path.with_extension("")) {
-            let mut size = [0; 4];
-            File::open(path)?.read_exact_at(&mut size, metadata.len().saturating_sub(4))?;
-            let signature = log_signature(path, metadata, u32::from_le_bytes(size));
-            let is_copy = self.uncompressed.values().any(|original| *original == signature);
+            let size = uncompressed_size(path, metadata)?;
+            let (name, modified) = (log_name(path), metadata.modified().ok());
+            let is_copy = self.uncompressed.values().any(|original| {
+                original.0 == name && original.1 == modified && size.is_none_or(|size| size == original.2)
+            });
             self.is_copy_by_split.insert(split.to_owned(), is_copy);
         }
         Ok(self.is_copy_by_split.contains_key(split))

@@ -47,10 +47,17 @@ impl FileDecoder {
 
     /// Opens a file at its stored position. An unbounded source tails the file if its format allows that.
     pub(super) fn open(&self, file: SourceFile, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
+        let directory = &file.directory().to_owned();
         Ok(match self {
-            FileDecoder::Lines(decoding) => Box::new(FileLines::open(file, decoding, position)?),
-            FileDecoder::Framed(decoding) => Box::new(FramedRecords::open(file, framing(decoding), position)?),
-            FileDecoder::Parquet(columns) => parquet::open(file, columns, position)?,
+            FileDecoder::Lines(decoding) => {
+                Box::new(FileLines::open(file, &decoding.in_directory(directory), position)?)
+            }
+            FileDecoder::Framed(decoding) => Box::new(FramedRecords::open(
+                file,
+                framing(&decoding.in_directory(directory)),
+                position,
+            )?),
+            FileDecoder::Parquet(columns) => parquet::open(file, &columns.in_directory(directory), position)?,
         })
     }
 }

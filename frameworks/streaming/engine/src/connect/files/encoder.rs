@@ -38,6 +38,13 @@ impl SinkFormat {
         Ok(SinkFormat::Appending(encoding, layout))
     }
 
+    pub(super) fn parquet_schema(&mut self) -> Option<&mut SchemaRef> {
+        match self {
+            SinkFormat::Parquet(schema) => Some(schema),
+            SinkFormat::Appending(..) => None,
+        }
+    }
+
     /// Creates the encoder, on a worker. Reads the schema file that the option `schema` names, if any.
     pub(super) fn encoder(&self) -> Result<FileEncoder, ConnectError> {
         Ok(match self {
@@ -110,7 +117,7 @@ impl AppendingEncoder {
         self.records.clear();
         self.framed.clear();
         let encoded = self.encoder.try_encode(batch, &mut self.records);
-        encoded.map_err(|error| ConnectError::fatal("failed to encode a row", error))?;
+        encoded.map_err(|error| ConnectError::rejected_row("failed to encode a row", "a file", error))?;
         match &mut self.layout {
             Layout::Lines => return Ok(self.records.bytes()),
             Layout::Delimited => delimited::write(&self.records, &mut self.framed),

@@ -34,6 +34,10 @@ impl FileId {
         }
     }
 
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// The name of this file as a split. The inode comes last, because the last number in a split's name selects the
     /// worker that reads the split.
     pub(super) fn split_name(&self) -> String {

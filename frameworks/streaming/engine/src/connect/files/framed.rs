@@ -5,7 +5,6 @@
 use std::time::Instant;
 use std::{fmt, io};
 
-use super::compressed::is_gzip;
 use super::lines::{BYTES_PER_READ, CLOSE_AFTER_IDLE};
 use super::random_access::Cursor;
 use super::source_file::SourceFile;
@@ -166,13 +165,9 @@ impl FramedRecords {
             let vanished = self.source_file.report_vanished(self.position.offset);
             return vanished.map(|()| None);
         };
-        let (source_file, path) = (&self.source_file, &self.source_file.path);
-        if is_gzip(path) {
-            let hint = "only line-based formats can be compressed with gzip";
-            return Err(source_file.mismatch_error("unsupported compression", hint));
-        }
+        self.source_file.check_uncompressed(&file)?;
         let input = BufferedFile::new(file);
-        input.map(Some).map_err(|error| source_file.io_error(error))
+        input.map(Some).map_err(|error| self.source_file.io_error(error))
     }
 
     fn read_frames(

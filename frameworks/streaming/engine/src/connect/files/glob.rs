@@ -1,7 +1,8 @@
 //! Glob patterns for the `path` of a file source.
 //!
 //! Within a component, `*` matches any characters and `?` matches one. `**` as a whole component matches any number of
-//! directories. As in a shell, wildcards do not match a leading dot. Symbolic links are followed, except below `**`.
+//! directories. Wildcards do not match [hidden](is_hidden) names, unless the component spells out what hides them.
+//! Symbolic links are followed, except below `**`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -103,7 +104,7 @@ impl Pattern {
                 next.push(match segment {
                     Segment::Literal(literal) => matched[n] && literal == name,
                     Segment::Wildcard(pattern) => matched[n] && matches(pattern, name),
-                    Segment::AnyDepth => matched[n + 1] || (next[n] && !name.starts_with('.')),
+                    Segment::AnyDepth => matched[n + 1] || (next[n] && !is_hidden(name)),
                 });
             }
             matched = next;
@@ -139,7 +140,7 @@ fn descend(directory: &Path, rest: &[Segment], depth: usize, result: &mut GlobMa
         return;
     }
     for entry in entries(directory, result) {
-        let hidden = entry.file_name().as_encoded_bytes().first() == Some(&b'.');
+        let hidden = is_hidden(&entry.file_name().to_string_lossy());
         if !hidden && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             descend(&entry.path(), rest, depth - 1, result);
         }
@@ -157,9 +158,25 @@ fn entries(directory: &Path, result: &mut GlobMatches) -> impl Iterator<Item = f
     entries.into_iter().flatten().flatten()
 }
 
+/// The suffix of a file that `hadoop fs -put` is still copying.
+const COPYING_SUFFIX: &str = "._COPYING_";
+
+/// Returns true for the names under which Spark, Hive and Flink keep metadata and unfinished files, such as `_SUCCESS`
+/// and `_temporary`. A partition directory such as `_day=1` is not hidden.
+pub(super) fn is_hidden(name: &str) -> bool {
+    is_hidden_from("", name)
+}
+
+fn is_hidden_from(pattern: &str, name: &str) -> bool {
+    let has_prefix = |prefix: char| name.starts_with(prefix) && !pattern.starts_with(prefix);
+    has_prefix('.')
+        || (has_prefix('_') && !name.contains('='))
+        || (name.ends_with(COPYING_SUFFIX) && !pattern.ends_with(COPYING_SUFFIX))
+}
+
 /// Matches one name against one component's pattern, in time proportional to the product of their lengths.
 fn matches(pattern: &str, name: &str) -> bool {
-    if name.starts_with('.') && !pattern.starts_with('.') {
+    if is_hidden_from(pattern, name) {
         return false;
     }
     let (pattern, name): (Vec<char>, Vec<char>) = (pattern.chars().collect(), name.chars().collect());
@@ -197,6 +214,14 @@ mod tests {
     }
 
     #[test]
+    fn wildcards_skip_metadata_and_unfinished_files_unless_the_pattern_names_them() {
+        for name in ["_SUCCESS", "_temporary", ".a.crc", "a.json._COPYING_"] {
+            assert!(!matches("*", name) && !matches("?*", name), "{name}");
+        }
+        assert!(matches("*", "_day=1") && matches("_*", "_app.log") && matches("*._COPYING_", "a._COPYING_"));
+    }
+
+    #[test]
     fn patterns_match_existing_files() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().to_str().unwrap().to_owned();
@@ -205,6 +230,7 @@ mod tests {
             "runs/2/access.log",
             "runs/2/stdout",
             "runs/deep/er/access.log",
+            "runs/_temporary/access.log",
         ] {
             let path = dir.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -216,6 +242,7 @@ mod tests {
         };
         assert_eq!(find("runs/*/access.log"), 2);
         assert_eq!(find("runs/1/access.log"), 1);
+        assert_eq!(find("runs/_temporary/*"), 1);
         assert_eq!(find("runs/3/access.log"), 0);
         assert_eq!(find("**/access.log"), 3);
         assert_eq!(find("runs/**/access.*"), 3);

@@ -8,10 +8,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use flate2::read::MultiGzDecoder;
 use proffer_files::platform::FileExt;
 
-use super::compressed::is_gzip;
+use super::compression::Compression;
 use super::copytruncate::find_copy;
 use super::fingerprint::Fingerprint;
 use super::random_access::Cursor;
@@ -104,9 +103,9 @@ impl Input {
             OpenFile::Object(object) => object.at(0).read(&mut head)?,
         };
         let head = &head[..length];
-        let compressed = is_gzip(path);
+        let compression = Compression::detect(path, head);
         let utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
-        if !compressed && !utf16 && !decoding.is_array(head) {
+        if compression.is_none() && !utf16 && !decoding.is_array(head) {
             return Ok(match file {
                 OpenFile::Local(file) if head.is_empty() => Input::Empty(file),
                 OpenFile::Local(file) => Input::Plain(file),
@@ -117,8 +116,8 @@ impl Input {
             OpenFile::Local(file) => Box::new(file),
             OpenFile::Object(object) => Box::new(object),
         };
-        if compressed {
-            bytes = Box::new(MultiGzDecoder::new(bytes));
+        if let Some(compression) = compression {
+            bytes = compression.decompress(bytes)?;
         }
         // This transcodes only if there is a UTF-16 byte order mark.
         let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(bytes);
@@ -227,6 +226,11 @@ impl FileLines {
         let Some(mut input) = self.open_input()? else {
             return self.handle_vanished();
         };
+        // Only a plain file has a fingerprint, so the position is not one in the converted text.
+        if matches!(input, Input::Converted(_) | Input::Array(_)) && self.fingerprint.take().is_some() {
+            self.reader.restart(&self.decoding);
+            position = LinePosition::BEGINNING;
+        }
         if matches!(input, Input::Array(_)) {
             position.newlines = None;
         }

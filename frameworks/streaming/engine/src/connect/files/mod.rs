@@ -6,6 +6,7 @@ mod avro;
 #[cfg(feature = "avro")]
 mod avro_codec;
 mod compressed;
+mod compression;
 mod copytruncate;
 mod decoder;
 mod delimited;
@@ -37,8 +38,11 @@ mod staged;
 #[cfg(test)]
 mod tests;
 
+use std::path::Path;
+
 #[cfg(feature = "avro")]
 pub(crate) use self::avro::avro_schema;
+pub(crate) use self::compression::Compression;
 use self::decoder::FileDecoder;
 use self::encoder::SinkFormat;
 #[cfg(feature = "parquet")]
@@ -53,7 +57,8 @@ const WITHOUT_S3: &str = "a local path: this program was built without the featu
 
 pub(super) fn parse_source(columns: &Columns, options: &mut Options) -> Result<Box<dyn SourceFactory>, OptionError> {
     let path = options.required("path", "the path of a file, or a pattern with * ? and **")?;
-    let decoder = FileDecoder::parse(columns, options)?;
+    let directory = Path::new(&path).parent().unwrap_or(Path::new(""));
+    let decoder = FileDecoder::parse(&columns.in_pattern(directory), options)?;
     match path.starts_with(S3_SCHEME) {
         #[cfg(feature = "s3")]
         true => Ok(Box::new(s3::SourceConfig::parse(path, decoder, options)?)),

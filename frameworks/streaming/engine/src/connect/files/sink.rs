@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::encoder::{FileEncoder, SinkFormat};
 use super::file_names::FileNames;
 use super::parquet::ParquetBuffer;
-use super::partition::{Escaping, Partitions};
+use super::partition::{Escaping, Partition, Partitions};
 use super::staged::{HandleEntry, StagedFile, io_error, read_handle, sync_directory, write_handle};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
@@ -47,7 +47,7 @@ impl SinkConfig {
     pub(super) fn parse(
         path: &str,
         schema: &SchemaRef,
-        format: SinkFormat,
+        mut format: SinkFormat,
         options: &mut Options,
     ) -> Result<SinkConfig, OptionError> {
         let directory = PathBuf::from(path);
@@ -62,8 +62,8 @@ impl SinkConfig {
         let mode = options.text("mode");
         Ok(SinkConfig {
             directory,
+            partitions: Partitions::parse(schema, Escaping::Ascii, format.parquet_schema(), options)?,
             format,
-            partitions: Partitions::parse(schema, Escaping::Ascii, options)?,
             roll_after: Duration::from_millis(roll_ms.unwrap_or(0)),
             roll_bytes,
             mode: mode.map_or(Ok(DEFAULT_MODE), |text| parse_mode(&text))?,
@@ -102,7 +102,7 @@ struct FileSink {
     names: FileNames,
     attempt: u64,
     /// The open file of each partition.
-    open_files: BTreeMap<PathBuf, StagedFile>,
+    open_files: BTreeMap<Partition, StagedFile>,
     /// The files that were rolled in this epoch.
     rolled: Vec<StagedFile>,
     /// Files that earlier attempts staged and the restored snapshot lists, by hidden path.
@@ -114,19 +114,19 @@ struct FileSink {
 
 impl FileSink {
     /// Creates a file for a partition that has none.
-    fn create(&mut self, partition: &Path) -> Result<(), ConnectError> {
+    fn create(&mut self, partition: &Partition) -> Result<(), ConnectError> {
         if self.open_files.contains_key(partition) {
             return Ok(());
         }
         let name = self.names.next_name();
         let mut staged = StagedFile::create(
-            &self.config.directory.join(partition),
+            &self.config.directory.join(&partition.directory),
             &name,
             self.attempt,
             self.config.mode,
         )?;
         match &self.encoder {
-            FileEncoder::Parquet(schema) => staged.parquet = Some(ParquetBuffer::new(schema)?),
+            FileEncoder::Parquet(schema) => staged.parquet = Some(ParquetBuffer::new(schema, partition)?),
             FileEncoder::Appending(encoder) => {
                 if let Err(error) = staged.append(&encoder.header) {
                     staged.remove();
@@ -139,7 +139,7 @@ impl FileSink {
     }
 
     /// Appends rows to the open file of a partition. Returns its previous length.
-    fn append(&mut self, partition: &Path, batch: &RecordBatch) -> Result<u64, ConnectError> {
+    fn append(&mut self, partition: &Partition, batch: &RecordBatch) -> Result<u64, ConnectError> {
         let Some(staged) = self.open_files.get_mut(partition) else {
             return Err(ConnectError::permanent_msg(
                 "internal error: a partition of the file sink has no open file",
@@ -161,7 +161,7 @@ impl FileSink {
     }
 
     /// Rolls back a partly written batch.
-    fn roll_back(&mut self, written: &[(PathBuf, u64)]) -> Result<(), ConnectError> {
+    fn roll_back(&mut self, written: &[(Partition, u64)]) -> Result<(), ConnectError> {
         for (partition, previous_length) in written {
             if let Some(staged) = self.open_files.get_mut(partition) {
                 staged.truncate(*previous_length)?;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 
 use super::arrivals::ArrivalTracker;
-use super::compressed::{CompressedLogs, is_gzip};
+use super::compressed::{CompressedLogs, has_compressed_name};
 use super::copytruncate::CopyTracker;
 use super::decoder::FileDecoder;
 use super::file_id::FileId;
@@ -211,7 +211,7 @@ impl FileSource {
                     let split = FileId::new(path, &metadata).split_name();
                     if self.config.bounded {
                         paths_by_split.insert(split, path.clone());
-                    } else if is_gzip(path) {
+                    } else if has_compressed_name(path) {
                         compressed.push((split, path, metadata));
                     } else {
                         self.compressed.observe(&split, path, &metadata);

@@ -1,10 +1,11 @@
 //! A handle to a source's file or S3 object, and the classification of its read errors.
 
 use std::fs::File;
-use std::io;
-use std::path::PathBuf;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::compression::Compression;
 use super::file_id::FileId;
 use super::random_access::Cursor;
 use super::source::SharedListing;
@@ -15,6 +16,8 @@ const CORRUPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// An unchanged, truncated file of an unbounded source counts as corrupt after this long. It is longer than
 /// [`CORRUPT_TIMEOUT`], because the file's writer may be slow.
 const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
+
+const UNSUPPORTED_COMPRESSION: &str = "unsupported compression";
 
 /// A file or object, with its last known path or its URL.
 #[derive(Debug)]
@@ -57,6 +60,14 @@ impl SourceFile {
         }
     }
 
+    /// The directory of the file, or the URL of the object's prefix.
+    pub(super) fn directory(&self) -> &Path {
+        match &self.storage {
+            Storage::Local(file_id, _) => file_id.directory(),
+            Storage::Object(_) => self.path.parent().unwrap_or(&self.path),
+        }
+    }
+
     pub(super) fn io_error(&self, error: impl Into<BoxError>) -> ConnectError {
         ConnectError::retriable(format!("failed to read {}", self.path.display()), error)
     }
@@ -66,7 +77,18 @@ impl SourceFile {
         match error.kind() {
             _ if error.raw_os_error().is_some() => self.io_error(error),
             io::ErrorKind::UnexpectedEof => self.incomplete_error(error),
+            io::ErrorKind::Unsupported => self.mismatch_error(UNSUPPORTED_COMPRESSION, error),
             _ => self.corrupt_error(error),
+        }
+    }
+
+    /// Rejects a file of a binary format that is compressed as a whole.
+    pub(super) fn check_uncompressed(&self, file: &Cursor) -> Result<(), ConnectError> {
+        let mut head = [0; Compression::MAGIC_BYTES];
+        let length = file.at(0).read(&mut head).map_err(|error| self.io_error(error))?;
+        match Compression::from_magic(&head[..length]) {
+            Some(compression) => Err(self.mismatch_error(UNSUPPORTED_COMPRESSION, compression.binary_format_hint())),
+            None => Ok(()),
         }
     }
 

@@ -1,5 +1,6 @@
 //! A stub for `parquet.rs` in builds without the feature `parquet`.
 
+use super::partition::Partition;
 use super::source_file::SourceFile;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Split};
@@ -20,7 +21,7 @@ pub(super) fn open(_: SourceFile, _: &Columns, _: Option<&[u8]>) -> Result<Box<d
 pub(super) enum ParquetBuffer {}
 
 impl ParquetBuffer {
-    pub(super) fn new(_: &SchemaRef) -> Result<ParquetBuffer, ConnectError> {
+    pub(super) fn new(_: &SchemaRef, _: &Partition) -> Result<ParquetBuffer, ConnectError> {
         Err(ConnectError::permanent_msg(UNSUPPORTED))
     }
 

@@ -10,6 +10,7 @@ mod decode;
 mod derive;
 mod encode;
 mod schema;
+mod unions;
 
 pub(super) use self::connect_schema::ConnectJsonConverter;
 #[cfg(any(feature = "avro", feature = "protobuf"))]

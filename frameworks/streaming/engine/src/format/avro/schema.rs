@@ -1,6 +1,6 @@
 //! Parsing of Avro schemas.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
@@ -17,6 +17,9 @@ pub(super) type TypeId = usize;
 pub(crate) struct Schema {
     pub(super) types: Vec<Type>,
     pub(super) root: TypeId,
+    /// The full names of records, enums and `fixed` types.
+    names: HashMap<TypeId, String>,
+    unions: Unions,
     /// The attributes `connect.name` and `connect.parameters`, which Kafka Connect's converters add to a type.
     pub(super) connect_types: HashMap<TypeId, (String, Value)>,
 }
@@ -79,6 +82,7 @@ impl Schema {
             let json = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
             parser.schema.root = parser.parse(&json, "").map_err(invalid)?;
         }
+        parser.schema.unions = Unions::of(&parser.schema);
         Ok(parser.schema)
     }
 
@@ -90,12 +94,88 @@ impl Schema {
         }
     }
 
+    /// The branches other than `null`. A type that is not a union is its only branch.
+    pub(super) fn value_branches<'a>(&'a self, id: &'a TypeId) -> impl Iterator<Item = TypeId> + Clone + 'a {
+        let branches = self.branches(id).iter().copied();
+        branches.filter(|branch| !matches!(self.types[*branch], Type::Null))
+    }
+
+    pub(super) fn has_several_branches(&self, id: TypeId) -> bool {
+        self.value_branches(&id).nth(1).is_some()
+    }
+
+    /// The full name of a named type, or else the name of its kind, as in Avro's JSON encoding.
+    pub(super) fn type_name(&self, id: TypeId) -> &str {
+        match &self.types[id] {
+            Type::Null => "null",
+            Type::Boolean => "boolean",
+            Type::Int(_) => "int",
+            Type::Long(_) => "long",
+            Type::Float => "float",
+            Type::Double => "double",
+            Type::String => "string",
+            Type::Bytes { size: None, .. } => "bytes",
+            Type::Array(_) => "array",
+            Type::Map(_) => "map",
+            Type::Union(_) => "union",
+            Type::Bytes { .. } | Type::Enum(_) | Type::Record(_) => &self.names[&id],
+        }
+    }
+
+    /// The name of a branch. It has a namespace only if it would be ambiguous otherwise.
+    pub(super) fn branch_name(&self, union: TypeId, branch: TypeId) -> &str {
+        match self.unions.qualified.contains(&(union, branch)) {
+            true => self.type_name(branch),
+            false => without_namespace(self.type_name(branch)),
+        }
+    }
+
+    /// The tag of a value in JSON text, if it needs one.
+    pub(super) fn tag_in_text(&self, union: TypeId, branch: TypeId) -> Option<&str> {
+        let is_tagged = !matches!(self.types[branch], Type::Null) && self.unions.tagged_in_text.contains(&union);
+        is_tagged.then(|| self.branch_name(union, branch))
+    }
+
     /// The type without its `null` branch. Returns `None` if several branches remain, or none.
     pub(super) fn non_null(&self, id: TypeId) -> Option<TypeId> {
-        let branches = self.branches(&id).iter().copied();
-        let mut branches = branches.filter(|branch| !matches!(self.types[*branch], Type::Null));
+        let mut branches = self.value_branches(&id);
         branches.next().filter(|_| branches.next().is_none())
     }
+}
+
+/// The facts about a schema's unions that are needed for each value.
+#[derive(Debug, Default)]
+struct Unions {
+    /// The unions that are tagged in JSON text, because JSON's own types do not show the branch.
+    tagged_in_text: HashSet<TypeId>,
+    /// The unions and branches whose names need a namespace to be unique.
+    qualified: HashSet<(TypeId, TypeId)>,
+}
+
+impl Unions {
+    fn of(schema: &Schema) -> Unions {
+        let mut unions = Unions::default();
+        for union in (0..schema.types.len()).filter(|id| schema.has_several_branches(*id)) {
+            let branches = || schema.value_branches(&union);
+            let named = branches().filter(|id| schema.names.contains_key(id));
+            if named.count() > 1 || branches().any(|id| matches!(schema.types[id], Type::Record(_))) {
+                unions.tagged_in_text.insert(union);
+            }
+            let mut first_by_name = HashMap::new();
+            for branch in branches().collect::<HashSet<_>>() {
+                let name = without_namespace(schema.type_name(branch)).to_ascii_lowercase();
+                let first = *first_by_name.entry(name).or_insert(branch);
+                if first != branch {
+                    unions.qualified.extend([(union, first), (union, branch)]);
+                }
+            }
+        }
+        unions
+    }
+}
+
+fn without_namespace(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(_, name)| name)
 }
 
 #[derive(Default)]
@@ -161,6 +241,7 @@ impl Parser {
         check_length(&name)?;
         let id = self.add(Type::Null);
         self.names.insert(name.clone(), id);
+        self.schema.names.insert(id, name.clone());
         self.annotate(id, json);
         self.schema.types[id] = match kind {
             "enum" => Type::Enum(strings(&json["symbols"]).ok_or_else(|| missing("symbols"))?),

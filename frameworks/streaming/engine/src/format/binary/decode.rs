@@ -75,7 +75,7 @@ impl BinaryDecoder {
         Ok(BinaryDecoder {
             format: options.format,
             columns: columns.clone(),
-            rows: RowBuilder::new(columns.wanted())?,
+            rows: RowBuilder::new(columns)?,
             readers: match has_registry {
                 true => Readers::Registry(SchemaCache::default()),
                 false => Readers::Fixed(reader.transpose().map_err(|error| options.invalid(&error))?),

@@ -2,6 +2,7 @@
 
 mod decode;
 mod encode;
+mod json_value;
 mod schema;
 mod sql_types;
 mod well_known;

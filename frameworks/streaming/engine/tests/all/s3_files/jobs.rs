@@ -110,7 +110,7 @@ fn stopping_a_job_deletes_its_uncommitted_objects() {
 }
 
 #[cfg(feature = "parquet")]
-mod parquet {
+pub(super) mod parquet {
     use std::process::Command;
 
     use tempfile::TempDir;
@@ -166,7 +166,7 @@ mod parquet {
     }
 
     #[test]
-    fn duckdb_reads_each_row_once_after_kills_and_rescaling() {
+    pub(in super::super) fn duckdb_reads_each_row_once_after_kills_and_rescaling() {
         let Some(bucket) = Bucket::create() else { return };
         let copy = write_with_kills(&bucket);
         let query = format!(

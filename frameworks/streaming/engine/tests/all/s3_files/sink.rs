@@ -13,7 +13,7 @@ use crate::files::reader::{Reader, finish, open_sink, schema, stage, wait_for};
 const JOB: &str = "job.00000000000000aa";
 
 #[test]
-fn staged_objects_are_invisible_until_committed_and_the_rest_is_swept() {
+pub(super) fn staged_objects_are_invisible_until_committed_and_the_rest_is_swept() {
     let Some(bucket) = Bucket::create() else { return };
     let options = bucket.options("a b+c/out", &[]);
     let counts = || (bucket.keys("a b+c/").len(), bucket.keys("_staging/a b+c/out/").len());
@@ -38,7 +38,7 @@ fn staged_objects_are_invisible_until_committed_and_the_rest_is_swept() {
 }
 
 #[test]
-fn a_repeated_commit_does_not_restore_an_object_that_a_consumer_removed() {
+pub(super) fn a_repeated_commit_does_not_restore_an_object_that_a_consumer_removed() {
     let Some(bucket) = Bucket::create() else { return };
     let options = bucket.options("", &[("s3.staging_prefix", "_tmp/a")]);
     let mut sink = open_sink(&options, JOB, 1);
@@ -50,6 +50,28 @@ fn a_repeated_commit_does_not_restore_an_object_that_a_consumer_removed() {
     let mut restarted = open_sink(&options, JOB, 2);
     finish(|| restarted.commit(&handle)).unwrap();
     assert_eq!(bucket.keys("").len(), 0);
+}
+
+#[test]
+#[cfg(feature = "avro")]
+fn a_batch_with_a_rejected_row_leaves_nothing_in_any_partition() {
+    let Some(bucket) = Bucket::create() else { return };
+    let schema_file = tempfile::NamedTempFile::new().unwrap();
+    let fields = r#"[{"name": "n", "type": "long"}, {"name": "word", "type": "string"}]"#;
+    std::fs::write(
+        &schema_file,
+        format!(r#"{{"type": "record", "name": "R", "fields": {fields}}}"#),
+    )
+    .unwrap();
+    let (avro, schema_path) = (("format", "avro"), schema_file.path().to_str().unwrap());
+    let options = bucket.options("out", &[avro, ("schema", schema_path), ("partition_by", "n")]);
+    let mut sink = open_sink(&options, JOB, 1);
+    let (numbers, words) = (Int64Array::from(vec![7, 8]), StringArray::from(vec![Some("a"), None]));
+    let batch = RecordBatch::try_new(schema(), vec![Arc::new(numbers), Arc::new(words)]).unwrap();
+    sink.write(&batch).unwrap_err();
+    let handle = stage(&mut *sink, 0..2);
+    finish(|| sink.commit(&handle)).unwrap();
+    Reader::new(&bucket.options("out", &[avro])).expect_rows(0..2);
 }
 
 /// A commit handle of version 1.

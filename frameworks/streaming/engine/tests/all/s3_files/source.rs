@@ -38,7 +38,7 @@ fn restart_after(reader: &mut Reader, rows: usize) {
 }
 
 #[test]
-fn every_format_is_written_and_read_and_resumes_inside_an_object() {
+pub(super) fn every_format_is_written_and_read_and_resumes_inside_an_object() {
     let Some(bucket) = Bucket::create() else { return };
     let directory = tempfile::tempdir().unwrap();
     let proto = directory.path().join("row.proto");
@@ -99,7 +99,7 @@ fn a_stored_split_of_version_1_resumes_with_a_range_request() {
 }
 
 #[test]
-fn paths_select_objects() {
+pub(super) fn paths_select_objects() {
     let Some(bucket) = Bucket::create() else { return };
     let keys = [
         "in/a.json",
@@ -119,7 +119,8 @@ fn paths_select_objects() {
         ("in/a.json", &[0]),
         ("in/*", &[0, 1]),
         ("in*/?.json", &[0, 6]),
-        ("in/**/*.json", &[0, 2, 3, 5]),
+        ("in/**/*.json", &[0, 2, 3]),
+        ("in/_tmp/*", &[5]),
         ("", &[0, 1, 2, 3, 6]),
     ] {
         let mut reader = Reader::new(&bucket.options(path, &[("bounded", "true")]));
@@ -132,6 +133,30 @@ fn paths_select_objects() {
         error.to_string(),
         format!("no object matches s3://{}/i yet", bucket.name)
     );
+}
+
+#[test]
+pub(super) fn partition_values_are_read_from_keys() {
+    let Some(bucket) = Bucket::create() else { return };
+    bucket.put("in/word=Zürich 10%3A30+%252F/a.json", "{\"n\":1}");
+    bucket.put("in/word=__HIVE_DEFAULT_PARTITION__/n=2/a.json", "{}");
+    bucket.put("in/_temporary/0/word=a/a.json", "{\"n\":3}");
+    for path in ["in", "in/**/*.json"] {
+        let mut reader = Reader::new(&bucket.options(path, &[]));
+        reader.read().unwrap();
+        assert_eq!(reader.rows, [(1, Some("Zürich 10:30+%2F".to_owned())), (2, None)]);
+    }
+    if cfg!(feature = "parquet") {
+        let parquet = ("format", "parquet");
+        let options = bucket.options(
+            "out",
+            &[parquet, ("partition_by", "word"), ("partition_layout", "hive")],
+        );
+        let mut sink = open_sink(&options, "job", 1);
+        let handle = stage(&mut *sink, 0..5);
+        finish(|| sink.commit(&handle)).unwrap();
+        Reader::new(&bucket.options("out", &[parquet])).expect_rows(0..5);
+    }
 }
 
 #[test]
@@ -175,7 +200,7 @@ fn a_damaged_object_fails_a_bounded_source_and_is_skipped_once_removed_otherwise
 }
 
 #[test]
-fn a_replaced_object_is_never_mixed_with_its_old_content() {
+pub(super) fn a_replaced_object_is_never_mixed_with_its_old_content() {
     let Some(bucket) = Bucket::create() else { return };
     bucket.put("a.json", lines(0..9_000));
     let mut reader = Reader::new(&bucket.options("a.json", &[OFTEN]));

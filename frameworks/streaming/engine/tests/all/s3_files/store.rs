@@ -1,7 +1,10 @@
 //! An S3 server for tests. Each test has its own bucket, behind its own proxy that can simulate an outage.
 
+use std::cell::Cell;
+use std::ffi::OsString;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -15,9 +18,32 @@ use crate::files::reader::{Options, options};
 
 pub(super) const SECRET: &str = "secret-of-someone";
 
-/// `store.py`, which exits when this process closes its input.
-static SERVER: LazyLock<Option<Mutex<Server>>> = LazyLock::new(|| Server::start().map(Mutex::new));
+type LazyServer = LazyLock<Option<Mutex<Server>>>;
 
+static MOTO: LazyServer = LazyLock::new(|| Server::start(None).map(Mutex::new));
+static SEAWEEDFS: LazyServer = LazyLock::new(|| {
+    let Some(program) = std::env::var_os("PROFFER_SEAWEEDFS").filter(|path| Path::new(path).exists()) else {
+        match Command::new("micromamba").arg("--version").output() {
+            Ok(_) => proffer_skip::skip!("PROFFER_SEAWEEDFS names no program"),
+            Err(_) => proffer_skip::skip!("SeaweedFS is installed only with micromamba"),
+        }
+        return None;
+    };
+    Server::start(Some(program)).map(Mutex::new)
+});
+
+thread_local! {
+    static SERVER: Cell<&'static LazyServer> = const { Cell::new(&MOTO) };
+}
+
+/// Runs a test with its buckets in SeaweedFS.
+pub(super) fn on_seaweedfs(test: fn()) {
+    let previous = SERVER.replace(&SEAWEEDFS);
+    test();
+    SERVER.set(previous);
+}
+
+/// `store.py`, which exits when this process closes its input.
 struct Server {
     process: Child,
     output: BufReader<ChildStdout>,
@@ -25,13 +51,14 @@ struct Server {
 }
 
 impl Server {
-    fn start() -> Option<Server> {
+    fn start(seaweedfs: Option<OsString>) -> Option<Server> {
         let Some(python) = std::env::var_os("PROFFER_PYTHON") else {
             proffer_skip::skip!("PROFFER_PYTHON names no Python with moto");
             return None;
         };
         let mut command = Command::new(python);
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/all/s3_files/store.py"));
+        command.args(seaweedfs);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(process.stdout.take().unwrap());
         let address: SocketAddr = read_result(&mut output);
@@ -91,7 +118,7 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) fn create() -> Option<Bucket> {
-        let server = SERVER.as_ref()?.lock().address;
+        let server = SERVER.get().as_ref()?.lock().address;
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let bucket = Bucket {
             name: format!("test-{}", uuid::Uuid::new_v4()),
@@ -116,7 +143,7 @@ impl Bucket {
 
     /// Runs a command of `store.py`, which bypasses the proxy.
     pub(super) fn call<T: DeserializeOwned>(&self, command: &str, arguments: &[&str]) -> T {
-        let server = &mut *SERVER.as_ref().unwrap().lock();
+        let server = &mut *SERVER.get().as_ref().unwrap().lock();
         let line = Value::from([&[command, &self.name], arguments].concat());
         writeln!(server.process.stdin.as_mut().unwrap(), "{line}").unwrap();
         read_result(&mut server.output)

@@ -9,7 +9,7 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::super::glob::Pattern;
+use super::super::glob::{Pattern, is_hidden};
 use super::object::ObjectId;
 use super::task::Retrier;
 use crate::connect::OptionError;
@@ -47,8 +47,6 @@ impl KeyFilter {
         if let Some(pattern) = &self.pattern {
             return pattern.matches_key(key);
         }
-        // Spark and Hive keep metadata and unfinished files under names that start with `.` or `_`.
-        let is_hidden = |name: &str| name.starts_with('.') || (name.starts_with('_') && !name.contains('='));
         key.strip_prefix(&self.prefix).is_some_and(|rest| {
             let is_below = self.prefix.is_empty() || rest.is_empty() || rest.starts_with('/');
             is_below && !rest.split('/').any(is_hidden)

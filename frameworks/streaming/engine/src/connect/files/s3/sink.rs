@@ -6,7 +6,6 @@
 //! earlier attempts from the objects that other workers are staging now.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use tokio::sync::Semaphore;
 use super::super::encoder::{FileEncoder, SinkFormat};
 use super::super::file_names::FileNames;
 use super::super::parquet::ParquetBuffer;
-use super::super::partition::{Escaping, Partitions};
+use super::super::partition::{Escaping, Partition, Partitions};
 use super::client::{ClientConfig, parse_path};
 use super::staging::{CommitHandle, StagedObject, Stager};
 use super::task::{Task, background};
@@ -55,7 +54,7 @@ impl SinkConfig {
     pub(in super::super) fn parse(
         path: &str,
         schema: &SchemaRef,
-        format: SinkFormat,
+        mut format: SinkFormat,
         options: &mut Options,
     ) -> Result<SinkConfig, OptionError> {
         let (bucket, prefix) = parse_path(path)?;
@@ -70,8 +69,8 @@ impl SinkConfig {
             staging: staging.parts().chain(prefix.parts()).collect(),
             prefix,
             client: ClientConfig::parse(options)?,
+            partitions: Partitions::parse(schema, Escaping::Hive, format.parquet_schema(), options)?,
             format,
-            partitions: Partitions::parse(schema, Escaping::Hive, options)?,
             roll_bytes: roll_bytes.unwrap_or(OBJECT_BYTES_MAX).min(OBJECT_BYTES_MAX),
         })
     }
@@ -113,15 +112,23 @@ struct OpenObject {
 }
 
 impl OpenObject {
-    fn append(&mut self, encoder: &mut FileEncoder, batch: &RecordBatch) -> Result<(), ConnectError> {
+    /// Appends rows, or their `encoded` form if the format is not Parquet.
+    fn append(
+        &mut self,
+        encoder: &FileEncoder,
+        partition: &Partition,
+        (rows, encoded): (&RecordBatch, &[u8]),
+    ) -> Result<(), ConnectError> {
         match (encoder, &mut self.parquet) {
-            (FileEncoder::Parquet(_), Some(parquet)) => parquet.write(batch),
-            (FileEncoder::Parquet(schema), parquet) => parquet.insert(ParquetBuffer::new(schema)?).write(batch),
+            (FileEncoder::Parquet(_), Some(parquet)) => parquet.write(rows),
+            (FileEncoder::Parquet(schema), parquet) => {
+                parquet.insert(ParquetBuffer::new(schema, partition)?).write(rows)
+            }
             (FileEncoder::Appending(encoder), _) => {
                 if self.bytes.is_empty() {
                     self.bytes.extend_from_slice(&encoder.header);
                 }
-                self.bytes.extend_from_slice(encoder.encode(batch)?);
+                self.bytes.extend_from_slice(encoded);
                 Ok(())
             }
         }
@@ -148,7 +155,7 @@ struct S3Sink {
     names: FileNames,
     attempt: u64,
     /// The open object of each partition.
-    open_objects: BTreeMap<PathBuf, OpenObject>,
+    open_objects: BTreeMap<Partition, OpenObject>,
     /// The unfinished uploads with their memory, oldest first.
     uploading: VecDeque<(u64, Task<StagedObject>)>,
     uploading_bytes: u64,
@@ -163,7 +170,7 @@ struct S3Sink {
 
 impl S3Sink {
     /// Closes the open object of a partition, and starts its upload.
-    fn roll(&mut self, partition: &std::path::Path) -> Result<(), ConnectError> {
+    fn roll(&mut self, partition: &Partition) -> Result<(), ConnectError> {
         let Some(object) = self.open_objects.remove(partition) else {
             return Ok(());
         };
@@ -172,9 +179,13 @@ impl S3Sink {
         let name = self.names.next_name();
         let key =
             |text: String| Path::parse(text).map_err(|error| ConnectError::permanent("invalid object key", error));
+        let separator = if partition.directory.is_empty() { "" } else { "/" };
         let object = StagedObject {
             staging_key: key(format!("{}/{name}.part", self.config.staging))?,
-            final_key: key(format!("{}/{}", self.config.prefix, partition.join(name).display()))?,
+            final_key: key(format!(
+                "{}/{}{separator}{name}",
+                self.config.prefix, partition.directory
+            ))?,
         };
         let memory_bytes = OVERHEAD_BYTES + bytes.len() as u64;
         let (stager, permits) = (self.stager.clone(), Arc::clone(&self.permits));
@@ -194,7 +205,7 @@ impl S3Sink {
         if total <= OPEN_BYTES_MAX {
             return Ok(());
         }
-        let size = |(partition, object): (&PathBuf, &OpenObject)| (object.memory_bytes(), partition.clone());
+        let size = |(partition, object): (&Partition, &OpenObject)| (object.memory_bytes(), partition.clone());
         let mut by_size: Vec<_> = self.open_objects.iter().map(size).collect();
         by_size.sort_unstable();
         while let Some((bytes, partition)) = by_size.pop().filter(|_| total > OPEN_BYTES_MAX) {
@@ -248,9 +259,16 @@ impl Sink for S3Sink {
         if batch.num_rows() == 0 {
             return Ok(());
         }
-        for (partition, rows) in self.config.partitions.split(batch) {
+        let parts = self.config.partitions.split(batch);
+        // All parts are encoded first, so that a rejected row leaves nothing of its batch behind.
+        let encoded = parts.iter().map(|(_, rows)| match &mut self.encoder {
+            FileEncoder::Appending(encoder) => encoder.encode(rows).map(<[u8]>::to_vec),
+            FileEncoder::Parquet(_) => Ok(Vec::new()),
+        });
+        let encoded = encoded.collect::<Result<Vec<_>, _>>()?;
+        for ((partition, rows), encoded) in parts.into_iter().zip(encoded) {
             let object = self.open_objects.entry(partition.clone()).or_default();
-            object.append(&mut self.encoder, &rows)?;
+            object.append(&self.encoder, &partition, (&rows, &encoded))?;
             if object.size() >= self.config.roll_bytes {
                 self.roll(&partition)?;
             }

@@ -92,14 +92,15 @@ impl Stager {
     async fn copy(&self, object: &StagedObject) -> object_store::Result<bool> {
         let StagedObject { staging_key, final_key } = object;
         let error = match self.client.copy(staging_key, final_key).await {
-            Err(error @ NotFound { .. }) => error,
+            Err(error) if !is_transport_error(&error) => error,
             copied => return copied.map(|()| true),
         };
-        // A missing bucket or a misrouted request also yields 404, so a listing must confirm that the object is gone.
+        // The status does not show whether the object is gone. SeaweedFS responds with 400 then, and a missing bucket
+        // or a misrouted request also yields 404.
         let listing = self
             .client
             .list_paginated(Some(staging_key.as_ref()), Default::default());
-        if !listing.await?.result.objects.is_empty() {
+        if !listing.await.is_ok_and(|listing| listing.result.objects.is_empty()) {
             return Err(error);
         }
         if let Err(NotFound { .. }) = self.client.head(final_key).await {
@@ -131,4 +132,10 @@ impl Stager {
         };
         retrier.run(&format!("delete {}", self.url(key)), delete).await;
     }
+}
+
+/// Returns true if the store did not respond, so that another request would only delay the report.
+fn is_transport_error(error: &object_store::Error) -> bool {
+    let mut causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    causes.any(<dyn std::error::Error>::is::<reqwest::Error>)
 }

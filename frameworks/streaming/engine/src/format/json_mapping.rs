@@ -1,0 +1,19 @@
+//! The source option `json_mapping` of Avro and Protobuf, which selects how nested values are converted.
+
+use crate::options::{OptionError, Options};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum JsonMapping {
+    /// The default from planner version 3 on.
+    Standard,
+    /// JSON text omits the branch of an Avro union, and has the internal messages of Protobuf's `Struct`. An absent
+    /// member of a `oneof` has its declared default. The queries of stored jobs depend on these.
+    Legacy,
+}
+
+impl JsonMapping {
+    pub(super) fn parse(options: &mut Options) -> Result<JsonMapping, OptionError> {
+        let choices = [("standard", JsonMapping::Standard), ("legacy", JsonMapping::Legacy)];
+        Ok(options.choice("json_mapping", &choices)?.unwrap_or(JsonMapping::Legacy))
+    }
+}
