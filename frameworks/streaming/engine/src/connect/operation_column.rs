@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::{RecordBatch, StringArray};
 
-use super::{ConnectError, OptionError, Options, Sink};
+use super::{ConnectError, OptionError, Options, Rejected, Sink};
 use crate::batch::{DataType, Field, Schema, SchemaRef};
 use crate::capabilities::OPERATION_OPTION;
 use crate::changes::{self, DELETE, UPDATE_AFTER, UPDATE_BEFORE};
@@ -77,5 +77,17 @@ impl Sink for WithOperation {
 
     fn needs_cleanup(&self) -> bool {
         self.sink.needs_cleanup()
+    }
+
+    fn enable_dead_letters(&mut self) {
+        self.sink.enable_dead_letters();
+    }
+
+    fn take_rejected(&mut self) -> Vec<Rejected> {
+        self.sink.take_rejected()
+    }
+
+    fn rejects_at_commit(&self) -> bool {
+        self.sink.rejects_at_commit()
     }
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::ConnectError;
+use super::{ConnectError, Rejected};
 use crate::batch::RecordBatch;
 
 /// The job and worker for which a sink is opened.
@@ -77,5 +77,27 @@ pub trait Sink: fmt::Debug + Send {
     /// the job is cancelled or fails, such a sink is opened once more for [`Sink::commit`] and [`Sink::sweep`].
     fn needs_cleanup(&self) -> bool {
         false
+    }
+
+    /// Signals that the sink has the option `dead_letter`, before any other call. It may then skip rows that the
+    /// external system rejects, and return them from [`Sink::take_rejected`].
+    fn enable_dead_letters(&mut self) {}
+
+    /// Removes the rows that were skipped. Those of an epoch must be here once [`Sink::prepare`] has succeeded or, with
+    /// [`Sink::rejects_at_commit`], each time that a commit of its handle has succeeded.
+    fn take_rejected(&mut self) -> Vec<Rejected> {
+        Vec::new()
+    }
+
+    /// Returns true if [`Sink::commit`] can skip rows. Must be constant.
+    fn rejects_at_commit(&self) -> bool {
+        false
+    }
+
+    /// Called with a single row that [`Sink::write`] has rejected, and that becomes a dead letter. A keyed sink deletes
+    /// the row that it should have replaced.
+    fn delete_replaced(&mut self, row: &RecordBatch) -> Result<(), ConnectError> {
+        let _ = row;
+        Ok(())
     }
 }

@@ -228,8 +228,9 @@ impl<'a> ChangelogPlanner<'a> {
                 let inputs = vec![self.changelog(node.inputs[0])];
                 Ok(self.add(Node { inputs, ..node }))
             }
+            // Dead letters are append-only, even those of a sink that gets a changelog.
+            Kind::Rejected => Ok(self.add(Node { inputs, ..node })),
             Kind::Source(_)
-            | Kind::Rejected
             | Kind::Filter(_)
             | Kind::Project(_)
             | Kind::Union

@@ -1,6 +1,9 @@
 //! Tests of jobs that write to Debian's PostgreSQL server.
 
 mod commits;
+mod constraints;
+mod dead_letters;
+mod round_trip;
 mod values;
 
 use std::fs::File;
@@ -181,6 +184,41 @@ fn unique_values_move_between_rows_of_different_workers() {
         postgres.run("SELECT count(*) FROM users; SELECT op, count(*) FROM history GROUP BY 1 ORDER BY 1"),
         "20\ndelete|20\ninsert|40\nupdate_after|20\nupdate_before|20\n"
     );
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn a_row_stays_when_one_insert_deletes_it_and_another_has_it() {
+    let Some(postgres) = Postgres::start() else { return };
+    postgres.run("CREATE TABLE accounts (id int PRIMARY KEY, balance int)");
+    let directory = tempfile::tempdir().unwrap();
+    let (path, store) = (directory.path().join("changes.json"), directory.path().join("store"));
+    let mut file = File::create(&path).unwrap();
+    let script = format!(
+        "CREATE TABLE input (id INT PRIMARY KEY, kind VARCHAR) WITH (connector = 'files', path = '{}', format = 'debezium');
+         CREATE SINK accounts (id INT, balance INT) WITH ({}, table = 'accounts', key = 'id');
+         INSERT INTO accounts SELECT id, 1 FROM input WHERE kind IN ('credit', 'both');
+         INSERT INTO accounts SELECT id, -1 FROM input WHERE kind IN ('debit', 'both')",
+        path.display(),
+        postgres.options()
+    );
+    // Each step runs after a restart with another number of workers.
+    for (workers, kind, expected) in [
+        (2, "debit", "20|-20"),
+        (3, "credit", "20|20"),
+        (1, "both", "20|-20"),
+        (2, "credit", "20|20"),
+        (3, "none", "0|"),
+    ] {
+        let job = Job::start(&script, workers, Some(&store));
+        let update = |id| format!("{{\"op\":\"u\",\"after\":{{\"id\":{id},\"kind\":\"{kind}\"}}}}\n");
+        file.write_all((0..20).map(update).collect::<String>().as_bytes())
+            .unwrap();
+        job.wait(kind, || {
+            postgres.run("SELECT count(*), sum(balance) FROM accounts").trim() == expected
+        });
+        job.kill();
+    }
 }
 
 #[test]

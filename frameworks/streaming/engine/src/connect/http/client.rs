@@ -168,6 +168,11 @@ impl HttpClient {
         Err(failure)
     }
 
+    /// Makes the next request read the credentials again, and use a new connection.
+    pub(super) fn reset(&self) {
+        self.session.lock().take();
+    }
+
     fn session(&self) -> Result<Arc<Session>, ConnectError> {
         match &mut *self.session.lock() {
             Some(session) => Ok(Arc::clone(session)),

@@ -12,7 +12,7 @@ use proffer_test_kafka::wait_for;
 
 use proffer_test_postgres::Postgres;
 
-const KEYED: &[(&str, &str)] = &[("table", "users"), ("key", "id")];
+pub(super) const KEYED: &[(&str, &str)] = &[("table", "users"), ("key", "id")];
 const APPENDING: &[(&str, &str)] = &[("table", "log")];
 
 fn server() -> Option<Postgres> {
@@ -30,7 +30,7 @@ fn schema() -> SchemaRef {
 }
 
 /// Opens a sink of an attempt. All attempts but the first restore a snapshot.
-fn open(postgres: &Postgres, options: &[(&str, &str)], attempt: u64) -> Box<dyn Sink> {
+pub(super) fn open(postgres: &Postgres, options: &[(&str, &str)], attempt: u64) -> Box<dyn Sink> {
     let server = postgres
         .option_pairs()
         .into_iter()
@@ -47,7 +47,7 @@ fn open(postgres: &Postgres, options: &[(&str, &str)], attempt: u64) -> Box<dyn 
     connect::open_sink(&schema(), &server.chain(own).collect(), &context).unwrap()
 }
 
-fn started(postgres: &Postgres, options: &[(&str, &str)], attempt: u64) -> Box<dyn Sink> {
+pub(super) fn started(postgres: &Postgres, options: &[(&str, &str)], attempt: u64) -> Box<dyn Sink> {
     let mut sink = open(postgres, options, attempt);
     finish(|| sink.sweep()).unwrap();
     sink
@@ -62,23 +62,23 @@ fn batch(rows: &[(i8, i64, &str)]) -> RecordBatch {
     RecordBatch::try_new(changes::with(&schema()), columns).unwrap()
 }
 
-fn stage(sink: &mut dyn Sink, rows: &[(i8, i64, &str)]) -> Vec<u8> {
+pub(super) fn stage(sink: &mut dyn Sink, rows: &[(i8, i64, &str)]) -> Vec<u8> {
     sink.write(&batch(rows)).unwrap();
     sink.prepare(1).unwrap().unwrap()
 }
 
-fn finish(mut call: impl FnMut() -> Result<(), ConnectError>) -> Result<(), String> {
+pub(super) fn finish(mut call: impl FnMut() -> Result<(), ConnectError>) -> Result<(), String> {
     wait_for("the end of a transaction", || match call() {
         Err(ConnectError::Busy) => None,
         result => Some(result.map_err(|error| with_causes(&error))),
     })
 }
 
-fn commit(sink: &mut dyn Sink, handle: &[u8]) -> Result<(), String> {
+pub(super) fn commit(sink: &mut dyn Sink, handle: &[u8]) -> Result<(), String> {
     finish(|| sink.commit(handle))
 }
 
-fn apply(sink: &mut dyn Sink, rows: &[(i8, i64, &str)]) {
+pub(super) fn apply(sink: &mut dyn Sink, rows: &[(i8, i64, &str)]) {
     let handle = stage(sink, rows);
     commit(sink, &handle).unwrap();
 }
@@ -133,7 +133,7 @@ fn an_epoch_applies_the_last_change_of_each_key_with_deletes_first() {
         .write(&batch(&[(INSERT, 8, "fine"), (INSERT, 9, "a\0b")]))
         .unwrap_err();
     assert!(
-        error.to_string().ends_with("mail is text with a NUL character"),
+        with_causes(&error).contains("mail is text with a NUL character; to send such rows to another sink"),
         "{error}"
     );
     assert_eq!(sink.prepare(4).unwrap(), None);

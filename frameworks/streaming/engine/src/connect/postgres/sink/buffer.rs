@@ -18,6 +18,8 @@ use crate::encoding::cells::{Cell, Cells, cells};
 pub(super) struct EpochBuffer {
     types: Vec<Type>,
     key: Vec<usize>,
+    /// The place of dead letters.
+    place: String,
     converter: RowConverter,
     /// The key of each written row, in a format that sorts as bytes.
     keys: Rows,
@@ -31,13 +33,30 @@ struct Change {
     /// The index in `keys`.
     key: usize,
     tuple: Range<usize>,
-    /// The tuple of a delete has only the key columns.
-    is_delete: bool,
+    kind: ChangeKind,
+}
+
+/// The tuple of an upsert has all columns, and the others only the key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ChangeKind {
+    Upsert,
+    Delete,
+    /// The key's new row has become a dead letter.
+    Replaced,
+}
+
+/// The tuples of an epoch.
+#[derive(Debug, Default)]
+pub(super) struct Staged {
+    pub(super) deletes: Vec<u8>,
+    /// The number of keys at the end of `deletes` whose new rows have become dead letters.
+    pub(super) replaced: usize,
+    pub(super) rows: Vec<u8>,
 }
 
 impl EpochBuffer {
     /// `types` has the wire type of each column.
-    pub(super) fn new(schema: &SchemaRef, types: Vec<Type>, key: Vec<usize>) -> EpochBuffer {
+    pub(super) fn new(schema: &SchemaRef, types: Vec<Type>, key: Vec<usize>, place: String) -> EpochBuffer {
         let fields = key
             .iter()
             .map(|index| SortField::new(schema.field(*index).data_type().clone()));
@@ -45,6 +64,7 @@ impl EpochBuffer {
         EpochBuffer {
             types,
             key,
+            place,
             keys: converter.empty_rows(0, 0),
             converter,
             tuples: BytesMut::new(),
@@ -59,32 +79,52 @@ impl EpochBuffer {
     /// Adds all rows of a batch, or none.
     pub(super) fn push(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         let (bytes, changes) = (self.tuples.len(), self.changes.len());
-        self.push_rows(batch).inspect_err(|_| {
+        self.push_rows(batch, ChangeKind::Upsert).inspect_err(|_| {
             self.tuples.truncate(bytes);
             self.changes.truncate(changes);
         })
     }
 
-    fn push_rows(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
+    /// Adds the keys of rows that have become dead letters.
+    pub(super) fn push_replaced(&mut self, rows: &RecordBatch) -> Result<(), ConnectError> {
+        match self.key.is_empty() {
+            true => Ok(()),
+            false => self.push_rows(rows, ChangeKind::Replaced),
+        }
+    }
+
+    /// `inserts` is the kind of change that an inserted row causes.
+    fn push_rows(&mut self, batch: &RecordBatch, inserts: ChangeKind) -> Result<(), ConnectError> {
         let (batch, operations) = changes::split(batch.clone());
         let columns = cells(&batch);
         let first_key = self.keys.num_rows();
         for row in 0..batch.num_rows() {
-            let operation = operations.as_ref().map_or(INSERT, |operations| operations.value(row));
-            if operation == UPDATE_BEFORE {
-                continue;
-            }
-            let (start, is_delete) = (self.tuples.len(), operation == DELETE);
-            self.put_tuple(&columns, row, is_delete).map_err(|(column, problem)| {
+            let kind = match operations.as_ref().map_or(INSERT, |operations| operations.value(row)) {
+                UPDATE_BEFORE => continue,
+                DELETE => ChangeKind::Delete,
+                _ => inserts,
+            };
+            let start = self.tuples.len();
+            if let Err((column, problem)) = self.put_tuple(&columns, row, kind != ChangeKind::Upsert) {
+                self.tuples.truncate(start);
+                // A key that PostgreSQL cannot store is not in the table.
+                if kind != ChangeKind::Upsert {
+                    continue;
+                }
                 let name = batch.schema_ref().field(column).name();
                 let row = row_text(&batch, 0..batch.num_columns(), row);
-                ConnectError::permanent_msg(format!("PostgreSQL cannot store the row {row}: {name} is {problem}"))
-            })?;
+                let message = format!("PostgreSQL cannot store the row {row}");
+                return Err(ConnectError::rejected_row(
+                    message,
+                    &self.place,
+                    format!("{name} is {problem}"),
+                ));
+            }
             if !self.key.is_empty() {
                 self.changes.push(Change {
                     key: first_key + row,
                     tuple: start..self.tuples.len(),
-                    is_delete,
+                    kind,
                 });
             }
         }
@@ -116,20 +156,30 @@ impl EpochBuffer {
     }
 
     /// Takes the deleted keys and the written rows. Both are sorted by key, so that writers lock rows in one order.
-    pub(super) fn take(&mut self) -> (Vec<u8>, Vec<u8>) {
+    pub(super) fn take(&mut self) -> Staged {
         let tuples = std::mem::take(&mut self.tuples);
         if self.key.is_empty() {
-            return (Vec::new(), tuples.into());
+            let rows = tuples.into();
+            return Staged {
+                rows,
+                ..Staged::default()
+            };
         }
         let keys = std::mem::replace(&mut self.keys, self.converter.empty_rows(0, 0));
         let mut changes = std::mem::take(&mut self.changes);
         changes.sort_by_key(|change| keys.row(change.key));
-        let (mut deletes, mut rows) = (Vec::new(), Vec::new());
+        let (mut staged, mut replaced) = (Staged::default(), Vec::new());
         for of_key in changes.chunk_by(|one, other| keys.row(one.key) == keys.row(other.key)) {
             let last = &of_key[of_key.len() - 1];
-            let output = if last.is_delete { &mut deletes } else { &mut rows };
+            let output = match last.kind {
+                ChangeKind::Upsert => &mut staged.rows,
+                ChangeKind::Delete => &mut staged.deletes,
+                ChangeKind::Replaced => &mut replaced,
+            };
             output.extend_from_slice(&tuples[last.tuple.clone()]);
+            staged.replaced += usize::from(last.kind == ChangeKind::Replaced);
         }
-        (deletes, rows)
+        staged.deletes.append(&mut replaced);
+        staged
     }
 }

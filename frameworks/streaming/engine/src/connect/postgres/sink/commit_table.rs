@@ -8,12 +8,15 @@
 //! The row with an empty writer id is the sink's *fence*, and holds the highest attempt number. Commits lock the
 //! fence in shared mode. So a new attempt waits for the commits in progress, and later commits of old attempts are
 //! refused. Without the fence, a worker that outlives a restart from an older savepoint could overwrite newer rows.
+//!
+//! The table `proffer_rejections` beside it lists the tuples that a commit has skipped, so that a repeated commit yields
+//! the same dead letters.
 
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
 use super::super::connection::{TableName, classify};
-use super::handle::Header;
+use super::handle::{Header, Rejection};
 use crate::connect::{ConnectError, SinkContext};
 
 const COLUMNS: &str = "job text, sink text, writer text, attempt bigint NOT NULL, sequence bigint NOT NULL,
@@ -22,6 +25,11 @@ const COLUMNS: &str = "job text, sink text, writer text, attempt bigint NOT NULL
 const CREATION_LOCK: i64 = 0x0070_726f_6666_6572;
 /// The age after which a writer's row is deleted. Only a restart from a savepoint of that age would still read it.
 const RETENTION: &str = "90 days";
+const REJECTIONS: &str = "proffer_rejections";
+const REJECTION_COLUMNS: &str = "job text, sink text, writer text, sequence bigint, attempt bigint NOT NULL,
+    rejections bytea NOT NULL, created_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (job, sink, writer, sequence)";
+/// The age after which rejections are deleted. They are needed only until a snapshot has their dead letters.
+const REJECTION_RETENTION: &str = "7 days";
 
 /// The commit table, within a transaction.
 pub(super) struct CommitTable<'a> {
@@ -33,15 +41,31 @@ pub(super) struct CommitTable<'a> {
 impl CommitTable<'_> {
     /// Creates the table if it is missing. If it exists, the role needs no CREATE privilege.
     pub(super) async fn create(&self) -> Result<(), ConnectError> {
-        let name = self.name.to_string();
-        let failed = |error| classify(format!("failed to create the commit table {name}"), error);
+        self.create_table("the commit table", self.name, COLUMNS).await
+    }
+
+    pub(super) async fn create_rejections(&self) -> Result<(), ConnectError> {
+        self.create_table("the table", &self.rejections_name(), REJECTION_COLUMNS)
+            .await
+    }
+
+    fn rejections_name(&self) -> TableName {
+        TableName {
+            schema: self.name.schema.clone(),
+            name: REJECTIONS.to_owned(),
+        }
+    }
+
+    async fn create_table(&self, what: &str, name: &TableName, columns: &str) -> Result<(), ConnectError> {
+        let name = name.to_string();
+        let failed = |error| classify(format!("failed to create {what} {name}"), error);
         let is_missing = "SELECT pg_catalog.to_regclass($1) IS NULL";
         let found = self.client.query_typed_one(is_missing, &[(&name, Type::TEXT)]).await;
         if !found.map_err(failed)?.get::<_, bool>(0) {
             return Ok(());
         }
         let create = format!(
-            "SELECT pg_catalog.pg_advisory_xact_lock({CREATION_LOCK}); CREATE TABLE IF NOT EXISTS {name} ({COLUMNS})"
+            "SELECT pg_catalog.pg_advisory_xact_lock({CREATION_LOCK}); CREATE TABLE IF NOT EXISTS {name} ({columns})"
         );
         self.client.batch_execute(&create).await.map_err(failed)
     }
@@ -96,6 +120,43 @@ impl CommitTable<'_> {
             self.name
         );
         self.query(&statement, &[]).await.map(drop)
+    }
+
+    /// Stores the rejections of a handle. With `prunes`, a snapshot of this attempt must have been committed.
+    pub(super) async fn store_rejections(
+        &self,
+        header: &Header,
+        rejections: &[Rejection],
+        prunes: bool,
+    ) -> Result<(), ConnectError> {
+        let statement = format!(
+            "WITH pruned AS (
+                DELETE FROM {0} WHERE (job, sink) = ($1, $2) AND $7 AND created_at < now() - interval '{REJECTION_RETENTION}'
+             )
+             INSERT INTO {0} (job, sink, attempt, writer, sequence, rejections) VALUES ($1, $2, $3, $4, $5, $6)
+             ON CONFLICT (job, sink, writer, sequence) DO UPDATE SET rejections = $6",
+            self.rejections_name()
+        );
+        let json = serde_json::to_vec(rejections).expect("a rejection has only strings and numbers");
+        let parameters: [Parameter<'_>; 4] = [
+            (&header.writer, Type::TEXT),
+            (&header.sequence, Type::INT8),
+            (&json, Type::BYTEA),
+            (&prunes, Type::BOOL),
+        ];
+        self.query(&statement, &parameters).await.map(drop)
+    }
+
+    /// Returns the rejections of a handle that was committed before.
+    pub(super) async fn stored_rejections(&self, header: &Header) -> Result<Vec<Rejection>, ConnectError> {
+        let name = self.rejections_name();
+        let statement = format!("SELECT rejections FROM {name} WHERE (job, sink, writer, sequence) = ($1, $2, $4, $5)");
+        let handle: [Parameter<'_>; 2] = [(&header.writer, Type::TEXT), (&header.sequence, Type::INT8)];
+        match self.query(&statement, &handle).await?.first() {
+            None => Ok(Vec::new()),
+            Some(row) => serde_json::from_slice(row.get(0))
+                .map_err(|error| ConnectError::permanent(format!("{name} has an invalid row"), error)),
+        }
     }
 
     /// Runs a statement whose first three parameters are the job, the sink and the attempt.

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
 
 use super::super::connection::TableName;
-use crate::connect::ConnectError;
+use super::tuples;
+use crate::connect::{ConnectError, Rejected};
 use crate::state::codec::{Reader, put_bytes};
 
 const VERSION: u8 = 1;
@@ -32,6 +33,24 @@ pub(super) struct Header {
     /// The sequence number of the handle, counted per `writer`.
     pub(super) sequence: i64,
     pub(super) target: Target,
+    /// The number of keys, at the end of the deleted ones, whose new rows became dead letters before they were staged.
+    #[serde(default)]
+    pub(super) replaced: usize,
+}
+
+/// A tuple of a handle that the table has rejected.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Rejection {
+    pub(super) is_delete: bool,
+    /// The index among the deleted keys, or among the rows.
+    pub(super) index: u32,
+    pub(super) reason: String,
+}
+
+#[derive(Debug)]
+pub(super) struct Tuples<'a> {
+    pub(super) deletes: Vec<&'a [u8]>,
+    pub(super) rows: Vec<&'a [u8]>,
 }
 
 #[derive(Debug)]
@@ -64,7 +83,41 @@ impl<'a> Handle<'a> {
             let has_key = key.iter().all(|index| *index < columns.len());
             (reader.is_empty() && has_types && has_key).then_some(handle)
         };
-        let message = "the snapshot contains a PostgreSQL commit handle that is corrupt, or from a newer release";
-        parse().ok_or_else(|| ConnectError::permanent_msg(message))
+        parse().ok_or_else(corrupt)
     }
+
+    pub(super) fn tuples(&self) -> Result<Tuples<'a>, ConnectError> {
+        let Target { columns, key, .. } = &self.header.target;
+        Ok(Tuples {
+            deletes: tuples::split(self.deletes, key.len()).ok_or_else(corrupt)?,
+            rows: tuples::split(self.rows, columns.len()).ok_or_else(corrupt)?,
+        })
+    }
+
+    pub(super) fn dead_letter(&self, tuples: &Tuples<'_>, rejection: Rejection) -> Result<Rejected, ConnectError> {
+        let Target { columns, key, .. } = &self.header.target;
+        let Rejection { index, reason, .. } = rejection;
+        let (reason, record) = if rejection.is_delete {
+            let tuple = tuples.deletes.get(index as usize).ok_or_else(corrupt)?;
+            let record = tuples::text(tuple, key.iter().map(|index| &columns[*index]));
+            (format!("cannot delete: {reason}"), record)
+        } else {
+            let tuple = tuples.rows.get(index as usize).ok_or_else(corrupt)?;
+            (reason, tuples::text(tuple, columns.iter()))
+        };
+        let (place, record) = (self.header.target.place(), record.into());
+        Ok(Rejected { reason, place, record })
+    }
+}
+
+impl Target {
+    /// The place of its dead letters.
+    pub(super) fn place(&self) -> String {
+        format!("table {}", self.table)
+    }
+}
+
+fn corrupt() -> ConnectError {
+    let message = "the snapshot contains a PostgreSQL commit handle that is corrupt, or from a newer release";
+    ConnectError::permanent_msg(message)
 }

@@ -5,20 +5,27 @@
 //! the *commit table*, so that no handle is applied twice. This needs no prepared transactions, which PostgreSQL
 //! disables by default, and holds no locks between commits.
 
+mod apply;
 mod buffer;
 mod commit_table;
+mod constraints;
 mod handle;
+mod staging;
 mod statements;
+mod tuples;
+mod violation;
 mod writer;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 use tokio_postgres::types::Type;
 
-use self::buffer::EpochBuffer;
+use self::buffer::{EpochBuffer, Staged};
 use self::handle::{Handle, Header, Target};
 use self::writer::{Reply, Request, Writer};
 use super::connection::{Database, TableName};
@@ -26,7 +33,7 @@ use super::encode::wire_type;
 use crate::batch::{RecordBatch, SchemaRef, type_name};
 use crate::capabilities::{OPERATION_OPTION, PARALLEL_OPTION};
 use crate::connect::network::Background;
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
+use crate::connect::{ConnectError, OptionError, Options, Rejected, Sink, SinkContext, SinkFactory};
 
 const COMMIT_TABLE: &str = "proffer_commits";
 /// Above this size of uncommitted rows, the sink accepts no more until its earlier epochs are committed.
@@ -34,8 +41,10 @@ const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 /// The size limit of one epoch's rows. They are all buffered, because none can be committed before the epoch ends.
 const EPOCH_BYTES_MAX: usize = 2 << 30;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// A transaction that takes this long is reported as slow, but is not aborted.
-const SLOW_TRANSACTION: Duration = Duration::from_secs(15);
+/// A statement that takes this long is reported as slow, but is not aborted.
+const SLOW_STATEMENT: Duration = Duration::from_secs(15);
+/// For each this many bytes of its epoch, a statement may take a further second.
+const SLOW_BYTES_PER_SECOND: usize = 256 << 10;
 
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
@@ -88,10 +97,11 @@ impl SinkFactory for SinkConfig {
             database: self.database.clone(),
             context: context.clone(),
             id: id.clone(),
+            has_progressed: Arc::default(),
         };
         let (requests, receiver) = mpsc::unbounded_channel();
         Ok(Box::new(PostgresSink {
-            buffer: EpochBuffer::new(&self.schema, self.types, self.target.key.clone()),
+            buffer: EpochBuffer::new(&self.schema, self.types, self.target.key.clone(), self.target.place()),
             database: self.database,
             target: self.target,
             id,
@@ -99,7 +109,11 @@ impl SinkFactory for SinkConfig {
             uncommitted: VecDeque::new(),
             requests,
             running: None,
+            has_progressed: Arc::clone(&writer.has_progressed),
             retry_at: None,
+            has_dead_letters: false,
+            rejected: Vec::new(),
+            opened_at: Instant::now(),
             _thread: Background::start("postgres-sink", writer.run(receiver))?,
         }))
     }
@@ -155,11 +169,15 @@ struct PostgresSink {
     /// The writer id in this instance's handles, and the sequence number of the last one.
     id: String,
     sequence: i64,
-    /// The sequence number and the size of each uncommitted handle of this instance.
-    uncommitted: VecDeque<(i64, usize)>,
+    /// The sequence number, the size and the staging time of each uncommitted handle of this instance.
+    uncommitted: VecDeque<(i64, usize, Instant)>,
     requests: mpsc::UnboundedSender<(Request, Reply)>,
     running: Option<Running>,
+    has_progressed: Arc<AtomicBool>,
     retry_at: Option<Instant>,
+    has_dead_letters: bool,
+    rejected: Vec<Rejected>,
+    opened_at: Instant,
     _thread: Background,
 }
 
@@ -169,7 +187,8 @@ type RequestId = Option<(String, i64)>;
 #[derive(Debug)]
 struct Running {
     id: RequestId,
-    reply: oneshot::Receiver<Result<(), ConnectError>>,
+    reply: oneshot::Receiver<Result<Vec<Rejected>, ConnectError>>,
+    slow_after: Duration,
     report_at: Instant,
 }
 
@@ -183,17 +202,27 @@ impl PostgresSink {
         let running = self.running.take().filter(|running| running.id == id);
         let running = self.running.insert(running.unwrap_or_else(|| {
             let (sender, reply) = oneshot::channel();
+            let request = request(&self.target);
+            let slow_after = SLOW_STATEMENT + Duration::from_secs((request.bytes() / SLOW_BYTES_PER_SECOND) as u64);
             // If the task has ended, the reply is closed.
-            let _ = self.requests.send((request(&self.target), sender));
-            let report_at = now + SLOW_TRANSACTION;
-            Running { id, reply, report_at }
+            let _ = self.requests.send((request, sender));
+            let report_at = now + slow_after;
+            Running {
+                id,
+                reply,
+                slow_after,
+                report_at,
+            }
         }));
+        if self.has_progressed.swap(false, Ordering::Relaxed) {
+            running.report_at = now + running.slow_after;
+        }
         let result = match running.reply.try_recv() {
             Ok(result) => result,
             Err(TryRecvError::Closed) => Err(ConnectError::permanent_msg("the PostgreSQL writer has panicked")),
             Err(TryRecvError::Empty) if now < running.report_at => return Err(ConnectError::Busy),
             Err(TryRecvError::Empty) => {
-                running.report_at = now + SLOW_TRANSACTION;
+                running.report_at = now + SLOW_STATEMENT;
                 let message = format!("waiting for {}", self.database);
                 return Err(ConnectError::retriable(
                     message,
@@ -203,7 +232,8 @@ impl PostgresSink {
         };
         self.running = None;
         self.retry_at = result.is_err().then(|| now + RETRY_BACKOFF);
-        result
+        self.rejected.extend(result?);
+        Ok(())
     }
 }
 
@@ -211,7 +241,7 @@ impl Sink for PostgresSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         // Only earlier epochs can be committed while this one waits. Every snapshot repeats their rows, so no more are
         // accepted while commits fail.
-        let staged: usize = self.uncommitted.iter().map(|(_, bytes)| bytes).sum();
+        let staged: usize = self.uncommitted.iter().map(|(_, bytes, _)| bytes).sum();
         if staged > 0 && (self.retry_at.is_some() || staged + self.buffer.bytes() > UNCOMMITTED_BYTES_MAX) {
             return Err(ConnectError::Busy);
         }
@@ -224,16 +254,22 @@ impl Sink for PostgresSink {
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
-        let (deletes, rows) = self.buffer.take();
+        let Staged {
+            deletes,
+            replaced,
+            rows,
+        } = self.buffer.take();
         if deletes.is_empty() && rows.is_empty() {
             return Ok(None);
         }
         self.sequence += 1;
-        self.uncommitted.push_back((self.sequence, deletes.len() + rows.len()));
+        self.uncommitted
+            .push_back((self.sequence, deletes.len() + rows.len(), Instant::now()));
         let header = Header {
             writer: self.id.clone(),
             sequence: self.sequence,
             target: self.target.clone(),
+            replaced,
         };
         let (deletes, rows) = (&deletes[..], &rows[..]);
         Ok(Some(Handle { header, deletes, rows }.to_bytes()))
@@ -242,12 +278,42 @@ impl Sink for PostgresSink {
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
         let Header { writer, sequence, .. } = Handle::parse(handle)?.header;
         let is_own = writer == self.id;
-        self.poll(Some((writer, sequence)), |_| Request::Commit(handle.to_vec()))?;
-        self.uncommitted.retain(|(staged, _)| !is_own || *staged > sequence);
+        let staged_at = self
+            .uncommitted
+            .front()
+            .filter(|_| is_own)
+            .map_or(self.opened_at, |(.., at)| *at);
+        let has_dead_letters = self.has_dead_letters;
+        self.poll(Some((writer, sequence)), |_| Request::Commit {
+            handle: handle.to_vec(),
+            has_dead_letters,
+            staged_at,
+        })?;
+        self.uncommitted.retain(|(staged, ..)| !is_own || *staged > sequence);
         Ok(())
     }
 
     fn sweep(&mut self) -> Result<(), ConnectError> {
-        self.poll(None, |target| Request::Start(target.clone()))
+        let has_dead_letters = self.has_dead_letters;
+        self.poll(None, |target| Request::Start {
+            target: target.clone(),
+            has_dead_letters,
+        })
+    }
+
+    fn enable_dead_letters(&mut self) {
+        self.has_dead_letters = true;
+    }
+
+    fn take_rejected(&mut self) -> Vec<Rejected> {
+        std::mem::take(&mut self.rejected)
+    }
+
+    fn rejects_at_commit(&self) -> bool {
+        true
+    }
+
+    fn delete_replaced(&mut self, row: &RecordBatch) -> Result<(), ConnectError> {
+        self.buffer.push_replaced(row)
     }
 }

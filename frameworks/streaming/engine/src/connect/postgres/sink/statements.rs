@@ -7,31 +7,30 @@ use tokio_postgres::types::Type;
 use super::super::catalog::Table;
 use super::super::connection::quote;
 use super::handle::Target;
+use super::staging::StagingTable;
 use crate::connect::ConnectError;
 
 #[derive(Debug)]
 pub(super) struct Statements {
+    pub(super) table: String,
     pub(super) deletes: StagingTable,
-    pub(super) delete: String,
     pub(super) rows: StagingTable,
-    pub(super) merge: String,
-}
-
-/// A temporary table, which lasts as long as the connection and is emptied at each commit.
-#[derive(Debug)]
-pub(super) struct StagingTable {
-    pub(super) name: String,
-    pub(super) create: String,
+    pub(super) columns: Vec<Column>,
+    key: Vec<usize>,
 }
 
 /// A column of the sink, matched to the table.
-struct Column {
+#[derive(Debug)]
+pub(super) struct Column {
     /// The quoted name in the table.
-    name: String,
+    pub(super) name: String,
     /// The name and type in a staging table.
     definition: String,
+    /// The constraint of the staged rows that rejects a key which the table would round, or an empty text.
+    constraint: String,
     /// The expression that reads it from a staging table.
-    value: String,
+    pub(super) value: String,
+    pub(super) is_key: bool,
 }
 
 impl Statements {
@@ -40,42 +39,43 @@ impl Statements {
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let all: Vec<&Column> = columns.iter().collect();
         let key: Vec<&Column> = target.key.iter().map(|index| &columns[*index]).collect();
-        let (deletes, rows) = (StagingTable::new("deletes", &key), StagingTable::new("rows", &all));
-        let delete = format!(
-            "DELETE FROM {} AS target USING {} AS staged WHERE ({}) = ({})",
-            table.name,
-            deletes.name,
-            list(&key, |column| format!("target.{}", column.name)),
-            list(&key, |column| column.value.clone()),
-        );
-        let merge = format!(
-            "INSERT INTO {} AS target ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {} AS staged {}",
-            table.name,
-            list(&all, |column| column.name.clone()),
-            list(&all, |column| column.value.clone()),
-            rows.name,
-            on_conflict(&key, all),
-        );
+        let key_columns = list(&key, |column| column.definition.clone());
+        let row_columns = list(&all, |column| format!("{} {}", column.definition, column.constraint));
         Ok(Statements {
-            deletes,
-            delete,
-            rows,
-            merge,
+            table: table.name.to_string(),
+            deletes: StagingTable::new("deletes", &key_columns),
+            rows: StagingTable::new("rows", &row_columns),
+            key: target.key.clone(),
+            columns,
         })
     }
-}
 
-impl StagingTable {
-    /// The table's name includes a hash of its columns. A new version of the job may have different columns, and one
-    /// connection may commit handles of both versions.
-    fn new(purpose: &str, columns: &[&Column]) -> StagingTable {
-        let definitions = list(columns, |column| column.definition.clone());
-        let name = format!(
-            "pg_temp.proffer_{purpose}_{:08x}",
-            crc32c::crc32c(definitions.as_bytes())
-        );
-        let create = format!("CREATE TEMPORARY TABLE IF NOT EXISTS {name} ({definitions}) ON COMMIT DELETE ROWS");
-        StagingTable { name, create }
+    fn key(&self) -> Vec<&Column> {
+        self.key.iter().map(|index| &self.columns[*index]).collect()
+    }
+
+    /// The condition that `target` and `staged` have the same key.
+    pub(super) fn same_key(&self) -> String {
+        let stored = list(&self.key(), |column| format!("target.{}", column.name));
+        format!("({stored}) = ({})", list(&self.key(), |column| column.value.clone()))
+    }
+
+    /// Deletes the keys of `staged`, which selects from either staging table.
+    pub(super) fn delete(&self, staged: &str) -> String {
+        let (table, same_key) = (&self.table, self.same_key());
+        format!("DELETE FROM {table} AS target USING {staged} WHERE {same_key}")
+    }
+
+    /// Inserts or upserts the rows of `staged`.
+    pub(super) fn merge(&self, staged: &str) -> String {
+        let all: Vec<&Column> = self.columns.iter().collect();
+        format!(
+            "INSERT INTO {} AS target ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {staged} {}",
+            self.table,
+            list(&all, |column| column.name.clone()),
+            list(&all, |column| column.value.clone()),
+            on_conflict(&self.key(), all),
+        )
     }
 }
 
@@ -86,11 +86,19 @@ impl Column {
         let column = table.column(name)?;
         let staged = format!("staged.c{index}");
         let is_json = [Type::JSON.oid(), Type::JSONB.oid()].contains(&column.type_oid);
+        let is_key = target.key.contains(&index);
+        let is_exact = column.is_exact(&format!("c{index}"), &wire).filter(|_| is_key);
+        let constraint = quote(&format!(
+            "key c{index} would lose precision: round it, or widen the column"
+        ));
         Ok(Column {
+            constraint: is_exact.map_or_else(String::new, |check| format!("CONSTRAINT {constraint} CHECK ({check})")),
             name: quote(&column.name),
+            is_key,
             definition: format!("c{index} pg_catalog.{}", wire.name()),
             value: match is_json && !matches!(wire, Type::TEXT | Type::JSON) {
                 true => format!("pg_catalog.to_jsonb({staged})"),
+                false if is_key => column.key(&staged, &wire),
                 false => column.cast(&staged, &wire),
             },
         })
@@ -101,7 +109,7 @@ fn on_conflict(key: &[&Column], mut others: Vec<&Column>) -> String {
     if key.is_empty() {
         return String::new();
     }
-    others.retain(|column| key.iter().all(|key| key.name != column.name));
+    others.retain(|column| !column.is_key);
     let key = list(key, |column| column.name.clone());
     let assignments = list(&others, |column| format!("{0} = excluded.{0}", column.name));
     match others.is_empty() {

@@ -1,19 +1,22 @@
 //! The Tokio task that owns a sink's connection, and runs its transactions one at a time.
 
-use std::io::Cursor;
-use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
 
-use futures_util::SinkExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::super::catalog::Table;
 use super::super::connection::{Database, TableName, classify};
+use super::super::text;
+use super::apply::{Applier, ApplyError, Tolerance};
 use super::commit_table::CommitTable;
-use super::handle::{Handle, Target};
-use super::statements::{StagingTable, Statements};
-use crate::connect::{ConnectError, SinkContext};
+use super::handle::{Handle, Rejection, Target, Tuples};
+use super::statements::Statements;
+use super::violation::ViolationKind;
+use crate::connect::{ConnectError, Rejected, SinkContext};
 
 /// Starts a transaction. The timeouts make the server abort the transaction if the worker hangs or its host vanishes,
 /// because the transaction's locks would block the restarted job. The commit is synchronous: otherwise a server crash
@@ -27,26 +30,43 @@ const BEGIN: &str = "
     SET LOCAL tcp_keepalives_interval = 10;
     SET LOCAL tcp_keepalives_count = 3;
     SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
-/// The signature, the flags and the length of the header extension of binary COPY, and its trailer.
-const COPY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
-const COPY_TRAILER: &[u8] = b"\xff\xff";
-const COPY_CHUNK_BYTES: usize = 64 << 10;
+/// How long a row that violates a foreign key is retried before it becomes a dead letter. Another sink may be about to
+/// write the row that it refers to.
+const FOREIGN_KEY_TIMEOUT: Duration = Duration::from_secs(10);
+const FOREIGN_KEY_BACKOFF: Duration = Duration::from_millis(500);
+/// The first key of the advisory lock that all commits of a job share: "prof" in ASCII.
+const JOB_LOCK: i32 = 0x7072_6f66;
 
 #[derive(Debug)]
 pub(super) enum Request {
     /// Checks that the table can be written, and fences out the workers of earlier attempts (runs) of the job.
-    Start(Target),
+    Start { target: Target, has_dead_letters: bool },
     /// Applies a commit handle (the rows between two snapshots), unless it was applied before.
-    Commit(Vec<u8>),
+    Commit {
+        handle: Vec<u8>,
+        has_dead_letters: bool,
+        staged_at: Instant,
+    },
 }
 
-pub(super) type Reply = oneshot::Sender<Result<(), ConnectError>>;
+impl Request {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Request::Start { .. } => 0,
+            Request::Commit { handle, .. } => handle.len(),
+        }
+    }
+}
+
+pub(super) type Reply = oneshot::Sender<Result<Vec<Rejected>, ConnectError>>;
 
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) database: Database,
     pub(super) context: SinkContext,
     pub(super) id: String,
+    /// Set whenever a statement that writes tuples has ended.
+    pub(super) has_progressed: Arc<AtomicBool>,
 }
 
 impl Writer {
@@ -56,60 +76,156 @@ impl Writer {
             let reusable = idle.take().filter(|client| !client.is_closed());
             // After an error the connection is dropped, which rolls the transaction back.
             let result = self.serve(reusable, &request).await;
-            let _ = reply.send(result.map(|client| idle = Some(client)));
+            let _ = reply.send(result.map(|(client, rejected)| {
+                idle = Some(client);
+                rejected
+            }));
         }
     }
 
-    async fn serve(&self, client: Option<Client>, request: &Request) -> Result<Client, ConnectError> {
+    async fn serve(&self, client: Option<Client>, request: &Request) -> Result<(Client, Vec<Rejected>), ConnectError> {
         let client = match client {
             Some(client) => client,
             None => self.database.client().await?,
         };
-        match request {
-            Request::Start(target) => self.start(&client, target).await?,
-            Request::Commit(handle) => self.commit(&client, Handle::parse(handle)?).await?,
-        }
-        Ok(client)
+        let rejected = match *request {
+            Request::Start {
+                ref target,
+                has_dead_letters,
+            } => self
+                .start(&client, target, has_dead_letters)
+                .await
+                .map(|()| Vec::new())?,
+            Request::Commit {
+                ref handle,
+                has_dead_letters,
+                staged_at,
+            } => {
+                self.commit(&client, &Handle::parse(handle)?, has_dead_letters, staged_at)
+                    .await?
+            }
+        };
+        Ok((client, rejected))
     }
 
     /// Handles [`Request::Start`]. It runs the write statements without rows, so the server checks the types, the key
     /// and the privileges before any row is in a snapshot.
-    async fn start(&self, client: &Client, target: &Target) -> Result<(), ConnectError> {
+    async fn start(&self, client: &Client, target: &Target, has_dead_letters: bool) -> Result<(), ConnectError> {
         let failed = |error| self.write_error(target, error);
         client.batch_execute(BEGIN).await.map_err(failed)?;
-        let statements = self.statements(client, target).await?;
-        client.batch_execute(&statements.rows.create).await.map_err(failed)?;
-        client.batch_execute(&statements.merge).await.map_err(failed)?;
+        let (statements, _) = self.statements(client, target).await?;
+        let rows = statements.rows.all();
+        let merge = format!("{}; {}", statements.rows.create, statements.merge(&rows));
+        client.batch_execute(&merge).await.map_err(failed)?;
         if !target.key.is_empty() {
-            client.batch_execute(&statements.deletes.create).await.map_err(failed)?;
-            // The DELETE is prepared but not run, so that a job that never deletes needs no DELETE privilege.
-            client.prepare(&statements.delete).await.map_err(failed)?;
+            // The DELETE is prepared but not run, so that a job that never deletes needs no DELETE privilege. It is
+            // closed at once, within the transaction, as a connection pooler requires.
+            client.prepare(&statements.delete(&rows)).await.map_err(failed)?;
         }
         client
             .batch_execute(&format!("ROLLBACK; {BEGIN}"))
             .await
             .map_err(failed)?;
-        self.commit_table(client, &target.commit_table)
-            .await?
-            .raise_fence()
-            .await?;
+        let commits = self.commit_table(client, &target.commit_table).await?;
+        if has_dead_letters {
+            commits.create_rejections().await?;
+        }
+        commits.raise_fence().await?;
         client.batch_execute("COMMIT").await.map_err(failed)
     }
 
-    async fn commit(&self, client: &Client, handle: Handle<'_>) -> Result<(), ConnectError> {
+    /// Handles [`Request::Commit`], and returns the dead letters.
+    async fn commit(
+        &self,
+        client: &Client,
+        handle: &Handle<'_>,
+        has_dead_letters: bool,
+        staged_at: Instant,
+    ) -> Result<Vec<Rejected>, ConnectError> {
+        let (target, tuples) = (&handle.header.target, handle.tuples()?);
+        let failed = |error| self.write_error(target, error);
+        let mut deadline = staged_at + FOREIGN_KEY_TIMEOUT;
+        let mut tolerance = match has_dead_letters {
+            true => Tolerance::AllButForeignKeys,
+            false => Tolerance::Nothing,
+        };
+        let rejections = loop {
+            let violation = match self.transaction(client, handle, &tuples, tolerance).await? {
+                Ok(rejections) => break rejections,
+                Err(ApplyError::Other(error)) => return Err(failed(error)),
+                Err(ApplyError::Violation(violation)) => violation,
+            };
+            if !has_dead_letters || violation.kind != ViolationKind::ForeignKey {
+                let message = self.write_context(target);
+                return Err(ConnectError::rejected_row(message, target.place(), &violation.message));
+            }
+            client.batch_execute("ROLLBACK").await.map_err(failed)?;
+            if Instant::now() < deadline {
+                tokio::time::sleep(FOREIGN_KEY_BACKOFF).await;
+                continue;
+            }
+            // Wait for the transactions of the job's other sinks. After a long one, further sinks may have to catch up.
+            let waiting_since = Instant::now();
+            let wait = format!("SELECT pg_catalog.pg_advisory_xact_lock({})", self.job_lock());
+            client.batch_execute(&wait).await.map_err(failed)?;
+            match waiting_since.elapsed() > 2 * FOREIGN_KEY_BACKOFF {
+                true => deadline = Instant::now() + FOREIGN_KEY_TIMEOUT,
+                false => tolerance = Tolerance::All,
+            }
+        };
+        let dead_letter = |rejection| handle.dead_letter(&tuples, rejection);
+        rejections.into_iter().map(dead_letter).collect()
+    }
+
+    /// Applies a handle unless it was applied before, and returns its rejections. The inner error is one of its tuples'.
+    async fn transaction(
+        &self,
+        client: &Client,
+        handle: &Handle<'_>,
+        tuples: &Tuples<'_>,
+        tolerance: Tolerance,
+    ) -> Result<Result<Vec<Rejection>, ApplyError>, ConnectError> {
         let (header, target) = (&handle.header, &handle.header.target);
         let failed = |error| self.write_error(target, error);
-        client.batch_execute(BEGIN).await.map_err(failed)?;
+        let begin = format!(
+            "{BEGIN}; SELECT pg_catalog.pg_advisory_xact_lock_shared({})",
+            self.job_lock()
+        );
+        client.batch_execute(&begin).await.map_err(failed)?;
         let commits = self.commit_table(client, &target.commit_table).await?;
         commits.check_fence().await?;
+        let (is_own, mut rejections) = (header.writer == self.id, Vec::new());
         if commits.record(header).await? {
-            if header.writer == self.id && header.sequence == 1 {
+            if is_own && header.sequence == 1 {
                 commits.prune().await?;
             }
-            let statements = self.statements(client, target).await?;
-            apply(client, &statements, &handle).await.map_err(failed)?;
+            let (statements, table_oid) = self.statements(client, target).await?;
+            let applier = Applier {
+                client,
+                statements: &statements,
+                table_oid,
+                handle,
+                tolerance,
+                has_progressed: &self.has_progressed,
+            };
+            rejections = match applier.apply(tuples).await {
+                Ok(rejections) => rejections,
+                Err(error) => return Ok(Err(error)),
+            };
+            if !rejections.is_empty() {
+                commits.create_rejections().await?;
+                commits.store_rejections(header, &rejections, is_own).await?;
+            }
+        } else if tolerance != Tolerance::Nothing {
+            commits.create_rejections().await?;
+            rejections = commits.stored_rejections(header).await?;
         }
-        client.batch_execute("COMMIT").await.map_err(failed)
+        client.batch_execute("COMMIT").await.map_err(failed)?;
+        Ok(Ok(rejections))
+    }
+
+    fn job_lock(&self) -> String {
+        format!("{JOB_LOCK}, {}", crc32c::crc32c(self.context.job.as_bytes()) >> 1)
     }
 
     async fn commit_table<'a>(
@@ -123,13 +239,22 @@ impl Writer {
         Ok(table)
     }
 
-    /// The definition is read for each transaction, so the table may be altered while the job runs.
-    async fn statements(&self, client: &Client, target: &Target) -> Result<Statements, ConnectError> {
-        Statements::new(target, &Table::read(client, &self.database, &target.table).await?)
+    /// Also returns the table's OID, and applies the settings that its values need. The definition is read for each
+    /// transaction, so the table may be altered while the job runs.
+    async fn statements(&self, client: &Client, target: &Target) -> Result<(Statements, u32), ConnectError> {
+        let table = Table::read(client, &self.database, &target.table).await?;
+        let settings = text::write_settings(&table, &target.columns)?;
+        let set = client.batch_execute(&settings).await;
+        set.map_err(|error| self.write_error(target, error))?;
+        Ok((Statements::new(target, &table)?, table.oid))
+    }
+
+    fn write_context(&self, target: &Target) -> String {
+        format!("failed to write to table {} in {}", target.table, self.database)
     }
 
     fn write_error(&self, target: &Target, error: tokio_postgres::Error) -> ConnectError {
-        let message = format!("failed to write to table {} in {}", target.table, self.database);
+        let message = self.write_context(target);
         if error.code() != Some(&SqlState::INVALID_COLUMN_REFERENCE) {
             return classify(message, error);
         }
@@ -140,33 +265,4 @@ impl Writer {
         );
         ConnectError::permanent(message, cause)
     }
-}
-
-/// Deletes come first, so that a row can take over a unique value from a deleted one.
-async fn apply(client: &Client, statements: &Statements, handle: &Handle<'_>) -> Result<(), tokio_postgres::Error> {
-    if !handle.deletes.is_empty() {
-        copy(client, &statements.deletes, handle.deletes).await?;
-        // Without statistics, the planner may scan the whole table for a few keys.
-        let delete = format!("ANALYZE {}; {}", statements.deletes.name, statements.delete);
-        client.batch_execute(&delete).await?;
-    }
-    if !handle.rows.is_empty() {
-        copy(client, &statements.rows, handle.rows).await?;
-        client.batch_execute(&statements.merge).await?;
-    }
-    Ok(())
-}
-
-async fn copy(client: &Client, staging: &StagingTable, tuples: &[u8]) -> Result<(), tokio_postgres::Error> {
-    client.batch_execute(&staging.create).await?;
-    let statement = format!("COPY {} FROM STDIN (FORMAT binary)", staging.name);
-    let mut input = pin!(client.copy_in(&statement).await?);
-    for chunk in [COPY_HEADER]
-        .into_iter()
-        .chain(tuples.chunks(COPY_CHUNK_BYTES))
-        .chain([COPY_TRAILER])
-    {
-        input.feed(Cursor::new(chunk.to_vec())).await?;
-    }
-    input.finish().await.map(drop)
 }
