@@ -11,7 +11,7 @@ mod over;
 mod pattern;
 mod properties;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::aggregate::{Aggregate, Function, Order, Statistic};
 pub(crate) use self::automaton::{Automaton, Quantifier, Regex, Target, VARIABLES_MAX, Variables};
@@ -104,8 +104,8 @@ pub enum Kind {
     },
     /// The late rows of an Aggregate, which is this node's input. They have the schema of the Aggregate's input.
     Late,
-    /// The records that a Source could not decode. The Source is this node's input. See
-    /// [`crate::dataflow::rejected_schema`].
+    /// The records that a Source could not decode, or the rows that a Sink rejected. That Source or Sink is this node's
+    /// input. See [`crate::dataflow::rejected_schema`].
     Rejected,
     /// Joins rows of two streams with equal keys and event times within an interval. Output: the left columns, then the
     /// right ones. NULL keys never match, here and in all joins.
@@ -309,8 +309,11 @@ impl SourceSpec {
     /// Returns true if records can delete rows, given this output schema: CDC records, and Kafka tombstones if the
     /// primary key is the record key.
     pub(crate) fn may_delete(&self, schema: &SchemaRef) -> bool {
-        let is_keyed_by_record_key =
-            || matches!(self.primary_key[..], [key] if schema.field(key).name() == "kafka_key");
+        let is_keyed_by_record_key = || {
+            let record_key = self.options.get("key").map_or("kafka_key", String::as_str);
+            let primary_key = self.primary_key.iter().map(|key| schema.field(*key).name().as_str());
+            record_key.split(',').map(str::trim).collect::<BTreeSet<_>>() == primary_key.collect()
+        };
         !self.primary_key.is_empty()
             && (self.is_cdc() || self.has_option("connector", "kafka") && is_keyed_by_record_key())
     }

@@ -6,6 +6,7 @@
 use sqlparser::ast::{DataType, TimezoneInfo};
 
 use super::error::PlanError;
+use super::kafka_keys;
 use super::parse::{ColumnKind, Declaration, Setting};
 
 /// The option that PARTITIONED BY maps to.
@@ -58,7 +59,7 @@ const RENAMED: [(&str, &str); 21] = [
 ];
 
 /// Flink options that are accepted and ignored. An entry that ends with a dot or a hyphen is a prefix.
-const IGNORED: [&str; 33] = [
+const IGNORED: [&str; 35] = [
     "scan.parallelism",
     "sink.parallelism",
     "scan.watermark.",
@@ -79,7 +80,9 @@ const IGNORED: [&str; 33] = [
     "csv.ignore-parse-errors",
     "csv.allow-comments",
     "value.csv.ignore-parse-errors",
-    "value.fields-include",
+    "key.json.ignore-parse-errors",
+    "key.json.timestamp-format.standard",
+    "key.csv.ignore-parse-errors",
     "properties.group.id",
     "properties.enable.auto.commit",
     "properties.auto.commit.",
@@ -128,6 +131,7 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
     if is_flink_connector && role == Role::Source {
         add_flink_defaults(declaration, &mut native);
     }
+    kafka_keys::add_options(declaration, &mut native, role == Role::Source)?;
     let takes_key = native.has_option("connector", "kafka") || native.has_option("connector", "postgres");
     if role == Role::Sink && takes_key && native.option("key").is_none() {
         // The primary key becomes the sink's key, so that the topic or table holds the latest row of each key.
@@ -273,7 +277,14 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
         },
         _ if key.starts_with("sink.rolling-policy.") => Translation::Ignored,
         "key.fields" if role == Role::Sink => single("key", &value.replace(';', ",")),
-        "key.format" | "key.fields" | "key.fields-prefix" => Translation::Ignored,
+        // `kafka_keys` translates these.
+        "key.format" | "key.fields" | "key.fields-prefix" | "value.fields-include" => Translation::Ignored,
+        _ if kafka_keys::is_key_registry(key) => Translation::Ignored,
+        "json.fail-on-missing-field" | "key.json.fail-on-missing-field" | "value.json.fail-on-missing-field"
+            if value == "false" =>
+        {
+            Translation::Ignored
+        }
         "csv.disable-quote-character" | "value.csv.disable-quote-character" => match value {
             "true" => single("quote", ""),
             _ => Translation::Ignored,

@@ -13,6 +13,8 @@ mod abort_stale;
 mod append_times;
 mod client_thread;
 mod cluster;
+mod key_decoder;
+mod key_layout;
 mod metadata_columns;
 mod position;
 mod reader;
@@ -21,6 +23,7 @@ mod serializer;
 mod sink;
 mod source;
 mod tls_tunnel;
+mod topic_limits;
 mod transactions;
 mod writer;
 

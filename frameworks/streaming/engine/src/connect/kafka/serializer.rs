@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
+use arrow_array::types::{Int32Type, Int64Type};
 use bytes::Bytes;
 
+use super::key_layout::{KeyFormat, KeyLayout};
 use super::schema_registry::{Registration, Registry};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options};
@@ -16,6 +18,9 @@ use crate::format::{Encoder, Encoding, Records};
 pub(super) struct SerializerConfig {
     key: Key<Encoding>,
     value: Encoding,
+    value_columns: Vec<usize>,
+    /// The place of dead letters.
+    place: String,
     subjects: Option<Subjects>,
 }
 
@@ -25,6 +30,8 @@ enum Key<Format> {
     None,
     /// One column, as text or bytes.
     Text(usize),
+    /// One integer column, in big-endian bytes.
+    BigEndian(usize),
     /// A record of some columns.
     Record(Vec<usize>, Format),
 }
@@ -45,7 +52,14 @@ impl SerializerConfig {
         topic: &str,
         options: &mut Options,
     ) -> Result<SerializerConfig, OptionError> {
-        let (key, value) = (parse_key(schema, options)?, Encoding::parse(schema, options)?);
+        let layout = KeyLayout::parse(schema, options)?;
+        let is_value_column = |index: &usize| layout.as_ref().is_none_or(|key| key.is_value_column(*index));
+        let value_columns: Vec<usize> = (0..schema.fields().len()).filter(is_value_column).collect();
+        let value_schema = schema
+            .project(&value_columns)
+            .expect("the indices are within the schema");
+        let key = layout.map_or(Ok(Key::None), key_encoding)?;
+        let value = Encoding::parse(&Arc::new(value_schema), options)?;
         let subjects = match Registry::parse(options)? {
             Some(registry) => Some(Subjects {
                 registry,
@@ -65,7 +79,15 @@ impl SerializerConfig {
                 "the URL of a schema registry, unless schema is set"
             }
             Some(_) if !has_binary_key && !has_binary_value => "no value, unless the format is avro or protobuf",
-            _ => return Ok(SerializerConfig { key, value, subjects }),
+            _ => {
+                return Ok(SerializerConfig {
+                    key,
+                    value,
+                    value_columns,
+                    place: format!("topic {topic}"),
+                    subjects,
+                });
+            }
         };
         Err(OptionError::new("registry", expected))
     }
@@ -76,27 +98,40 @@ impl SerializerConfig {
         let key = match self.key {
             Key::None => Key::None,
             Key::Text(column) => Key::Text(column),
+            Key::BigEndian(column) => Key::BigEndian(column),
             Key::Record(columns, encoding) => {
                 let subject = subjects.map(|subjects| (subjects, &*subjects.key));
                 Key::Record(columns, RecordEncoder::open(&encoding, subject)?)
             }
         };
         let value = RecordEncoder::open(&self.value, subjects.map(|subjects| (subjects, &*subjects.value)))?;
-        Ok(Serializer { key, value })
+        Ok(Serializer {
+            key,
+            value,
+            value_columns: self.value_columns,
+            place: self.place,
+        })
     }
 }
 
-fn parse_key(schema: &SchemaRef, options: &mut Options) -> Result<Key<Encoding>, OptionError> {
-    let Some(indices) = options.columns("key", schema)? else {
-        return Ok(Key::None);
+fn key_encoding(
+    KeyLayout {
+        columns,
+        fields,
+        format,
+        ..
+    }: KeyLayout,
+) -> Result<Key<Encoding>, OptionError> {
+    let name = match (format, &columns[..]) {
+        (Some(KeyFormat::Record(name)), _) => name,
+        (Some(KeyFormat::Raw), [index]) if fields.field(0).data_type().is_integer() => {
+            return Ok(Key::BigEndian(*index));
+        }
+        (_, [index]) => return Ok(Key::Text(*index)),
+        _ => "json",
     };
-    let format = options.choice("key_format", &["json", "avro", "protobuf"].map(|name| (name, name)))?;
-    if let ([index], None) = (&indices[..], format) {
-        return Ok(Key::Text(*index));
-    }
-    let schema = Arc::new(schema.project(&indices).expect("the indices are within the schema"));
-    let mut options = Options::new(format.map(|name| ("format".to_owned(), name.to_owned())));
-    Ok(Key::Record(indices, Encoding::parse(&schema, &mut options)?))
+    let mut options = Options::new([("format".to_owned(), name.to_owned())]);
+    Ok(Key::Record(columns, Encoding::parse(&fields, &mut options)?))
 }
 
 /// Encodes the keys and values of batches.
@@ -104,6 +139,9 @@ fn parse_key(schema: &SchemaRef, options: &mut Options) -> Result<Key<Encoding>,
 pub(super) struct Serializer {
     key: Key<RecordEncoder>,
     value: RecordEncoder,
+    value_columns: Vec<usize>,
+    /// The place of dead letters.
+    pub(super) place: String,
 }
 
 impl Serializer {
@@ -115,15 +153,13 @@ impl Serializer {
         self.value.poll_header().map(drop)
     }
 
-    /// Returns the key and the value of each row.
-    pub(super) fn serialize(
-        &mut self,
-        batch: &RecordBatch,
-    ) -> Result<impl Iterator<Item = (Option<Bytes>, Bytes)> + use<>, ConnectError> {
-        Ok(self.keys(batch)?.into_iter().zip(self.value.encode(batch)?))
+    pub(super) fn values(&mut self, batch: &RecordBatch) -> Result<Vec<Bytes>, ConnectError> {
+        let values = batch.project(&self.value_columns);
+        let values = values.map_err(|error| ConnectError::permanent("failed to encode Kafka records", error))?;
+        self.value.encode(&values, &self.place)
     }
 
-    fn keys(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Bytes>>, ConnectError> {
+    pub(super) fn keys(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Bytes>>, ConnectError> {
         let encode_error = |error| ConnectError::permanent("failed to encode Kafka record keys", error);
         Ok(match &mut self.key {
             Key::None => vec![None; batch.num_rows()],
@@ -136,8 +172,20 @@ impl Serializer {
                 let keys = keys.as_binary::<i32>().iter();
                 keys.map(|key| key.map(Bytes::copy_from_slice)).collect()
             }
+            Key::BigEndian(column) => match batch.column(*column).as_primitive_opt::<Int32Type>() {
+                Some(keys) => keys
+                    .iter()
+                    .map(|key| Some(Bytes::from_owner(key?.to_be_bytes())))
+                    .collect(),
+                None => {
+                    let keys = batch.column(*column).as_primitive::<Int64Type>();
+                    keys.iter()
+                        .map(|key| Some(Bytes::from_owner(key?.to_be_bytes())))
+                        .collect()
+                }
+            },
             Key::Record(columns, encoder) => {
-                let keys = encoder.encode(&batch.project(columns).map_err(encode_error)?)?;
+                let keys = encoder.encode(&batch.project(columns).map_err(encode_error)?, &self.place)?;
                 keys.into_iter().map(Some).collect()
             }
         })
@@ -180,11 +228,11 @@ impl RecordEncoder {
     }
 
     /// Returns records that share one allocation.
-    fn encode(&mut self, batch: &RecordBatch) -> Result<Vec<Bytes>, ConnectError> {
+    fn encode(&mut self, batch: &RecordBatch, place: &str) -> Result<Vec<Bytes>, ConnectError> {
         let header = self.poll_header()?;
         self.records.clear();
         let encoded = self.encoder.try_encode(batch, &mut self.records);
-        encoded.map_err(|error| ConnectError::fatal("failed to encode a Kafka record", error))?;
+        encoded.map_err(|error| ConnectError::rejected_row("failed to encode a Kafka record", place, error))?;
         let mut bytes = Vec::with_capacity(self.records.bytes().len() + header.len() * self.records.len());
         for record in self.records.iter() {
             bytes.extend_from_slice(&header);

@@ -4,12 +4,15 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use arrow_array::Int8Array;
+use arrow_select::filter::filter_record_batch;
 use krafka::Compression;
 
 use super::cluster::{Cluster, duration, skip_lost};
 use super::serializer::{Serializer, SerializerConfig};
+use super::topic_limits::TopicLimits;
 use super::transactions::{PreparedTransaction, TransactionConfig};
-use super::writer::{Settings, WriterHandle};
+use super::writer::{KeyValue, Settings, WriterHandle};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 use crate::{changes, job_id};
@@ -86,6 +89,8 @@ impl SinkFactory for SinkConfig {
             open_since: None,
             prepared_since: VecDeque::new(),
             restored: Some(Vec::new()),
+            has_dead_letters: false,
+            limits: None,
         }))
     }
 }
@@ -103,27 +108,84 @@ struct KafkaSink {
     serializer: Serializer,
     /// The transactions of earlier runs of the job that were committed during the restore; `None` after the restore.
     restored: Option<Vec<PreparedTransaction>>,
+    has_dead_letters: bool,
+    /// Known from the first row on, if the sink has dead letters.
+    limits: Option<TopicLimits>,
+}
+
+/// Returns the records of some rows. With `operations`, they are a changelog.
+fn records(
+    serializer: &mut Serializer,
+    rows: &RecordBatch,
+    operations: Option<&Int8Array>,
+) -> Result<Vec<KeyValue>, ConnectError> {
+    let keys = serializer.keys(rows)?.into_iter();
+    let Some(operations) = operations.map(Int8Array::values) else {
+        return Ok(keys.zip(serializer.values(rows)?.into_iter().map(Some)).collect());
+    };
+    // Only the key columns of a delete are meaningful.
+    let upserts = filter_record_batch(rows, &operations.iter().map(|operation| Some(*operation > 0)).collect());
+    let upserts = upserts.map_err(|error| ConnectError::permanent("failed to encode Kafka records", error))?;
+    let mut values = serializer.values(&upserts)?.into_iter();
+    // The last record of a key wins, so old rows of updates are omitted. A missing key becomes empty, because a
+    // tombstone without a key deletes nothing.
+    let changes = keys
+        .zip(operations)
+        .filter(|(_, operation)| **operation != changes::UPDATE_BEFORE);
+    let records = changes.map(|(key, operation)| {
+        let value = if *operation > 0 { values.next() } else { None };
+        (Some(key.unwrap_or_default()), value)
+    });
+    Ok(records.collect())
+}
+
+impl KafkaSink {
+    fn send(&mut self, rows: &RecordBatch, operations: Option<&Int8Array>) -> Result<(), ConnectError> {
+        // Waiting for the registry does not count towards the transaction timeout.
+        self.serializer.poll_ready()?;
+        if self.has_dead_letters && self.limits.is_none() {
+            self.limits = Some(self.writer.limits()?);
+        }
+        self.open_since.get_or_insert_with(Instant::now);
+        self.writer.write(|| {
+            let records = records(&mut self.serializer, rows, operations)?;
+            let violation = self.limits.and_then(|limits| {
+                let mut records = records.iter();
+                records.find_map(|(key, value)| limits.violation(key.as_ref(), value.as_ref()))
+            });
+            let place = &self.serializer.place;
+            match violation {
+                Some(reason) => Err(ConnectError::rejected_row(
+                    format!("failed to write to {place}"),
+                    place,
+                    reason,
+                )),
+                None => Ok(records),
+            }
+        })
+    }
 }
 
 impl Sink for KafkaSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
-        // Waiting for the registry does not count towards the transaction timeout.
-        self.serializer.poll_ready()?;
-        self.open_since.get_or_insert_with(Instant::now);
-        self.writer.write(|| {
-            let (batch, operations) = changes::split(batch.clone());
-            let pairs = self.serializer.serialize(&batch)?;
-            let Some(operations) = operations else {
-                return Ok(pairs.map(|(key, value)| (key, Some(value))).collect());
-            };
-            // The last record of a key wins, so old rows of updates are omitted. A missing key becomes empty, because a
-            // tombstone without a key deletes nothing.
-            let changes_to_send = pairs.zip(operations.values().iter());
-            let changes_to_send = changes_to_send.filter(|(_, operation)| **operation != changes::UPDATE_BEFORE);
-            Ok(changes_to_send
-                .map(|((key, value), operation)| (Some(key.unwrap_or_default()), (*operation > 0).then_some(value)))
-                .collect())
-        })
+        let (rows, operations) = changes::split(batch.clone());
+        self.send(&rows, operations.as_ref())
+    }
+
+    fn enable_dead_letters(&mut self) {
+        self.has_dead_letters = true;
+    }
+
+    /// Only in a changelog does a record replace another. Elsewhere the key may just select the partition.
+    fn delete_replaced(&mut self, row: &RecordBatch) -> Result<(), ConnectError> {
+        let (row, Some(_)) = changes::split(row.clone()) else {
+            return Ok(());
+        };
+        match self.send(&row, Some(&Int8Array::from(vec![changes::DELETE]))) {
+            // A key that cannot be written is not in the topic.
+            Err(error) if error.row_error().is_some() => Ok(()),
+            sent => sent,
+        }
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::vec;
 
+use arrow_array::ArrayRef;
 use krafka::ConsumerRecord;
 use parking_lot::Mutex;
 use regex::Regex;
 
 use super::cluster::{Cluster, duration, skip_lost};
+use super::key_decoder::{KeyDecoder, KeyDecoding};
+use super::key_layout::KeyLayout;
 use super::metadata_columns::ColumnLayout;
 use super::position::Position;
 use super::reader::{QueueHandle, QueuePoll, ReaderHandle, Settings, Start, Topics, parse_split};
@@ -17,7 +20,7 @@ use super::schema_registry::{Registry, SchemaLookups};
 use crate::connect::{
     ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
 };
-use crate::format::{Batcher, Columns, DecodeError, Decoding};
+use crate::format::{Batcher, BinaryFormat, Columns, DecodeError, Decoding};
 
 const BUFFER_BYTES: usize = 32 << 20;
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,13 +30,21 @@ pub(in crate::connect) struct SourceConfig {
     settings: Settings,
     layout: ColumnLayout,
     decoding: Decoding,
+    keys: Option<KeyDecoding>,
     /// The schema registry, and `rejects_unknown`: true to reject a record with an unknown schema id, false to wait.
     registry: Option<(Registry, bool)>,
 }
 
 impl SourceConfig {
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
-        let (layout, values) = ColumnLayout::new(columns, options.is("format", "debezium"))?;
+        // A Debezium record has its key in the value, and the format decodes the keys of tombstones.
+        let is_debezium = options.is("format", "debezium");
+        let key = match is_debezium {
+            true => None,
+            false => KeyLayout::parse(columns.declared(), options)?,
+        };
+        let (layout, values) = ColumnLayout::new(columns, key.as_ref(), is_debezium)?;
+        let key_needs_registry = key.as_ref().is_some_and(KeyLayout::needs_registry);
         let expected = "a number of bytes, at least 65536";
         let buffer_bytes = options.in_range("buffer_bytes", 65_536.., expected)?;
         let isolation = [("read_committed", true), ("read_uncommitted", false)];
@@ -53,7 +64,15 @@ impl SourceConfig {
             Some(registry) => {
                 let rejects_unknown = options.choice("registry.unknown_id", &[("wait", false), ("reject", true)])?;
                 let registry = (registry, rejects_unknown.unwrap_or(false));
-                (Decoding::parse_with_registry(&values, options)?, Some(registry))
+                let is_binary = options.is("format", "avro") || options.is("format", "protobuf");
+                match key_needs_registry && !is_binary {
+                    true => (Decoding::parse(&values, options)?, Some(registry)),
+                    false => (Decoding::parse_with_registry(&values, options)?, Some(registry)),
+                }
+            }
+            None if key_needs_registry => {
+                let expected = "the URL of a schema registry, because of key_format";
+                return Err(OptionError::new("registry", expected));
             }
             None => (Decoding::parse(&values, options)?, None),
         };
@@ -63,7 +82,10 @@ impl SourceConfig {
                 "the URL of a schema registry, unless schema is set",
             ));
         }
+        let registered = registry.as_ref().and(decoding.binary_format()).map(BinaryFormat::name);
+        let keys = key.map(|key| KeyDecoding::new(&key, registered, layout.has_deletions()));
         Ok(SourceConfig {
+            keys: keys.transpose()?,
             settings,
             layout,
             decoding,
@@ -176,6 +198,7 @@ impl Source for KafkaSource {
             split: split.to_owned(),
             layout: self.config.layout.clone(),
             batcher: Batcher::new(&self.config.decoding),
+            keys: self.config.keys.as_ref().map(KeyDecoding::decoder),
             schemas: self.schemas.clone(),
             unknown_ids: BTreeSet::new(),
             has_changes: self.config.decoding.has_changes(),
@@ -193,6 +216,8 @@ struct KafkaSplit {
     split: String,
     layout: ColumnLayout,
     batcher: Batcher,
+    /// Has the keys of either the buffered rows or the buffered deletions.
+    keys: Option<KeyDecoder>,
     schemas: Option<Arc<Mutex<SchemaLookups>>>,
     /// The schema ids in `records` that the registry does not know. Later records may find them registered.
     unknown_ids: BTreeSet<u32>,
@@ -236,22 +261,23 @@ impl Split for KafkaSplit {
                 position.next = record.offset + 1;
             }
             if self.layout.is_deletion(&record) {
-                self.flush_rows(&mut decoded, &mut row_records, result);
-                deletions.push(record);
+                if deletions.is_empty() {
+                    self.flush_rows(&mut decoded, &mut row_records, result);
+                }
+                let key = record.key.as_deref();
+                match self.keys.as_mut().map_or(Ok(()), |keys| keys.push(key)) {
+                    Ok(()) => deletions.push(record),
+                    Err(error) => decoded.reject(&error, place(&self.split, &record), key.unwrap_or_default()),
+                }
                 continue;
             }
-            if !deletions.is_empty() {
-                result.batches.push(self.layout.deletions(&deletions));
-                deletions.clear();
-            }
-            if self.record(&record, &mut decoded) && !self.layout.has_no_metadata() {
+            self.flush_deletions(&mut deletions, result);
+            if self.record(&record, &mut decoded) && !self.layout.has_only_values() {
                 row_records.push(record);
             }
         }
+        self.flush_deletions(&mut deletions, result);
         self.flush_rows(&mut decoded, &mut row_records, result);
-        if !deletions.is_empty() {
-            result.batches.push(self.layout.deletions(&deletions));
-        }
         result.bytes += decoded.bytes;
         result.rejected.append(&mut decoded.rejected);
         Ok(progress)
@@ -282,13 +308,26 @@ impl Split for KafkaSplit {
     }
 }
 
+fn place(split: &str, record: &ConsumerRecord) -> String {
+    format!("{split} offset {}", record.offset)
+}
+
 impl KafkaSplit {
-    /// Gives the decoder the schema of the next record. Fails, and leaves the record unread, until the registry responds.
+    /// Gives the decoder the schemas of the next record. Fails, and leaves the record unread, until the registry responds.
     #[inline]
     fn fetch_next_schema(&mut self) -> Result<(), ConnectError> {
         let (Some(schemas), Some(record)) = (&self.schemas, self.records.as_slice().first()) else {
             return Ok(());
         };
+        if let (Some(keys), Some(key)) = (&mut self.keys, &record.key)
+            && (self.layout.rows_use_keys() || self.layout.is_deletion(record))
+            && let Some(id) = keys.missing_schema(key).filter(|id| !self.unknown_ids.contains(id))
+        {
+            match schemas.lock().poll(id)? {
+                Some(schema) => keys.add_schema(id, &schema),
+                None => drop(self.unknown_ids.insert(id)),
+            }
+        }
         let decoded = record
             .value
             .as_ref()
@@ -303,30 +342,49 @@ impl KafkaSplit {
         Ok(())
     }
 
-    /// Flushes the decoded rows, combined with their metadata columns.
+    /// Flushes the decoded rows, combined with their key and metadata columns.
     fn flush_rows(&mut self, decoded: &mut ReadResult, row_records: &mut Vec<ConsumerRecord>, result: &mut ReadResult) {
         self.batcher.finish(decoded);
-        if self.layout.has_no_metadata() {
+        if self.layout.has_only_values() {
             return result.batches.append(&mut decoded.batches);
         }
-        let mut remaining = &row_records[..];
+        let keys = self.keys.as_mut().filter(|_| self.layout.rows_use_keys());
+        let (keys, mut first) = (keys.map(KeyDecoder::take).unwrap_or_default(), 0);
         for batch in decoded.batches.drain(..) {
-            let (batch_records, rest) = remaining.split_at(batch.num_rows());
-            result.batches.push(self.layout.with_metadata(&batch, batch_records));
-            remaining = rest;
+            let rows = batch.num_rows();
+            let keys: Vec<ArrayRef> = keys.iter().map(|key| key.slice(first, rows)).collect();
+            result
+                .batches
+                .push(self.layout.rows(&keys, &batch, &row_records[first..first + rows]));
+            first += rows;
         }
         row_records.clear();
     }
 
+    fn flush_deletions(&mut self, tombstones: &mut Vec<ConsumerRecord>, result: &mut ReadResult) {
+        if !tombstones.is_empty() {
+            let keys = self.keys.as_mut().map(KeyDecoder::take).unwrap_or_default();
+            result.batches.push(self.layout.deletions(&keys, tombstones));
+            tombstones.clear();
+        }
+    }
+
     /// Decodes a record. Returns true if it produced a row.
     fn record(&mut self, record: &ConsumerRecord, decoded: &mut ReadResult) -> bool {
-        let location = || format!("{} offset {}", self.split, record.offset);
+        let location = || place(&self.split, record);
         let key_bytes = record.key.as_ref().map_or(0, |key| key.len());
         let value = record.value.as_deref();
         decoded.bytes += (key_bytes + value.map_or(0, <[u8]>::len)) as u64;
         let row_counts = |batcher: &Batcher, decoded: &ReadResult| (batcher.rows(), decoded.batches.len());
         let before = row_counts(&self.batcher, decoded);
-        match (self.layout.check(record), value) {
+        let mut keys = self
+            .keys
+            .as_mut()
+            .filter(|_| self.layout.rows_use_keys() && value.is_some());
+        let checked = self.layout.check(record);
+        let checked = checked.and_then(|()| keys.as_mut().map_or(Ok(()), |keys| keys.push(record.key.as_deref())));
+        let keys = keys.filter(|_| checked.is_ok());
+        match (checked, value) {
             (Ok(()), Some(value)) => self.batcher.record(value, location, decoded),
             (checked, None) if self.has_changes => {
                 if let (Ok(()), Some(key)) = (checked, &record.key) {
@@ -340,7 +398,11 @@ impl KafkaSplit {
                 decoded.reject(&decode_error, location(), value.unwrap_or_default());
             }
         }
-        row_counts(&self.batcher, decoded) != before
+        let has_row = row_counts(&self.batcher, decoded) != before;
+        if let Some(keys) = keys.filter(|_| !has_row) {
+            keys.pop();
+        }
+        has_row
     }
 
     fn refill(&mut self) -> Result<Progress, ConnectError> {

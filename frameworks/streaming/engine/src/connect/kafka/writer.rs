@@ -36,6 +36,7 @@ use tokio::sync::mpsc::{self as commands, error::TrySendError};
 use super::abort_stale;
 use super::client_thread;
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
+use super::topic_limits::TopicLimits;
 use super::transactions::{self, CommitOutcome, PreparedTransaction, TransactionConfig, TransactionalId};
 use crate::connect::ConnectError;
 
@@ -78,6 +79,7 @@ type Reply<T> = mpsc::Sender<Result<T, ConnectError>>;
 #[derive(Debug)]
 enum Command {
     Write(Vec<KeyValue>),
+    Limits(Reply<TopicLimits>),
     /// Flushes the open transaction. Carries the transactions that the worker knows to be committed, which its next
     /// snapshot omits.
     Prepare(Vec<TransactionalId>, Reply<Option<PreparedTransaction>>),
@@ -97,6 +99,7 @@ pub(super) struct WriterHandle {
     thread: Option<thread::JoinHandle<()>>,
     preparing: Option<Response<Option<PreparedTransaction>>>,
     committing: Option<(PreparedTransaction, Response<()>)>,
+    describing: Option<Response<TopicLimits>>,
     /// The transactions committed since the last prepare.
     committed: Vec<TransactionalId>,
     /// The time since which every call has found the producer thread busy.
@@ -128,6 +131,7 @@ impl WriterHandle {
             thread: Some(thread),
             preparing: None,
             committing: None,
+            describing: None,
             committed: Vec::new(),
             busy_since: None,
             error_prefix,
@@ -145,6 +149,18 @@ impl WriterHandle {
         self.try_send(|| records().map(Command::Write))?;
         self.busy_since = None;
         Ok(())
+    }
+
+    /// Asks the brokers for the topic's limits. After an error, call it again.
+    pub(super) fn limits(&mut self) -> Result<TopicLimits, ConnectError> {
+        let response = match self.describing.take() {
+            Some(response) => response,
+            None => self.send_command(Command::Limits)?,
+        };
+        self.wait(&response, POLL_TIMEOUT).unwrap_or_else(|| {
+            self.describing = Some(response);
+            Err(self.busy_error())
+        })
     }
 
     /// Flushes all records to the brokers. Returns their transaction, if there is one.
@@ -253,6 +269,7 @@ async fn write(
         while let Some(command) = commands.recv().await {
             match command {
                 Command::Write(records) => writer.write(records).await,
+                Command::Limits(reply) => drop(reply.send(writer.limits().await)),
                 Command::Prepare(committed, reply) => drop(reply.send(writer.prepare(&committed).await)),
                 Command::Commit(prepared, reply) => drop(reply.send(writer.commit(&prepared).await)),
                 Command::Sweep(committed, reply) => drop(reply.send(writer.sweep(&committed).await)),
@@ -344,6 +361,11 @@ impl Writer {
             Some(Err(error)) => Err(classify_error(message(), error)),
             _ => Ok(()),
         }
+    }
+
+    async fn limits(&self) -> Result<TopicLimits, ConnectError> {
+        let limits = TopicLimits::read(&self.kafka, &self.settings.topic).await;
+        limits.map_err(|error| classify_error(self.settings.write_error_prefix(), error))
     }
 
     fn builder(&self) -> ProducerBuilder {
@@ -488,10 +510,14 @@ impl Writer {
             self.failure.get_or_insert(error);
         }
         if let Some(error) = &self.failure {
-            return Err(ConnectError::permanent(
-                self.settings.write_error_prefix(),
-                error.clone(),
-            ));
+            let (message, topic) = (self.settings.write_error_prefix(), &self.settings.topic);
+            return Err(match error {
+                KrafkaError::Broker {
+                    code: ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord,
+                    ..
+                } => ConnectError::rejected_row(message, topic, error),
+                _ => ConnectError::permanent(message, error.clone()),
+            });
         }
         let (Some(open), Some(transactions)) = (open, &self.settings.transactions) else {
             return Ok(None);

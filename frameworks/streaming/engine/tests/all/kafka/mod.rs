@@ -3,8 +3,10 @@
 
 mod apache;
 mod broker;
+mod dead_letters;
 mod exactly_once;
 mod example;
+mod keys;
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 mod schemas;
 mod security;

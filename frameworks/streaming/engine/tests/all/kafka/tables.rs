@@ -70,7 +70,8 @@ fn a_row_stays_deleted_when_the_job_goes_on() {
     kafka.write([deleted("b")]);
     running.wait_for("users", 3);
     let committed = running.handle.committed();
-    running.wait("a snapshot", |handle| handle.committed() > committed + 2);
+    // The restart gets a new sink, so wait until no snapshot in flight can have a handle of this one.
+    running.wait("a snapshot", |handle| handle.committed() > committed + 12);
     running.stop();
     kafka.write([order(3, "a"), order(4, "b")]);
     let running = start(&script, 1, Some(store.path()));

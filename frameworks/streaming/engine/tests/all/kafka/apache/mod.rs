@@ -39,6 +39,7 @@ fn records_pass_between_jobs_and_java_clients() {
         return;
     };
     records::all_codecs_work_and_keys_go_where_java_puts_them(&kafka);
+    records::dead_letters_follow_the_limits_of_the_topic(&kafka);
     records::a_source_follows_a_topic(&kafka);
     records::removed_offsets_are_reported_or_skipped(&kafka);
     records::a_recreated_topic_is_reported_or_read_once(&kafka);

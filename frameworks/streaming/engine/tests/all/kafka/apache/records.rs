@@ -6,6 +6,7 @@ use proffer_test_kafka::{Kafka, Record, wait_for};
 use super::{committed, copy, numbered, options};
 use crate::kafka::source::open_with;
 use crate::memory::texts;
+use crate::sinks::{letters, letters_sink, run};
 
 pub(super) fn all_codecs_work_and_keys_go_where_java_puts_them(kafka: &Kafka) {
     for (codec, id) in [("gzip", 1), ("snappy", 2), ("lz4", 3), ("zstd", 4)] {
@@ -28,6 +29,28 @@ pub(super) fn all_codecs_work_and_keys_go_where_java_puts_them(kafka: &Kafka) {
         let segment = kafka.directory().join(format!("broker-0/{output}-0/{:020}.log", 0));
         assert_eq!(std::fs::read(segment).unwrap()[22] & 7, id, "{codec}");
     }
+}
+
+pub(super) fn dead_letters_follow_the_limits_of_the_topic(kafka: &Kafka) {
+    kafka.create_topic_with(
+        "small",
+        1,
+        &[("max.message.bytes", "2000"), ("cleanup.policy", "compact")],
+    );
+    let directory = tempfile::tempdir().unwrap();
+    let script = |option: &str| {
+        format!(
+            "CREATE SINK out WITH ({}, key = 'k' {option}) AS
+             SELECT n, NULLIF(n, 2) AS k, REPEAT('x', n) AS text FROM (VALUES (1), (2), (1800), (1801), (3000)) AS t (n); {}",
+            super::with(kafka, &[("topic", "small")]),
+            letters_sink(directory.path())
+        )
+    };
+    let error = run(&script("")).map(drop).unwrap_err();
+    assert!(error.contains("add dead_letter"), "{error}");
+    run(&script(", dead_letter = 'letters'")).unwrap();
+    assert_eq!(committed(kafka, "small"), [1, 1800, 1801]);
+    assert_eq!(letters(directory.path()).len(), 2);
 }
 
 fn open(kafka: &Kafka, others: &[(&str, &str)]) -> Box<dyn Source> {

@@ -279,6 +279,29 @@ fn upserts_with_avro_keys_are_read_back_as_a_table() {
     assert_eq!(rows(&table, 1), ["13"]);
 }
 
+#[test]
+fn registered_keys_become_the_primary_key() {
+    let Some(mut peers) = Peers::start(None) else { return };
+    let record = r#"{"type": "record", "name": "Key", "fields": [{"name": "id", "type": "long"}]}"#;
+    for (topic, schema, keys) in [
+        ("records", record, "[{'id': 1}, {'id': 2}]"),
+        ("numbers", r#"{"type": "long"}"#, "[1, 2]"),
+    ] {
+        let keys = peers.records(&format!("write_avro({topic:?}, {schema:?}, {keys}, field='key')"));
+        let value = Some(br#"{"n":10}"#.to_vec());
+        let records = [(0, value.clone()), (1, value), (0, None)];
+        peers.produce_keyed(topic, records.map(|(key, value)| (Some(keys[key].clone()), value)));
+        let (brokers, registry) = (peers.kafka.broker.bootstrap_servers(), &peers.registry);
+        let table = format!(
+            "CREATE TABLE t (id BIGINT, n INT, PRIMARY KEY (id) NOT ENFORCED) WITH (
+               'connector' = 'upsert-kafka', 'topic' = '{topic}', 'properties.bootstrap.servers' = '{brokers}', 'end' = 'latest',
+               'key.format' = 'avro-confluent', 'key.avro-confluent.url' = '{registry}', 'value.format' = 'json');
+             CREATE SINK out WITH (connector = 'print') AS SELECT SUM(id * n) AS total FROM t"
+        );
+        assert_eq!(rows(&table, 1), ["20"]);
+    }
+}
+
 /// Writes changes with the schemas that Kafka Connect's Avro converters give to Debezium's records.
 pub(super) fn produce_changes(peers: &mut Peers) {
     let key = r#"{"type": "record", "name": "Key", "fields": [{"name": "code", "type": "int"}]}"#;

@@ -32,7 +32,7 @@ fn columns_come_from_the_schemas_of_the_records() {
     assert_eq!(
         peek(&peers, "all", &registry),
         "CREATE SOURCE topic_all ( b BOOLEAN, i INT, l BIGINT, f DOUBLE, s VARCHAR, y BYTES, e VARCHAR, n DECIMAL(38, 3), \
-         fixed_n DECIMAL(9, 2), day DATE, t TIME, ts TIMESTAMP, a ARRAY<VARCHAR>, m VARCHAR, u VARCHAR, \
+         fixed_n DECIMAL(9, 2), day DATE, t TIME, ts TIMESTAMP(6), a ARRAY<VARCHAR>, m VARCHAR, u ROW<long BIGINT, string VARCHAR>, \
          list ROW<at TIMESTAMP, next VARCHAR> ) WITH (topic = 'all', registry = 'URL', format = 'avro');"
     );
     assert_eq!(
@@ -55,14 +55,14 @@ fn columns_come_from_the_schemas_of_the_records() {
     assert_eq!(
         peek(&peers, "messages", &registry),
         "CREATE SOURCE messages ( b BOOLEAN, i INT, u DECIMAL(20, 0), f DOUBLE, s VARCHAR, y BYTES, e VARCHAR, \
-         ts TIMESTAMP, w BIGINT, day DATE, prices ARRAY<ROW<cents BIGINT, currency VARCHAR>>, m VARCHAR, \
+         ts TIMESTAMP(6), w BIGINT, day DATE, prices ARRAY<ROW<cents BIGINT, currency VARCHAR>>, m VARCHAR, \
          left_one VARCHAR, right_one INT, next VARCHAR ) WITH (topic = 'messages', registry = 'URL', format = 'protobuf');"
     );
 
     produce_changes(&mut peers);
     assert_eq!(
         peek(&peers, "items", &registry),
-        "CREATE TABLE items ( id INT, code INT, price DECIMAL(12, 2), placed TIMESTAMP, note VARCHAR, PRIMARY KEY (code) ) \
+        "CREATE TABLE items ( id INT, code INT, price DECIMAL(12, 2), placed TIMESTAMP(6), note VARCHAR, PRIMARY KEY (code) ) \
          WITH (topic = 'items', registry = 'URL', format = 'debezium');"
     );
 
