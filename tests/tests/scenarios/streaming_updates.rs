@@ -128,6 +128,40 @@ async fn a_mirror_converges_after_updates_reloads_and_rollbacks() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_that_adds_dead_letters_unblocks_a_sink() -> anyhow::Result<()> {
+    require_isolation!();
+    let Some(postgres) = Postgres::start() else {
+        return Ok(());
+    };
+    postgres.run(
+        "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'a'), (2, 'too long'), (3, 'c');
+         CREATE TABLE o (id int PRIMARY KEY, v varchar(5)); CREATE TABLE letters (record text)",
+    );
+    let mut cluster = Cluster::builder("streaming_dead_letters").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let script = |option: &str| {
+        let server = postgres.options();
+        let sql = format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, v VARCHAR) WITH ({server}, table = 't', slot = 't');
+             CREATE SINK o WITH ({server}, table = 'o', key = 'id' {option}) AS SELECT * FROM t;
+             CREATE SINK letters (record VARCHAR) WITH ({server}, table = 'letters');"
+        );
+        write_job(&jobs, &sql)
+    };
+    let shows = async |text: &str| until(text, async || Ok(jobs.ask(&["show", "job"]).await?.contains(text))).await;
+    jobs.ask(&["run", &script("")?, "--detach"]).await?;
+    shows("add dead_letter = 'SINK' to this sink and update the job").await?;
+
+    jobs.ask(&["update", &script(", dead_letter = 'letters'")?]).await?;
+    let expected = "1|a\n3|c\n{\"id\":2,\"v\":\"too long\"}\n";
+    let is_written = async || Ok(postgres.run("TABLE o ORDER BY 1; TABLE letters") == expected);
+    until("the rows and the dead letter", is_written).await?;
+    shows(r#"table "o": {"id":2,"#).await?;
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_update_that_loses_state_is_refused_while_the_job_runs() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("streaming_refusal").start().await?;
