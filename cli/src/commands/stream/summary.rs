@@ -49,7 +49,8 @@ pub(super) fn summary(
             let _ = writeln!(text, "{vertex}: read {}", rows(metrics.rows_in));
         } else if connectors.sinks.contains(vertex) {
             let row_limits = connectors.row_limits.iter().find(|(sink, _)| sink == vertex);
-            let written = row_limits.map_or(u64::MAX, |(_, rows)| *rows).min(metrics.rows_in);
+            let accepted = metrics.rows_in.saturating_sub(metrics.rejected);
+            let written = row_limits.map_or(u64::MAX, |(_, rows)| *rows).min(accepted);
             let _ = writeln!(text, "{vertex}: wrote {}", rows(written));
         }
         for dropped in dropped_rows.iter().filter(|dropped| dropped.vertex == *vertex) {
