@@ -1,5 +1,8 @@
 //! A PostgreSQL server with logical replication, on a loopback address. The superuser is `postgres`.
 
+mod pooler;
+mod recovery;
+
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::{PermissionsExt as _, chown};
@@ -11,8 +14,13 @@ use proffer_test_kafka::wait_for;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 
+pub use self::pooler::PgBouncer;
+pub use self::recovery::Backup;
+
 /// The user and group `nobody`. PostgreSQL does not run as root.
 const NOBODY: u32 = 65_534;
+/// The programs that `.ci/install` adds. They lie outside the checkout, which the server's user may be unable to read.
+const VERSION_17: &str = "/opt/postgresql-17/bin";
 
 /// The settings of a server that is yet to start.
 #[derive(Debug)]
@@ -66,17 +74,31 @@ impl Builder {
             proffer_skip::skip!("no PostgreSQL in /usr/lib/postgresql");
             return None;
         };
-        let mut postgres = Postgres {
+        Some(self.create(programs).initialized())
+    }
+
+    /// Starts PostgreSQL 17, which has failover slots. Returns `None`, and reports a skipped test, if it is missing.
+    pub fn start_version_17(self) -> Option<Postgres> {
+        let candidates = ["/usr/lib/postgresql/17/bin", VERSION_17].map(PathBuf::from);
+        let Some(programs) = candidates.into_iter().find(|path| path.join("postgres").exists()) else {
+            proffer_skip::skip!("no PostgreSQL 17 in /usr/lib/postgresql or /opt");
+            return None;
+        };
+        Some(self.create(programs).initialized())
+    }
+
+    /// Returns a server without data, which does not run yet.
+    fn create(self, programs: PathBuf) -> Postgres {
+        let directory = TempDir::with_prefix_in("postgres-", "/tmp").unwrap();
+        make_private(directory.path());
+        Postgres {
             host: self.host,
             port: TcpListener::bind((self.host, 0)).unwrap().local_addr().unwrap().port(),
             builder: self,
             programs,
             server: None,
-            directory: TempDir::with_prefix_in("postgres-", "/tmp").unwrap(),
-        };
-        postgres.initialize();
-        postgres.restart();
-        Some(postgres)
+            directory,
+        }
     }
 }
 
@@ -174,8 +196,7 @@ impl Postgres {
         });
     }
 
-    fn initialize(&self) {
-        make_private(self.directory.path());
+    fn initialized(mut self) -> Postgres {
         let mut initdb = self.unprivileged("initdb");
         initdb.args([
             "--no-sync",
@@ -201,8 +222,11 @@ impl Postgres {
             );
             transport = "hostssl";
         }
-        let rules = format!("local all all trust\n{transport} all all 127.0.0.0/8 {method}\n");
+        let rules =
+            format!("local all all trust\nlocal replication all trust\n{transport} all all 127.0.0.0/8 {method}\n");
         self.write("data/pg_hba.conf", &rules);
+        self.restart();
+        self
     }
 
     fn write(&self, name: &str, text: &str) {

@@ -1,6 +1,6 @@
 //! Jobs that follow a table.
 
-use super::harness::{Job, large, query, script, wait, wait_for_sql};
+use super::harness::{Job, SINK, large, query, script, wait, wait_for_sql};
 use crate::restarts::Dice;
 use crate::sql_run::rows;
 use proffer_test_postgres::Postgres;
@@ -67,7 +67,10 @@ fn unchanged_large_values_survive_updates_of_other_columns_and_of_the_key() {
              FROM generate_series(1, 4) i"
         ));
         // Without the array, no value is queried unless the key changes.
-        for (slot, ours, theirs) in [("array", "parts[1]", "parts[1]"), ("raw", "raw", "encode(raw, 'hex')")] {
+        for (slot, ours, theirs) in [
+            ("array", "parts[1]", "parts[1]"),
+            ("raw", "raw", "replace(encode(raw, 'base64'), chr(10), '')"),
+        ] {
             let select = format!("SELECT id, n, body, document, {ours} AS last FROM t");
             let options = format!("table = '{identity}_t', slot = '{slot}_{}'", identity.to_lowercase());
             let script = script(&postgres, columns, &select).replace("table = 't', slot = 't'", &options);
@@ -103,16 +106,16 @@ fn a_stream_is_joined_with_the_loaded_table() {
         r#"CREATE TABLE users (id INT PRIMARY KEY, tier VARCHAR)
            WITH ({}, table = '"a''b"."Use""rs"', slot = 'users', publication = 'all'' "tables');
            CREATE SOURCE orders (buyer INT) WITH (connector = 'files', path = '{}', bounded = 'true');
-           CREATE SINK out WITH (connector = 'blackhole') AS
+           CREATE SINK out WITH ({SINK}) AS
            SELECT o.buyer, u.tier FROM orders o LEFT JOIN users u ON o.buyer = u.id"#,
         postgres.options(),
         orders.display()
     );
     let mut job = Job::start(script, 2);
-    wait(|| (job.output.rows().len() < 3).then(|| format!("{:?}", job.handle.problems())));
+    wait(|| (job.rows().len() < 3).then(|| format!("{:?}", job.handle.problems())));
     postgres.run("INSERT INTO other VALUES (1); TRUNCATE other");
     job.drain();
-    assert_eq!(job.output.rows(), ["1 free", "2 paid", "3 NULL"]);
+    assert_eq!(job.rows(), ["1 free", "2 paid", "3 NULL"]);
 }
 
 #[test]
@@ -155,6 +158,26 @@ fn a_row_that_cannot_be_decoded_is_a_dead_letter_and_leaves_the_table() {
         loss.first.starts_with(r#"table "public"."t" at {"id":"3"}, LSN 0/"#),
         "{loss:?}"
     );
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn a_rejected_row_gets_its_large_value_when_it_is_repaired() {
+    let Some(postgres) = Postgres::start() else { return };
+    postgres.run(&format!(
+        "CREATE TABLE t (id int PRIMARY KEY, n bigint, body text);
+         INSERT INTO t SELECT i, CASE i WHEN 1 THEN 1e10 ELSE 0 END, {} FROM generate_series(1, 3) i",
+        large("i")
+    ));
+    let select = "SELECT id, n, md5(body) AS body FROM t";
+    let mut job = Job::start(script(&postgres, "id INT PRIMARY KEY, n INT, body VARCHAR", select), 1);
+    for change in ["SELECT 1", "UPDATE t SET n = 1e10 WHERE id = 2"] {
+        postgres.run(change);
+        job.wait_until_equal(&postgres, &format!("{select} WHERE n = 0"));
+    }
+    job.restart(2);
+    postgres.run("UPDATE t SET n = 7");
+    job.wait_until_equal(&postgres, select);
 }
 
 #[test]

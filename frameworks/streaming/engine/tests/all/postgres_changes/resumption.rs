@@ -7,7 +7,7 @@ use proffer_stream_engine::batch::{DataType, Field, Schema};
 use proffer_stream_engine::connect::{self, DELETES, Progress, ReadResult, SourceContext, Split, Waker};
 use proffer_stream_engine::format::Columns;
 
-use super::harness::{query, wait, wait_for_sql};
+use super::harness::{NO_READERS, query, wait, wait_for_sql};
 use crate::memory::texts;
 use proffer_test_postgres::Postgres;
 
@@ -56,7 +56,23 @@ impl Reader {
 
     /// Drops the split, and opens another at its position.
     fn reopen(&mut self) {
-        let position = self.split.take().map(|split| split.position());
+        let position = self.split.as_ref().map(|split| split.position());
+        self.open_at(position.as_deref(), false);
+    }
+
+    /// Starts a reload, as the engine does: without rows, and without commits.
+    fn reload(&mut self, position: Option<&[u8]>) {
+        self.table.clear();
+        self.commits = false;
+        self.open_at(position, true);
+    }
+
+    fn position(&self) -> Vec<u8> {
+        self.split.as_ref().unwrap().position()
+    }
+
+    fn open_at(&mut self, position: Option<&[u8]>, is_reload: bool) {
+        (self.split, self.has_ended) = (None, false);
         let fields = [
             ("region", DataType::Utf8),
             ("id", DataType::Int32),
@@ -74,8 +90,9 @@ impl Reader {
             waker: Waker::none(),
         };
         let mut source = connect::open_source(&columns, &self.options, &context).unwrap();
+        assert!(!is_reload || source.reload());
         let name = source.discover().unwrap().splits.remove(0);
-        self.split = Some(source.open(&name, position.as_deref()).unwrap());
+        self.split = Some(source.open(&name, position).unwrap());
     }
 
     fn read_until(&mut self, is_done: impl Fn(&Reader) -> bool) {
@@ -97,6 +114,11 @@ impl Reader {
             split.committed(&split.position());
         }
         assert_eq!(result.rejected, []);
+        // A truncation has one column.
+        if let Some(last) = result.batches.iter().rposition(|batch| batch.num_columns() == 1) {
+            result.batches.drain(..=last);
+            self.table.clear();
+        }
         for record in result
             .batches
             .iter()
@@ -203,6 +225,86 @@ fn an_interrupted_bounded_read_returns_each_row_once() {
 
 #[test]
 #[ignore = "run by .ci/run databases"]
+fn an_interrupted_reload_starts_again_and_an_abandoned_one_leaves_the_slot_usable() {
+    let Some(mut postgres) = Postgres::start() else { return };
+    create_table(&postgres);
+    let mut reader = Reader::open(&postgres, ("slot", "t"));
+    reader.read_until(Reader::has_caught_up);
+    let position = reader.position();
+    insert_rows(&postgres);
+    reader.reload(Some(&position));
+    reader.read_until(|reader| reader.records > 0);
+    assert!(!reader.has_caught_up());
+    postgres.run("DELETE FROM t WHERE id < 100");
+    postgres.restart();
+    reader.read_until(Reader::has_caught_up);
+    reader.drain_and_compare(&postgres);
+
+    reader.table.clear();
+    reader.commits = true;
+    reader.open_at(Some(&position), false);
+    reader.drain_and_compare(&postgres);
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn a_reload_creates_its_slot_after_the_commit_or_else_loads_again() {
+    let Some(postgres) = Postgres::start() else { return };
+    create_table(&postgres);
+    postgres.run("INSERT INTO t VALUES ('a', 1, 0), ('a', 2, 0), ('a', 3, 0)");
+    let permanent = "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary";
+    let mut reader = Reader::open(&postgres, ("slot", "t"));
+    // After the first load, the update is two records, and another load is three.
+    for (crashes, records) in [(false, 5), (true, 6)] {
+        reader.records = 0;
+        reader.reload(None);
+        reader.read_until(Reader::has_caught_up);
+        assert_eq!(postgres.run(permanent), "0\n");
+        postgres.run("UPDATE t SET id = id + 10 WHERE id % 2 = 0");
+        if crashes {
+            reader.reopen();
+        }
+        reader.commits = true;
+        reader.drain_and_compare(&postgres);
+        assert_eq!((reader.records, postgres.run(permanent)), (records, "1\n".to_owned()));
+        postgres.run("SELECT pg_drop_replication_slot('t')");
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn a_position_of_version_1_is_resumed_and_reloaded() {
+    let Some(postgres) = Postgres::start() else { return };
+    create_table(&postgres);
+    let mut reader = Reader::open(&postgres, ("slot", "t"));
+    reader.read_until(Reader::has_caught_up);
+    let mut position: serde_json::Value = serde_json::from_slice(&reader.position()).unwrap();
+    let keep = |object: &mut serde_json::Value, fields: &[&str]| {
+        object
+            .as_object_mut()
+            .unwrap()
+            .retain(|field, _| fields.contains(&field.as_str()));
+    };
+    keep(&mut position, &["lsn", "changes", "load", "definition"]);
+    keep(
+        &mut position["definition"],
+        &["table", "file", "key", "columns", "publication"],
+    );
+    position["version"] = 1.into();
+    let position = position.to_string().into_bytes();
+    postgres.run("INSERT INTO t VALUES ('a', 1, 0)");
+    reader.open_at(Some(&position), false);
+    reader.drain_and_compare(&postgres);
+    assert_eq!(reader.records, 1);
+
+    wait_for_sql(&postgres, NO_READERS);
+    postgres.run("SELECT pg_replication_slot_advance('t', pg_current_wal_lsn())");
+    reader.reload(Some(&position));
+    reader.drain_and_compare(&postgres);
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
 fn only_committed_positions_are_confirmed_and_others_do_not_block_a_shutdown() {
     let Some(postgres) = Postgres::start() else { return };
     create_table(&postgres);
@@ -213,7 +315,7 @@ fn only_committed_positions_are_confirmed_and_others_do_not_block_a_shutdown() {
         postgres.run(&format!("INSERT INTO t VALUES ('a', {id}, 0)"));
         let lsn = postgres.run("SELECT pg_current_wal_flush_lsn()").trim().to_owned();
         reader.read_until(|reader| reader.records == id);
-        (lsn, reader.split.as_ref().unwrap().position())
+        (lsn, reader.position())
     };
     let ((first, _), (second, position), (third, _)) = (insert(1), insert(2), insert(3));
     wait_for_sql(

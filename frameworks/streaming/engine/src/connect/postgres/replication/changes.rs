@@ -7,21 +7,20 @@
 //! 3. Its value in the table, if the type has no placeholder or the engine has no previous row. That value may be newer
 //!    than the update. It then comes from a change that the stream will deliver later, so the final row is correct.
 
-use std::sync::LazyLock;
+use std::pin::pin;
 use std::time::Duration;
 
-use tokio_postgres::Row;
-use tokio_postgres::types::{ToSql, Type};
+use futures_util::TryStreamExt as _;
+use tokio_postgres::SimpleQueryRow;
+use tokio_postgres::types::Type;
 
 use super::follow::Transaction;
 use super::pgoutput::{OldTuple, RelationColumn, Value};
-use super::position::Load;
+use super::rows::Values;
 use super::session::Session;
 use super::table::SourceTable;
-use crate::batch::{DataType, Field};
 use crate::connect::ConnectError;
-use crate::connect::postgres::raw::{self, RawValue};
-use crate::format::toast_placeholder::PLACEHOLDER;
+use crate::connect::postgres::text;
 
 /// Checks if a transaction still holds its lock. Until it is released, other sessions do not see a streamed commit.
 const IS_RUNNING: &str = "SELECT FROM pg_catalog.pg_locks WHERE transactionid::text::oid = $1 LIMIT 1";
@@ -86,7 +85,8 @@ impl Layout {
             });
         };
         let new = self.project(&new, |column| match (&deleted_row, self.key.contains(&column)) {
-            (Some(old), is_key) if is_key || is_full => Some(old[column]),
+            // A large value is never NULL. Through a partition's root, `is_full` may not hold for the partition.
+            (Some(old), is_key) if is_key || is_full && old[column].is_some() => Some(old[column]),
             (_, true) => None,
             (_, false) => {
                 unchanged_toast.push(column);
@@ -108,10 +108,9 @@ impl Layout {
     ) -> Option<Vec<Option<&'a [u8]>>> {
         let value = |(column, position): (usize, &usize)| match *tuple.get(*position)? {
             Value::Null => Some(None),
-            Value::Binary(bytes) => Some(Some(bytes)),
+            Value::Text(bytes) => Some(Some(bytes)),
             Value::Unchanged => unchanged_toast(column),
-            // All supported types have a binary format.
-            Value::Text(_) => None,
+            Value::Binary(_) => None,
         };
         self.positions.iter().enumerate().map(value).collect()
     }
@@ -128,19 +127,20 @@ impl Session<'_> {
         }
         let Some(new) = change.new else { return Ok(()) };
         if change.unchanged_toast.is_empty() {
-            self.rows.upsert(&self.table, &new, self.position.lsn);
-            return Ok(());
+            return self.upsert(&new);
         }
-        let placeholder_of = |column: &usize| placeholder(&self.rows.types[*column], self.config.schema.field(*column));
+        let placeholder_of = |column: &usize| self.rows.placeholder(*column);
         let placeholders = change.unchanged_toast.iter().map(placeholder_of);
         let placeholders: Option<Vec<&[u8]>> = placeholders.collect();
-        let has_previous_row = change.deleted_row.is_none() && self.position.load == Load::Complete;
+        let has_previous_row = change.deleted_row.is_none()
+            && !self.position.needs_load()
+            && !self.position.rejected.contains(&self.key_hash(&new));
         let current = match placeholders.is_some() && has_previous_row {
             true => None,
             false => self.select_current(&new, &change.unchanged_toast, transaction).await?,
         };
         let values = match (&current, placeholders) {
-            (Some(row), _) => raw::values(row),
+            (Some(row), _) => text::values(row),
             (None, Some(placeholders)) => placeholders.into_iter().map(Some).collect(),
             // A later change removes the row anyway.
             (None, None) => {
@@ -152,8 +152,21 @@ impl Session<'_> {
         for (column, value) in change.unchanged_toast.iter().zip(values) {
             new[*column] = value;
         }
-        self.rows.upsert(&self.table, &new, self.position.lsn);
+        self.upsert(&new)
+    }
+
+    /// Appends a row, and notes its key if it is rejected.
+    pub(super) fn upsert(&mut self, values: &Values<'_>) -> Result<(), ConnectError> {
+        if !self.rows.upsert(&self.table, values, self.position.lsn)? {
+            self.position.rejected.insert(self.key_hash(values));
+        }
         Ok(())
+    }
+
+    /// The hash for [`Position::rejected`](super::position::Position::rejected), which must not change.
+    fn key_hash(&self, values: &Values<'_>) -> u8 {
+        let key = self.table.key.iter().filter_map(|column| values[*column]);
+        key.fold(0, crc32c::crc32c_append) as u8
     }
 
     /// Queries some columns of the row that now has the key in `values`.
@@ -162,7 +175,7 @@ impl Session<'_> {
         values: &[Option<&[u8]>],
         columns: &[usize],
         transaction: &mut Transaction,
-    ) -> Result<Option<Row>, ConnectError> {
+    ) -> Result<Option<SimpleQueryRow>, ConnectError> {
         while !transaction.is_visible {
             let lock = self
                 .client
@@ -174,31 +187,10 @@ impl Session<'_> {
             }
         }
         let table = &self.table;
-        let query = format!(
-            "{} WHERE {}",
-            table.select(columns.iter().copied()),
-            table.compare_key("=")
-        );
-        let key: Vec<_> = table.key.iter().map(|column| values[*column].map(RawValue)).collect();
-        let types = table.key.iter().map(|column| self.rows.types[*column].clone());
-        let parameters: Vec<_> = key
-            .iter()
-            .map(|value| value as &(dyn ToSql + Sync))
-            .zip(types)
-            .collect();
-        let row = self.client.query_typed_opt(&query, &parameters).await;
+        let key = table.key.iter().map(|column| values[*column].unwrap_or_default());
+        let (select, condition) = (table.select(columns.iter().copied()), table.compare_key("=", key));
+        let rows = text::scan(&self.client, &format!("{select} WHERE {condition}")).await;
+        let row = pin!(rows.map_err(|error| self.query_error(error))?).try_next().await;
         row.map_err(|error| self.query_error(error))
-    }
-}
-
-/// The binary form of the placeholder for an unchanged value, if it survives the conversion to `field`.
-fn placeholder(source: &Type, field: &Field) -> Option<&'static [u8]> {
-    /// The format of `jsonb` begins with a version.
-    static JSONB: LazyLock<Vec<u8>> = LazyLock::new(|| [&[1], PLACEHOLDER.as_bytes()].concat());
-    match (source, field.data_type()) {
-        (&Type::TEXT | &Type::VARCHAR | &Type::BPCHAR | &Type::JSON | &Type::XML, DataType::Utf8)
-        | (&Type::BYTEA, DataType::Binary) => Some(PLACEHOLDER.as_bytes()),
-        (&Type::JSONB, DataType::Utf8) => Some(&JSONB),
-        _ => None,
     }
 }

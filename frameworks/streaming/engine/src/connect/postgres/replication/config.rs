@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::batch::{Field, SchemaRef};
 use crate::changes::{BEFORE, DELETES};
 use crate::connect::postgres::connection::{Database, TableName, is_identifier};
+use crate::connect::postgres::decode::Conversion;
 use crate::connect::{OptionError, Options};
 use crate::format::{self, Columns};
 
@@ -16,6 +17,8 @@ pub(in crate::connect) struct SourceConfig {
     pub(super) schema: SchemaRef,
     /// The declared primary key. Empty while the options are only being validated, and for a bounded source.
     pub(super) key: Vec<String>,
+    /// `None` leaves the choice to the stored position.
+    pub(super) conversion: Option<Conversion>,
     /// `None` for a bounded source.
     pub(super) replication: Option<Replication>,
 }
@@ -25,7 +28,14 @@ pub(super) struct Replication {
     /// Has only lower-case letters, digits and underscores.
     pub(super) slot: String,
     pub(super) publication: String,
-    pub(super) ignores_truncate: bool,
+    pub(super) on_truncate: OnTruncate,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnTruncate {
+    Delete,
+    Stop,
+    Ignore,
 }
 
 impl SourceConfig {
@@ -39,6 +49,7 @@ impl SourceConfig {
             table: TableName::parse(options)?,
             schema: Arc::clone(columns.wanted()),
             key: key.map(str::to_owned).collect(),
+            conversion: Conversion::parse(options)?,
             replication: match options.flag("bounded", false)? {
                 true => None,
                 false => Some(Replication::parse(options)?),
@@ -77,11 +88,15 @@ impl Replication {
         if !is_identifier(&publication) {
             return Err(OptionError::new("publication", "a name of 1 to 63 bytes"));
         }
-        let ignores_truncate = options.choice("on_truncate", &[("stop", false), ("ignore", true)])?;
+        let choices = [
+            ("delete", OnTruncate::Delete),
+            ("stop", OnTruncate::Stop),
+            ("ignore", OnTruncate::Ignore),
+        ];
         Ok(Replication {
             slot,
             publication,
-            ignores_truncate: ignores_truncate.unwrap_or(false),
+            on_truncate: options.choice("on_truncate", &choices)?.unwrap_or(OnTruncate::Delete),
         })
     }
 }

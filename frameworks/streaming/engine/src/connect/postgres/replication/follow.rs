@@ -1,7 +1,8 @@
 //! The reader of the logical replication stream. It applies transactions, decides when the buffered rows are sent to the
 //! worker as a *chunk*, and confirms committed positions (LSNs) to the server.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,12 +11,15 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::changes::Layout;
-use super::config::Replication;
+use super::config::{OnTruncate, Replication};
+use super::definition::Refresh;
+use super::halt::{Halt, RELOAD};
+use super::history::{Anchor, Replay};
 use super::output::Status;
-use super::pgoutput::{self, Message};
-use super::position::{Load, Lsn};
-use super::session::{Control, Session, divergence_error};
-use super::slot::{Slot, flushed_lsn};
+use super::pgoutput::{self, Commit, Message, OldTuple, RelationColumn, Value};
+use super::position::Lsn;
+use super::session::{Control, Session};
+use super::slot::flushed_lsn;
 use super::walsender::{Incoming, Outgoing, SENDER_TIMEOUT, Walsender};
 use crate::connect::ConnectError;
 
@@ -28,129 +32,254 @@ const FLUSH_DELAY_MAX: Duration = Duration::from_millis(500);
 /// The interval between catalog checks, which detect schema changes that the replication stream does not report.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The server's last keepalive.
+/// The input of the status updates.
 #[derive(Default)]
-struct Keepalive {
+struct Feedback {
     /// The LSN up to which the server has sent the WAL.
     sent: AtomicU64,
     wants_reply: Notify,
+    /// False during the replay. A confirmation would destroy the evidence of a restore.
+    may_confirm: AtomicBool,
 }
 
 /// The state of one replication stream.
-struct Stream {
+struct Stream<'a> {
+    replication: &'a Replication,
     /// The end of the WAL when the stream began.
     backlog_end: Lsn,
     /// The stream stops before the first transaction that commits here or later.
     end: Option<Lsn>,
-    layout: Option<Layout>,
+    /// `None` once the stream has reached the position.
+    replay: Option<Replay>,
+    /// By the OID of the table or partition: its layout, or the reason why its changes cannot be read.
+    layouts: HashMap<u32, Result<Layout, String>>,
+    /// The relation that was described directly before the next change.
+    described: Option<u32>,
     transaction: Option<Transaction>,
     idle_flushed_at: Option<Instant>,
     /// The start of the current run of transactions without a flush.
     busy_since: Instant,
     checked_at: Instant,
+    /// The end of the WAL at the last catalog check.
+    checked_lsn: Lsn,
 }
 
 pub(super) struct Transaction {
     pub(super) xid: u32,
     /// True once new queries are known to see the transaction.
     pub(super) is_visible: bool,
-    /// The number of the table's changes so far, including those that an earlier connection has read.
+    /// The number of changes so far.
     changes: u64,
+    /// The number of changes that an earlier connection has read.
+    skipped: u64,
 }
 
 impl Session<'_> {
-    /// Applies changes up to `end`, or else until the job is drained.
-    pub(super) async fn replicate(&mut self, replication: &Replication, end: Option<Lsn>) -> Result<(), ConnectError> {
-        let (slot, lsn) = (&replication.slot, self.position.lsn);
+    /// Applies changes up to `end`, or else until the job is drained or needs a refresh.
+    pub(super) async fn replicate(&mut self, replication: &Replication, end: Option<Lsn>) -> Result<(), Halt> {
+        let slot = self.check_slot(&replication.slot).await?;
+        let anchor = self.check_anchor(slot.confirmed).await?;
         let mut walsender = Walsender::connect(&self.config.database).await?;
-        let started = walsender.start_replication(replication, lsn).await;
+        if slot.lacks_failover {
+            walsender.enable_failover(&replication.slot).await?;
+        }
+        let started = walsender.start_replication(replication, anchor.lsn()).await;
         // Checked after the slot is acquired, when no other client can advance it. It also explains a failed start.
-        Slot::check(&self.client, slot, lsn).await?;
+        let slot = self.check_slot(&replication.slot).await?;
         started?;
         let mut stream = Stream {
+            replication,
             backlog_end: flushed_lsn(&self.client).await?,
             end,
-            layout: None,
+            replay: Replay::new(anchor, slot.confirmed, self.position.lsn),
+            layouts: HashMap::new(),
+            described: None,
             transaction: None,
             idle_flushed_at: None,
             busy_since: Instant::now(),
             checked_at: Instant::now(),
+            checked_lsn: Lsn::NONE,
         };
-        let (keepalive, control) = (Keepalive::default(), self.control.clone());
-        tokio::select! {
+        let (feedback, control) = (Feedback::default(), self.control.clone());
+        feedback.may_confirm.store(stream.replay.is_none(), Ordering::Relaxed);
+        let read = tokio::select! {
             // Poll the status sender first: a busy stream uses up Tokio's cooperative budget, and would starve it.
             biased;
-            error = send_statuses(&mut walsender.outgoing, &keepalive, control) => return Err(error),
-            read = self.read_stream(&mut walsender.incoming, &mut stream, &keepalive) => read?,
+            error = send_statuses(&mut walsender.outgoing, &feedback, control) => Err(error.into()),
+            read = self.read_stream(&mut walsender.incoming, &mut stream, &feedback) => read,
+        };
+        if !matches!(read, Err(Halt::Failed(_))) {
+            walsender.close().await;
         }
-        walsender.close().await;
-        Ok(())
+        read
+    }
+
+    /// Returns the anchor. If the job has seen no transaction since a load, and the slot has not `confirmed` that
+    /// load, nothing proves that the server's history includes it. The table is then refreshed.
+    async fn check_anchor(&mut self, confirmed: Lsn) -> Result<Anchor, ConnectError> {
+        let is_trusted = std::mem::replace(&mut self.trusts_anchor, true);
+        if matches!(self.position.anchor, Some(Anchor::Start(lsn)) if lsn > confirmed && !is_trusted) {
+            self.position.refresh = Some(Refresh::Table);
+            self.persist(Status::Behind).await?;
+        }
+        Ok(*self.position.anchor.get_or_insert(Anchor::Start(self.position.lsn)))
     }
 
     async fn read_stream(
         &mut self,
         incoming: &mut Incoming,
-        stream: &mut Stream,
-        keepalive: &Keepalive,
-    ) -> Result<(), ConnectError> {
-        let oid = self.position.definition.table;
+        stream: &mut Stream<'_>,
+        feedback: &Feedback,
+    ) -> Result<(), Halt> {
         loop {
-            if stream.transaction.is_none() && self.between_transactions(stream).await? {
+            if stream.is_between_transactions() && self.between_transactions(stream).await? {
                 return Ok(());
             }
             let bytes = self.receive(incoming, stream).await?;
-            match (pgoutput::parse(&bytes), &mut stream.transaction) {
-                (Some(Message::Keepalive { sent, wants_reply }), transaction) => {
-                    keepalive.sent.store(sent.0, Ordering::Relaxed);
+            let message = pgoutput::parse(&bytes).ok_or_else(|| incoming.unexpected())?;
+            if let Some(replay) = &mut stream.replay
+                && replay.observe(&message).map_err(Halt::Diverged)?
+            {
+                stream.replay = None;
+                feedback.may_confirm.store(true, Ordering::Relaxed);
+            }
+            match (message, &stream.transaction) {
+                (Message::Keepalive { sent, wants_reply }, transaction) => {
+                    feedback.sent.store(sent.0, Ordering::Relaxed);
                     if wants_reply {
-                        keepalive.wants_reply.notify_one();
+                        feedback.wants_reply.notify_one();
                     }
                     // This releases the WAL of other tables while this one is idle.
                     if transaction.is_none() {
                         self.position.advance(sent);
                     }
                 }
-                (Some(Message::Begin { commit, xid }), None) => {
-                    self.position.advance(commit);
-                    stream.transaction = stream.end.is_none_or(|end| commit < end).then_some(Transaction {
-                        xid,
-                        is_visible: false,
-                        changes: 0,
-                    });
-                }
-                (Some(Message::Commit { end }), Some(_)) => {
+                (Message::Begin(commit), None) => self.begin(commit, stream),
+                (Message::Commit { end }, Some(_)) => {
                     self.position.advance(end);
                     stream.transaction = None;
                 }
-                (Some(Message::Relation { table, columns }), _) if table == oid => {
-                    self.check_definition().await?;
-                    let layout = Layout::new(&self.table, &columns);
-                    stream.layout = Some(layout.map_err(|reason| divergence_error(self.config, &reason))?);
-                }
-                (Some(Message::Change { table, old, new }), Some(transaction)) if table == oid => {
-                    let Some(change) = stream.layout.as_ref().and_then(|layout| layout.change(old, new)) else {
-                        return Err(incoming.unexpected());
-                    };
-                    transaction.changes += 1;
-                    if transaction.changes > self.position.changes {
-                        self.apply(change, transaction).await?;
-                        self.position.changes = transaction.changes;
-                    }
+                (Message::Relation { table, columns }, _) => self.describe(table, &columns, stream).await?,
+                (Message::Change { table, old, new }, Some(_)) => {
+                    self.change(table, old, new, stream)
+                        .await?
+                        .ok_or_else(|| incoming.unexpected())?;
                     if self.rows.is_full() {
                         self.flush(self.status(stream, Status::CaughtUp)).await;
                     }
                 }
-                (Some(Message::Truncate { tables }), _) if tables.contains(&oid) => self.handle_truncate().await?,
-                // A shared publication has other tables too.
-                (Some(Message::Relation { .. } | Message::Truncate { .. } | Message::Ignored), _)
-                | (Some(Message::Change { .. }), Some(_)) => {}
-                _ => return Err(incoming.unexpected()),
+                (Message::Truncate { tables }, Some(transaction)) => {
+                    stream.described = None;
+                    // A truncation is not counted. Repeating it is harmless until a later change is applied.
+                    if transaction.changes >= transaction.skipped {
+                        self.apply_truncate(&tables, stream.replication.on_truncate).await?;
+                    }
+                }
+                (Message::Ignored, _) => {}
+                _ => return Err(incoming.unexpected().into()),
             }
         }
     }
 
+    fn begin(&mut self, commit: Commit, stream: &mut Stream<'_>) {
+        self.position.advance(commit.lsn);
+        if stream.end.is_some_and(|end| commit.lsn >= end) {
+            return;
+        }
+        self.position.anchor = Some(Anchor::Commit(commit));
+        stream.transaction = Some(Transaction {
+            xid: commit.xid,
+            is_visible: false,
+            changes: 0,
+            skipped: match commit.lsn < self.position.lsn {
+                true => u64::MAX,
+                false => self.position.changes,
+            },
+        });
+    }
+
+    /// Handles the description of a relation, which precedes its first change after any DDL.
+    async fn describe(
+        &mut self,
+        relation: u32,
+        columns: &[RelationColumn<'_>],
+        stream: &mut Stream<'_>,
+    ) -> Result<(), Halt> {
+        stream.described = Some(relation);
+        let may_be_included = self.table.is_partitioned || relation == self.table.definition.table;
+        if may_be_included && self.position.lsn >= stream.checked_lsn {
+            self.check_catalog(stream).await?;
+        }
+        if self.table.definition.includes(relation) {
+            stream.layouts.insert(relation, Layout::new(&self.table, columns));
+        }
+        Ok(())
+    }
+
+    /// Applies an insert, update or delete, if it is new and belongs to the table. Returns `None` if it is malformed.
+    async fn change(
+        &mut self,
+        relation: u32,
+        old: Option<OldTuple<'_>>,
+        new: Option<Vec<Value<'_>>>,
+        stream: &mut Stream<'_>,
+    ) -> Result<Option<()>, Halt> {
+        let (definition, described) = (&self.table.definition, stream.described.take());
+        let (is_included, Some(transaction)) = (definition.includes(relation), &mut stream.transaction) else {
+            return Ok(None);
+        };
+        let was_read = transaction.changes < transaction.skipped;
+        // The count must not depend on the set of partitions, which may differ for the next connection.
+        transaction.changes += u64::from(is_included || self.table.is_partitioned);
+        if was_read {
+            return Ok(Some(()));
+        }
+        self.position.changes = transaction.changes;
+        // With `publish_via_partition_root`, a partition is described, and its changes have the OID of an ancestor. If
+        // only one of the two is included, the partition was attached, and detached again.
+        if described.is_some_and(|partition| definition.includes(partition) != is_included) {
+            self.position.refresh = Some(Refresh::Table);
+        }
+        let is_new = matches!(&self.position.refresh, Some(Refresh::Partitions(new)) if new.contains(&relation));
+        match stream.layouts.get(&relation).filter(|_| is_included && !is_new) {
+            // A shared publication has other tables too.
+            None => {}
+            Some(Ok(layout)) => match layout.change(old, new) {
+                Some(change) => self.apply(change, transaction).await?,
+                None => return Ok(None),
+            },
+            // A refresh that keeps the truncated rows would miss a delete.
+            Some(Err(reason)) if stream.replication.on_truncate == OnTruncate::Ignore => {
+                return Err(Halt::Diverged(reason.clone()));
+            }
+            Some(Err(_)) => self.position.refresh = Some(Refresh::Table),
+        }
+        Ok(Some(()))
+    }
+
+    async fn apply_truncate(&mut self, relations: &[u32], on_truncate: OnTruncate) -> Result<(), ConnectError> {
+        let definition = &self.table.definition;
+        match on_truncate {
+            _ if !relations.iter().any(|relation| definition.includes(*relation)) => {}
+            OnTruncate::Ignore => {}
+            OnTruncate::Delete if relations.contains(&definition.table) => self.truncate(),
+            // The job does not know which of its rows were in the partition.
+            OnTruncate::Delete => self.position.refresh = Some(Refresh::Table),
+            // The position stays before the truncation, so every later session stops here too.
+            OnTruncate::Stop => {
+                self.flush(Status::Behind).await;
+                let reason = format!(
+                    "it was truncated at {}, and on_truncate is 'stop'; change that option, or {RELOAD}",
+                    self.position.lsn
+                );
+                return Err(ConnectError::permanent(self.config.error_context(), reason));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns true at the end of the stream.
-    async fn between_transactions(&mut self, stream: &mut Stream) -> Result<bool, ConnectError> {
+    async fn between_transactions(&mut self, stream: &mut Stream<'_>) -> Result<bool, Halt> {
         if stream.end.is_none() && self.control.borrow().is_draining {
             stream.end = Some(flushed_lsn(&self.client).await?);
         }
@@ -161,21 +290,27 @@ impl Session<'_> {
         }
         let is_at_end = stream.end.is_some_and(|end| self.position.lsn >= end);
         if is_at_end || stream.checked_at.elapsed() >= CATALOG_INTERVAL {
-            self.check_definition().await?;
-            stream.checked_at = Instant::now();
+            self.check_catalog(stream).await?;
         }
-        Ok(is_at_end)
+        Ok(is_at_end || stream.end.is_none() && self.position.needs_load())
+    }
+
+    async fn check_catalog(&mut self, stream: &mut Stream<'_>) -> Result<(), Halt> {
+        stream.checked_lsn = flushed_lsn(&self.client).await?;
+        self.check_definition().await?;
+        stream.checked_at = Instant::now();
+        Ok(())
     }
 
     /// Returns the next message. Before it waits between transactions, it sends the buffered rows.
-    async fn receive(&mut self, incoming: &mut Incoming, stream: &mut Stream) -> Result<Bytes, ConnectError> {
+    async fn receive(&mut self, incoming: &mut Incoming, stream: &mut Stream<'_>) -> Result<Bytes, ConnectError> {
         if let Some(received) = incoming.copy_data().now_or_never() {
             return received;
         }
         let is_due = stream
             .idle_flushed_at
             .is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL);
-        if stream.transaction.is_none() && (is_due || !self.rows.is_empty()) {
+        if stream.is_between_transactions() && (is_due || !self.rows.is_empty()) {
             let status = self.status(stream, Status::Idle);
             self.flush(status).await;
             stream.idle_flushed_at = (status == Status::Idle).then(Instant::now);
@@ -188,31 +323,24 @@ impl Session<'_> {
     }
 
     /// Returns `caught_up` once the load and the backlog are read.
-    fn status(&self, stream: &Stream, caught_up: Status) -> Status {
-        match self.position.load == Load::Complete && self.position.lsn >= stream.backlog_end {
+    fn status(&self, stream: &Stream<'_>, caught_up: Status) -> Status {
+        match !self.position.needs_load() && self.position.lsn >= stream.backlog_end {
             true => caught_up,
             false => Status::Behind,
         }
     }
+}
 
-    async fn handle_truncate(&mut self) -> Result<(), ConnectError> {
-        let replication = self.config.replication.as_ref();
-        if replication.is_some_and(|replication| replication.ignores_truncate) {
-            return Ok(());
-        }
-        self.flush(Status::Behind).await;
-        let reason = format!(
-            "it was truncated at {}; to keep its old rows in the job, set on_truncate = 'ignore'",
-            self.position.lsn
-        );
-        Err(divergence_error(self.config, &reason))
+impl Stream<'_> {
+    fn is_between_transactions(&self) -> bool {
+        self.transaction.is_none() && self.replay.is_none()
     }
 }
 
 /// Sends status updates until the connection fails. They continue under backpressure, so the server does not time out.
 async fn send_statuses(
     outgoing: &mut Outgoing,
-    keepalive: &Keepalive,
+    feedback: &Feedback,
     mut control: watch::Receiver<Control>,
 ) -> ConnectError {
     let mut ticks = interval(STATUS_INTERVAL);
@@ -221,11 +349,13 @@ async fn send_statuses(
         let is_reply = tokio::select! {
             _ = ticks.tick() => false,
             Ok(()) = control.changed() => false,
-            () = keepalive.wants_reply.notified() => true,
+            () = feedback.wants_reply.notified() => true,
         };
         // A server that shuts down waits until its whole WAL is confirmed or, if a reply confirms nothing, received.
-        let confirmed = control.borrow().committed.filter(|_| !is_reply).unwrap_or(Lsn::NONE);
-        let received = Lsn(keepalive.sent.load(Ordering::Relaxed));
+        let confirms = !is_reply && feedback.may_confirm.load(Ordering::Relaxed);
+        let committed = control.borrow().committed.as_ref().map(|position| position.lsn);
+        let confirmed = committed.filter(|_| confirms).unwrap_or(Lsn::NONE);
+        let received = Lsn(feedback.sent.load(Ordering::Relaxed));
         if let Err(error) = outgoing.status(received, confirmed, !is_reply).await {
             return error;
         }

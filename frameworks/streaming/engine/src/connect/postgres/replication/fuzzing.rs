@@ -2,7 +2,8 @@
 
 use tokio_postgres::types::Type;
 
-use super::super::decode::ColumnDecoder;
+use super::super::catalog::TableColumn;
+use super::super::decode::{ColumnDecoder, Conversion};
 use super::pgoutput::{self, Message, Value};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::encoding::patterns::Patterns;
@@ -23,7 +24,8 @@ pub fn parse(bytes: &[u8]) -> Option<Vec<Option<&[u8]>>> {
 
 /// Converts values to rows of one column. Returns them with the number of rejected values, if the types are compatible.
 pub fn decode(type_oid: u32, schema: &SchemaRef, values: &[Option<&[u8]>]) -> Option<(RecordBatch, usize)> {
-    let mut decoder = ColumnDecoder::new(&Type::from_oid(type_oid)?, schema.field(0)).ok()?;
+    let source = TableColumn::built_in(&Type::from_oid(type_oid)?);
+    let mut decoder = ColumnDecoder::new(&source, schema.field(0), Conversion::Exact).ok()?;
     let mut rows = BatchBuilder::new(schema, &Patterns::default()).ok()?;
     let mut rejected = 0;
     for value in values {

@@ -10,6 +10,10 @@
 //! 3. An interrupted load gets a new database snapshot from a temporary slot. It first applies the changes up to that
 //!    snapshot, and then continues after the last key. No row ever returns to an earlier version.
 //! 4. It follows the slot, and confirms only the WAL positions (LSNs) of committed job snapshots.
+//! 5. After [DDL](definition) that may have changed rows without replicating them, it *refreshes*: it gets a database
+//!    snapshot as in step 3, and replaces the job's rows in one chunk.
+//! 6. If changes may be lost, or the server has another [history], it records that in its position, and stays stopped
+//!    until the engine requests a *reload*.
 
 mod changes;
 mod config;
@@ -17,10 +21,13 @@ mod definition;
 mod follow;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod halt;
+mod history;
 mod load;
 mod output;
 mod pgoutput;
 mod position;
+mod publication;
 mod rows;
 mod session;
 mod slot;

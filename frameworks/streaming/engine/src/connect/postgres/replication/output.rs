@@ -44,24 +44,44 @@ pub(super) struct Output {
     waker: Waker,
     /// The position of the last chunk, or else the restored one. A new connection resumes here.
     pub(super) position: Option<Position>,
+    /// Set until a reload has read all rows. Until then, a new connection starts from the beginning.
+    pub(super) reload: Option<Reload>,
     status: Status,
 }
 
+#[derive(Debug)]
+pub(super) struct Reload {
+    /// The restored position, which shows whether the job owns its slot.
+    replaced: Option<Position>,
+}
+
 impl Output {
-    pub(super) fn new(position: Option<Position>, waker: Waker) -> (Output, mpsc::Receiver<Event>) {
+    pub(super) fn new(
+        mut position: Option<Position>,
+        is_reload: bool,
+        waker: Waker,
+    ) -> (Output, mpsc::Receiver<Event>) {
         let (events, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let output = Output {
             events,
             waker,
+            reload: is_reload.then(|| Reload {
+                replaced: position.take(),
+            }),
             position,
             status: Status::Behind,
         };
         (output, receiver)
     }
 
+    /// The position that a running reload replaces.
+    pub(super) fn replaced(&self) -> Option<&Position> {
+        self.reload.as_ref()?.replaced.as_ref()
+    }
+
     /// Sends a chunk, unless nothing has changed. If the future is dropped, neither the rows nor the position are sent.
     pub(super) async fn send(&mut self, rows: ReadResult, position: &Position, status: Status) {
-        if self.position.as_ref() == Some(position) && self.status == status {
+        if !rows.has_records() && self.position.as_ref() == Some(position) && self.status == status {
             return;
         }
         let chunk = Event::Chunk {

@@ -1,6 +1,8 @@
 //! The parser of the replication stream: its frames, and the messages of the output plugin `pgoutput` in protocol
 //! version 1. See "Streaming Replication Protocol" and "Logical Replication Message Formats" in PostgreSQL's manual.
 
+use serde::{Deserialize, Serialize};
+
 use super::position::Lsn;
 
 /// A message of the replication stream.
@@ -11,11 +13,8 @@ pub(super) enum Message<'a> {
         sent: Lsn,
         wants_reply: bool,
     },
-    /// The start of a transaction, whose commit record begins at `commit`.
-    Begin {
-        commit: Lsn,
-        xid: u32,
-    },
+    /// The start of a transaction.
+    Begin(Commit),
     /// The end of a transaction, whose commit record ends at `end`.
     Commit {
         end: Lsn,
@@ -36,6 +35,16 @@ pub(super) enum Message<'a> {
     },
     /// The origin of a transaction, or the name of a type.
     Ignored,
+}
+
+/// The commit record of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Commit {
+    /// The start of the record.
+    pub(super) lsn: Lsn,
+    pub(super) xid: u32,
+    /// Microseconds since 2000.
+    pub(super) time: i64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -60,7 +69,6 @@ pub(super) enum Value<'a> {
     /// A large (TOASTed) value that an update did not change.
     Unchanged,
     Binary(&'a [u8]),
-    /// The value of a type that has no binary format.
     Text(&'a [u8]),
 }
 
@@ -92,10 +100,8 @@ impl<'a> Input<'a> {
     fn message(&mut self) -> Option<Message<'a>> {
         Some(match self.u8()? {
             b'B' => {
-                let commit = self.lsn()?;
-                self.take(TIMESTAMP_BYTES)?;
-                let xid = self.u32()?;
-                Message::Begin { commit, xid }
+                let (lsn, time, xid) = (self.lsn()?, i64::from_be_bytes(self.array()?), self.u32()?);
+                Message::Begin(Commit { lsn, xid, time })
             }
             b'C' => {
                 let (_flags, _commit, end) = (self.u8()?, self.lsn()?, self.lsn()?);

@@ -4,33 +4,35 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_errors::with_causes;
 use proffer_units::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
-use super::config::{Replication, SourceConfig};
+use super::config::{OnTruncate, Replication, SourceConfig};
+use super::halt::{Halt, RELOAD};
+use super::history::Server;
 use super::output::{Output, Status};
-use super::position::{Load, Lsn, Position};
+use super::position::{Load, Position, SlotClaim};
 use super::rows::RowBuffer;
-use super::slot::{Slot, reload_hint};
+use super::slot::Slot;
 use super::table::SourceTable;
-use crate::connect::ConnectError;
+use super::walsender::Walsender;
 use crate::connect::postgres::connection::classify;
+use crate::connect::postgres::decode::Conversion;
+use crate::connect::postgres::text;
+use crate::connect::{ConnectError, ReadResult};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeouts are disabled, because the initial load of a table can take long. With `row_security` off, a row-level
-/// security policy causes an error instead of silently hiding rows.
-const SETTINGS: &str = "SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET row_security = off";
-
 /// The worker's state, which the background task receives through a watch channel.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct Control {
-    /// The source's LSN in the job's newest committed snapshot. `None` until a snapshot contains one.
-    pub(super) committed: Option<Lsn>,
+    /// The source's position in the job's newest committed snapshot. `None` until a snapshot contains one.
+    pub(super) committed: Option<Position>,
     pub(super) is_draining: bool,
 }
 
@@ -41,24 +43,55 @@ pub(super) struct Session<'a> {
     pub(super) rows: RowBuffer,
     /// The position after `rows`.
     pub(super) position: Position,
+    /// True once the job's rows are known to come from this server's history, up to the position's anchor.
+    pub(super) trusts_anchor: bool,
     pub(super) output: &'a mut Output,
     pub(super) control: watch::Receiver<Control>,
 }
 
-/// Reads until the source ends. Every error is reported and retried, because an administrator may fix the cause of
-/// even a permanent error.
-pub(super) async fn run(config: Arc<SourceConfig>, mut output: Output, control: watch::Receiver<Control>) {
+/// Reads until the source ends or diverges. Every other error is reported and retried, because an administrator may
+/// fix the cause of even a permanent error.
+pub(super) async fn run(config: Arc<SourceConfig>, mut output: Output, mut control: watch::Receiver<Control>) {
     let mut backoff = Backoff::doubling(BACKOFF_MIN, BACKOFF_MAX);
-    loop {
+    let reason = loop {
         let start = output.position.clone();
+        if let Some(reason) = start.as_ref().and_then(|position| position.stopped.clone()) {
+            break reason;
+        }
         let read = async { Session::open(&config, &mut output, control.clone()).await?.read().await };
-        let Err(error) = read.await else { return };
+        let error = match (read.await, &output.position) {
+            (Ok(()), _) => return,
+            (Err(Halt::Outdated), _) => continue,
+            (Err(Halt::Failed(error)), _) => error,
+            (Err(Halt::Diverged(reason)), Some(_)) if config.replication.is_none() => ConnectError::permanent(
+                config.error_context(),
+                format!("{reason}; start the job without its state"),
+            ),
+            (Err(Halt::Diverged(reason)), Some(position)) if output.reload.is_none() => {
+                let mut position = position.clone();
+                position.stopped = Some(reason);
+                output.send(ReadResult::default(), &position, Status::Behind).await;
+                continue;
+            }
+            // The load starts again.
+            (Err(Halt::Diverged(reason)), _) => ConnectError::retriable(config.error_context(), reason),
+        };
         output.report(&error).await;
         if output.position != start {
             backoff.reset();
         }
         sleep(backoff.next_delay()).await;
+    };
+    // A permanent error ends a local run, so it waits until a snapshot has recorded the stop.
+    let message = format!("{reason}; the source stays stopped until you {RELOAD}");
+    if control.borrow().committed != output.position {
+        let error = ConnectError::retriable(config.error_context(), message.clone());
+        output.report(&error).await;
+        let _ = control.wait_for(|control| control.committed == output.position).await;
     }
+    let error = ConnectError::permanent(config.error_context(), message);
+    output.report(&error).await;
+    std::future::pending().await
 }
 
 impl<'a> Session<'a> {
@@ -66,47 +99,68 @@ impl<'a> Session<'a> {
         config: &'a SourceConfig,
         output: &'a mut Output,
         control: watch::Receiver<Control>,
-    ) -> Result<Session<'a>, ConnectError> {
-        let failed = |error| classify(config.error_context(), error);
+    ) -> Result<Session<'a>, Halt> {
         let client = config.database.client().await?;
-        client.batch_execute(SETTINGS).await.map_err(failed)?;
-        let mut table = read_table(&client, config).await?;
-        if let Some(position) = &output.position {
-            check_compatible(config, position, &table)?;
+        let resumed = output.position.clone().filter(|_| output.reload.is_none());
+        let server = match &config.replication {
+            Some(replication) => Some(check_server(&client, config, replication, resumed.as_ref()).await?),
+            None => None,
+        };
+        let mut table = read_table(&client, config, resumed.is_some()).await?;
+        let stored = resumed.as_ref().map(|position| position.conversion);
+        let conversion = config.conversion.or(stored).unwrap_or(Conversion::Exact);
+        if stored.is_some_and(|stored| stored != conversion) {
+            return Err(Halt::Diverged(
+                "its rows were read with another `conversion`".to_owned(),
+            ));
         }
-        let select = client
-            .prepare(&table.select(0..table.columns.len()))
-            .await
-            .map_err(failed)?;
-        let types = select.columns().iter().map(|column| column.type_().clone());
-        let rows = RowBuffer::new(config, types.collect())?;
-        if let (None, Some(replication)) = (&output.position, &config.replication) {
-            prepare_first_run(&client, replication, &mut table).await?;
+        let rows = RowBuffer::new(config, &table, conversion);
+        let rows = rows.map_err(|error| with_remedy(error, config, resumed.is_some()))?;
+        let is_new = resumed.is_none();
+        let mut position = resumed.unwrap_or_else(|| Position::new(table.definition.clone(), conversion));
+        position.server = server;
+        if let (true, Some(replication)) = (is_new, &config.replication) {
+            Slot::claim(&client, replication, output.replaced(), &position).await?;
+            // The publication must be older than the slot.
+            table.publish(&client, replication, output.reload.is_some()).await?;
+            position.definition.clone_from(&table.definition);
+            position.slot = SlotClaim::Owned(replication.slot.clone());
         }
-        let position = output.position.clone();
-        let mut position = position.unwrap_or_else(|| Position::new(table.definition.clone()));
-        position.definition.clone_from(&table.definition);
+        adopt_definition(config, &mut position, &table)?;
+        if let (Load::After(key), None) = (&position.load, &position.refresh) {
+            let columns = table.key.iter().map(|column| &table.types[*column]);
+            let key = text::from_binary(&client, key, columns).await;
+            position.load = Load::AfterText(key.map_err(|error| classify(config.error_context(), error))?);
+        }
         Ok(Session {
             config,
             client,
             table,
             rows,
             position,
+            trusts_anchor: false,
             output,
             control,
         })
     }
 
-    async fn read(mut self) -> Result<(), ConnectError> {
-        let is_loaded = self.position.load == Load::Complete;
+    async fn read(mut self) -> Result<(), Halt> {
         match &self.config.replication {
-            None if is_loaded => {}
+            None if self.position.load == Load::Complete => {}
             None => self.copy_rows().await?,
             Some(replication) => {
-                if !is_loaded {
-                    self.load(replication).await?;
+                if self.output.reload.is_some() {
+                    self.reload(replication).await?;
                 }
-                self.replicate(replication, None).await?;
+                loop {
+                    if self.position.needs_load() {
+                        self.load(replication).await?;
+                    }
+                    self.replicate(replication, None).await?;
+                    if !self.position.needs_load() {
+                        break;
+                    }
+                }
             }
         }
         self.flush(Status::Ended).await;
@@ -118,11 +172,22 @@ impl<'a> Session<'a> {
         self.output.send(self.rows.take(), &self.position, status).await;
     }
 
-    /// Fails if DDL has invalidated the rows that were read.
-    pub(super) async fn check_definition(&mut self) -> Result<(), ConnectError> {
-        let table = read_table(&self.client, self.config).await?;
-        check_compatible(self.config, &self.position, &table)?;
-        self.position.definition = table.definition;
+    /// Flushes, and waits until a snapshot of the job has committed the position.
+    pub(super) async fn persist(&mut self, status: Status) -> Result<(), ConnectError> {
+        self.flush(status).await;
+        let is_committed = |control: &Control| control.committed.as_ref() == Some(&self.position);
+        let committed = self.control.wait_for(is_committed).await.map(drop);
+        committed.map_err(|error| ConnectError::retriable("the job is stopping", error))
+    }
+
+    /// Reads the catalog again. Fails if DDL has stopped the source, and notes a refresh if DDL may have changed rows.
+    pub(super) async fn check_definition(&mut self) -> Result<(), Halt> {
+        let table = read_table(&self.client, self.config, self.output.reload.is_none()).await?;
+        adopt_definition(self.config, &mut self.position, &table)?;
+        if table.types != self.table.types {
+            return Err(Halt::Outdated);
+        }
+        self.table = table;
         Ok(())
     }
 
@@ -131,7 +196,43 @@ impl<'a> Session<'a> {
     }
 }
 
-async fn read_table(client: &Client, config: &SourceConfig) -> Result<SourceTable, ConnectError> {
+/// Identifies the server. Fails if the `resumed` position belongs to another server, timeline or slot.
+async fn check_server(
+    client: &Client,
+    config: &SourceConfig,
+    replication: &Replication,
+    resumed: Option<&Position>,
+) -> Result<Server, Halt> {
+    let is_standby = client
+        .query_typed_one("SELECT pg_catalog.pg_is_in_recovery()", &[])
+        .await;
+    if is_standby
+        .map_err(|error| classify(config.error_context(), error))?
+        .get(0)
+    {
+        let reason = "the server is a standby; promote it, or connect to the primary";
+        return Err(ConnectError::retriable(config.error_context(), reason).into());
+    }
+    let mut walsender = Walsender::connect(&config.database).await?;
+    let server = walsender.identify_system().await?;
+    let mut conflict = None;
+    if let Some((old, lsn)) = resumed.and_then(|position| Some((position.server?, position.lsn))) {
+        let history = match old.system == server.system && old.timeline < server.timeline {
+            true => walsender.timeline_history(server.timeline).await?,
+            false => String::new(),
+        };
+        conflict = old.conflict(server, &history, lsn);
+    }
+    walsender.close().await;
+    if let Some(SlotClaim::Owned(slot)) = resumed.map(|position| &position.slot)
+        && *slot != replication.slot
+    {
+        conflict.get_or_insert(format!("the job has read slot {slot}, not {}", replication.slot));
+    }
+    conflict.map_or(Ok(server), |reason| Err(Halt::Diverged(reason)))
+}
+
+async fn read_table(client: &Client, config: &SourceConfig, has_rows: bool) -> Result<SourceTable, ConnectError> {
     let read = async {
         let mut table = SourceTable::read(client, config).await?;
         if let Some(replication) = &config.replication {
@@ -140,38 +241,37 @@ async fn read_table(client: &Client, config: &SourceConfig) -> Result<SourceTabl
         Ok(table)
     };
     let read = timeout(CATALOG_TIMEOUT, read).await;
-    read.map_err(|error| ConnectError::retriable(config.error_context(), error))?
+    let read = read.map_err(|error| ConnectError::retriable(config.error_context(), error))?;
+    read.map_err(|error| with_remedy(error, config, has_rows))
 }
 
-fn check_compatible(config: &SourceConfig, position: &Position, table: &SourceTable) -> Result<(), ConnectError> {
-    let conflict = position.definition.conflict(&table.definition);
-    conflict.map_or(Ok(()), |reason| Err(divergence_error(config, &reason)))
+/// Adds the remedy to the error for a table that the job has followed, but can no longer read.
+fn with_remedy(error: ConnectError, config: &SourceConfig, has_rows: bool) -> ConnectError {
+    match error {
+        ConnectError::Lost { .. } if has_rows && config.replication.is_some() => ConnectError::permanent_msg(format!(
+            "{}; correct the table or the script, and if the source stays stopped, {RELOAD}",
+            with_causes(&error)
+        )),
+        error => error,
+    }
 }
 
-/// The error for a change of the table that the job cannot follow.
-pub(super) fn divergence_error(config: &SourceConfig, reason: &str) -> ConnectError {
-    let advice = match &config.replication {
-        Some(replication) => reload_hint(&replication.slot),
-        None => "start the job without its state".to_owned(),
+/// Moves a position to the table's current definition.
+fn adopt_definition(config: &SourceConfig, position: &mut Position, table: &SourceTable) -> Result<(), Halt> {
+    let (old, new) = (&position.definition, &table.definition);
+    // A bounded source has no refresh, and one that keeps truncated rows cannot delete the old keys.
+    let cannot_refresh = |name: &&String| match &config.replication {
+        Some(replication) => replication.on_truncate == OnTruncate::Ignore && new.key.contains(name),
+        None => true,
     };
-    ConnectError::permanent(config.error_context(), format!("{reason}; {advice}"))
-}
-
-/// Checks that the slot's name is free, and creates the publication, which must be older than the slot.
-async fn prepare_first_run(
-    client: &Client,
-    replication: &Replication,
-    table: &mut SourceTable,
-) -> Result<(), ConnectError> {
-    let slot = &replication.slot;
-    if Slot::read(client, slot).await?.is_some() {
-        return Err(ConnectError::permanent_msg(format!(
-            "replication slot {slot} exists already, but this job has no state for it; choose another `slot`, or, if \
-             no job needs it, run SELECT pg_drop_replication_slot('{slot}')"
-        )));
+    let altered = old.altered_columns(new).find(cannot_refresh);
+    let altered = altered.map(|name| format!("column {name} was altered, and its values may have changed"));
+    if let Some(reason) = old.conflict(new).or(altered) {
+        return Err(Halt::Diverged(reason));
     }
-    match table.definition.publication {
-        Some(_) => Ok(()),
-        None => table.create_publication(client, &replication.publication).await,
+    if config.replication.is_some() {
+        position.refresh = old.refresh(new, position.refresh.take());
     }
+    position.definition.clone_from(new);
+    Ok(())
 }

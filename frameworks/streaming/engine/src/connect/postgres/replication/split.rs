@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::config::SourceConfig;
 use super::output::{Event, Failure, Output, Status};
-use super::position::{Lsn, Position};
+use super::position::Position;
 use super::session::{self, Control};
 use crate::connect::network::Background;
 use crate::connect::{
@@ -19,6 +19,7 @@ use crate::connect::{
 struct TableSource {
     config: Arc<SourceConfig>,
     waker: Waker,
+    is_reload: bool,
 }
 
 #[derive(Debug)]
@@ -27,6 +28,7 @@ struct TableSplit {
     control: watch::Sender<Control>,
     position: Vec<u8>,
     status: Status,
+    has_caught_up: bool,
     failure: Option<Failure>,
     _task: Background,
 }
@@ -41,11 +43,18 @@ impl SourceFactory for SourceConfig {
         Ok(Box::new(TableSource {
             config: Arc::from(self),
             waker: context.waker.clone(),
+            is_reload: false,
         }))
     }
 }
 
 impl Source for TableSource {
+    /// A bounded source has no slot, so it needs nothing from its position.
+    fn reload(&mut self) -> bool {
+        self.is_reload = self.config.replication.is_some();
+        self.is_reload
+    }
+
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
         Ok(Discovered::single("table"))
     }
@@ -55,18 +64,22 @@ impl Source for TableSource {
     }
 
     fn open(&mut self, _: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
-        let restored = position.map(Position::from_bytes).transpose()?;
+        let restored = match position.map(Position::from_bytes).transpose() {
+            Err(_) if self.is_reload => None,
+            restored => restored?,
+        };
         let (control, watched) = watch::channel(Control {
-            committed: restored.as_ref().map(|position| position.lsn),
+            committed: restored.clone().filter(|_| !self.is_reload),
             is_draining: false,
         });
-        let (output, events) = Output::new(restored, self.waker.clone());
+        let (output, events) = Output::new(restored, self.is_reload, self.waker.clone());
         let task = session::run(Arc::clone(&self.config), output, watched);
         Ok(Box::new(TableSplit {
             events,
             control,
             position: position.unwrap_or_default().to_vec(),
             status: Status::Behind,
+            has_caught_up: false,
             failure: None,
             _task: Background::start("postgres-source", task)?,
         }))
@@ -79,6 +92,7 @@ impl Split for TableSplit {
             match self.events.try_recv() {
                 Ok(Event::Chunk { rows, position, status }) => {
                     (self.position, self.status, self.failure) = (position, status, None);
+                    self.has_caught_up |= status != Status::Behind;
                     if append(rows, rows_max.max(1), result) {
                         return Ok(Progress::More);
                     }
@@ -105,7 +119,7 @@ impl Split for TableSplit {
     }
 
     fn has_caught_up(&self) -> bool {
-        self.status != Status::Behind
+        self.has_caught_up
     }
 
     fn is_at_end(&self) -> bool {
@@ -117,9 +131,8 @@ impl Split for TableSplit {
     }
 
     fn committed(&mut self, position: &[u8]) {
-        let lsn: Option<Lsn> = Position::from_bytes(position).ok().map(|position| position.lsn);
-        self.control
-            .send_modify(|control| control.committed = control.committed.max(lsn));
+        let position = Position::from_bytes(position).ok();
+        self.control.send_modify(|control| control.committed = position);
     }
 }
 

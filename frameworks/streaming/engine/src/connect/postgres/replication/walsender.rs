@@ -13,11 +13,13 @@ use tokio::time::timeout;
 use tokio_postgres::fallible_iterator::FallibleIterator as _;
 
 use super::config::Replication;
+use super::history::Server;
 use super::position::Lsn;
 use crate::connect::ConnectError;
 use crate::connect::network::Stream;
 use crate::connect::postgres::connection::{APPLICATION_NAME, CONNECT_TIMEOUT, Database, classify_code, quote};
 use crate::connect::postgres::encode::EPOCH_MS;
+use crate::connect::postgres::text;
 
 /// The server's `wal_sender_timeout`. A busy server sends a keepalive after half of it.
 pub(super) const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,6 +84,7 @@ impl Walsender {
             ("idle_in_transaction_session_timeout", "0"),
             ("lock_timeout", "0"),
         ];
+        let parameters = parameters.into_iter().chain(text::SETTINGS);
         let Walsender { incoming, outgoing } = self;
         outgoing
             .send(|bytes| frontend::startup_message(parameters, bytes))
@@ -117,20 +120,54 @@ impl Walsender {
     ) -> Result<ExportedSnapshot, ConnectError> {
         let (name, temporary) = (quote(name), if is_temporary { "TEMPORARY" } else { "" });
         let command = format!("CREATE_REPLICATION_SLOT {name} {temporary} LOGICAL pgoutput EXPORT_SNAPSHOT");
-        self.outgoing.send(|bytes| frontend::query(&command, bytes)).await?;
-        let mut snapshot = None;
+        let row = self.command(&command).await?;
+        let is_name = |name: &&String| name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+        let (lsn, name) = (
+            row.get(1).and_then(|lsn| Lsn::parse(lsn)),
+            row.get(2).filter(is_name).cloned(),
+        );
+        let snapshot = lsn.zip(name).map(|(lsn, name)| ExportedSnapshot { lsn, name });
+        snapshot.ok_or_else(|| self.incoming.unexpected())
+    }
+
+    /// Lets standbys synchronize the slot. This requires PostgreSQL 17.
+    pub(super) async fn enable_failover(&mut self, slot: &str) -> Result<(), ConnectError> {
+        let command = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", quote(slot));
+        self.command(&command).await.map(drop)
+    }
+
+    pub(super) async fn identify_system(&mut self) -> Result<Server, ConnectError> {
+        let row = self.command("IDENTIFY_SYSTEM").await?;
+        let server = || {
+            let (system, timeline) = (row.first()?.parse().ok()?, row.get(1)?.parse().ok()?);
+            Some(Server { system, timeline })
+        };
+        server().ok_or_else(|| self.incoming.unexpected())
+    }
+
+    /// Returns the history file of a timeline after the first.
+    pub(super) async fn timeline_history(&mut self, timeline: u32) -> Result<String, ConnectError> {
+        let mut row = self.command(&format!("TIMELINE_HISTORY {timeline}")).await?;
+        row.pop().ok_or_else(|| self.incoming.unexpected())
+    }
+
+    /// Runs a command, and returns the values of its row, if it has one. NULL is an empty text.
+    async fn command(&mut self, command: &str) -> Result<Vec<String>, ConnectError> {
+        self.outgoing.send(|bytes| frontend::query(command, bytes)).await?;
+        let mut values = Vec::new();
         loop {
             match self.incoming.message().await? {
                 Message::DataRow(row) => {
-                    let text = |index| {
-                        let range = row.ranges().nth(index).ok()???;
-                        std::str::from_utf8(&row.buffer()[range]).ok()
+                    let text = |range: Option<_>| {
+                        Ok(String::from_utf8_lossy(&row.buffer()[range.unwrap_or(0..0)]).into_owned())
                     };
-                    let is_name = |name: &&str| name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
-                    let (lsn, name) = (text(1).and_then(Lsn::parse), text(2).filter(is_name).map(str::to_owned));
-                    snapshot = lsn.zip(name).map(|(lsn, name)| ExportedSnapshot { lsn, name });
+                    values = row
+                        .ranges()
+                        .map(text)
+                        .collect()
+                        .map_err(|error| self.incoming.invalid(error))?;
                 }
-                Message::ReadyForQuery(_) => return snapshot.ok_or_else(|| self.incoming.unexpected()),
+                Message::ReadyForQuery(_) => return Ok(values),
                 _ => {}
             }
         }
@@ -144,7 +181,7 @@ impl Walsender {
         );
         let command = format!(
             "START_REPLICATION SLOT {slot} LOGICAL {lsn} \
-             (proto_version '1', publication_names '{publication}', binary 'true')"
+             (proto_version '1', publication_names '{publication}')"
         );
         self.outgoing.send(|bytes| frontend::query(&command, bytes)).await?;
         match self.incoming.next().await? {
