@@ -35,10 +35,12 @@ pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u3
         let plan = sql::plan(script).map_err(|error| rejected(&error))?;
         plan.graph().map(drop).map_err(|error| rejected(&error))
     };
-    if state_version.is_some_and(|version| version != PlanVersion::CURRENT.number()) {
-        // Also check with the current planner, because an earlier one silently ignores clauses that the current one
-        // rejects.
-        check()?;
+    if state_version == Some(PlanVersion::V1.number()) {
+        // Version 1 silently ignores clauses that version 2 rejects. Later versions have other types, so their errors
+        // may not apply. A conflict means that the script sets its version itself.
+        if let Ok((checked, _)) = sql::with_version(Some(PlanVersion::V2), check) {
+            checked?;
+        }
     }
     let checked = sql::with_version(state_version.and_then(PlanVersion::from_number), check);
     let (checked, version) = checked.map_err(|mismatch| rejected(&mismatch))?;

@@ -381,6 +381,17 @@ fn debezium_and_nanosecond_keys_are_never_rounded() {
 const ONE_ROW: &str = "CREATE SOURCE s (ts TIMESTAMP(6)) WITH (connector = 'generator', rows = 1,
                        'fields.ts.kind' = 'sequence', 'fields.ts.start' = 7);";
 
+#[test]
+fn generators_count_milliseconds() {
+    for (options, expected) in [("'fields.ts.kind' = 'sequence'", "100000"), ("kind = 'bids'", "1000")] {
+        let script = format!(
+            "CREATE SOURCE s (ts TIMESTAMP(6)) WITH (connector = 'generator', rows = 101, {options});
+             CREATE SINK o WITH (connector = 'blackhole') AS SELECT * FROM s"
+        );
+        assert!(rows(&script, 1).contains(&expected.to_owned()), "{options}");
+    }
+}
+
 #[cfg(feature = "kafka")]
 #[test]
 fn a_sink_rounds_a_value_to_its_column_but_not_a_key() {

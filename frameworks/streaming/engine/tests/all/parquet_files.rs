@@ -101,7 +101,12 @@ fn logical_types_are_read_as_peek_declares_them() {
             "TIME",
             "00:00:00.000007",
         ),
-        ("int64 c (TIMESTAMP(MICROS, true));", &[&[0xff; 8]], "TIMESTAMP", "-1"),
+        (
+            "int64 c (TIMESTAMP(MICROS, true));",
+            &[&[0xff; 8]],
+            "TIMESTAMP(6)",
+            "-1",
+        ),
         (
             "int64 c (INTEGER(64, false));",
             &[&[0xff; 8]],
@@ -111,7 +116,7 @@ fn logical_types_are_read_as_peek_declares_them() {
         (
             "group c { optional int96 at; }",
             &[&5_373_484_u32.to_le_bytes()],
-            "ROW<at TIMESTAMP>",
+            "ROW<at TIMESTAMP(6)>",
             "{at: 9999-12-31T00:00:00}",
         ),
         (&nested_lists, &[&seven], "ARRAY<ARRAY<INT>>", "[[7]]"),

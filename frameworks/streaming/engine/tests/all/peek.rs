@@ -243,8 +243,8 @@ fn debezium_records_are_declared_as_a_table() {
         json!({"op": "d", "before": {"id": 1}, "after": null}),
     ];
     for (has_schema, expected) in [
-        (true, "2 2026-03-01 1772323200123 12.34"),
-        (false, "2 20513 1772323200123 BNI="),
+        (true, "2 2026-03-01 1772323200123000 12.34"),
+        (false, "2 20513 1772323200123000 BNI="),
     ] {
         let record = |change: &Value| match has_schema {
             true => format!("{}\n", json!({"schema": schema, "payload": change})),

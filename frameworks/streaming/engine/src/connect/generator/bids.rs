@@ -13,7 +13,7 @@ use proffer_units::random::splitmix;
 
 use super::RowGenerator;
 use super::numbers::{Modulus, RowNumbers};
-use crate::batch::{DataType, EVENT_TIME, SchemaRef};
+use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIMESTAMP_MICROS};
 use crate::connect::{OptionError, Options};
 
 const DEFAULT_KEYS: u64 = 10_000;
@@ -86,7 +86,7 @@ fn column(name: &str, data_type: &DataType) -> Result<Column, OptionError> {
             return Err(OptionError::new(name, expected));
         }
     };
-    match *data_type == expected {
+    match *data_type == expected || (expected == EVENT_TIME && *data_type == TIMESTAMP_MICROS) {
         true => Ok(column),
         false => Err(OptionError::new(name, format!("the type {expected}, for kind bids"))),
     }

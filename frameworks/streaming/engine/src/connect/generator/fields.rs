@@ -224,7 +224,7 @@ impl Column {
         });
         let values = Int64Array::from_iter_values(values);
         match self.data_type {
-            TIMESTAMP_MICROS => timestamp::convert(&timestamp::from_counts(&values, &EVENT_TIME), &TIMESTAMP_MICROS),
+            TIMESTAMP_MICROS => timestamp::from_counts(&values, &EVENT_TIME),
             _ => self.cast_array(&(Arc::new(values) as ArrayRef)),
         }
     }

@@ -18,7 +18,8 @@ use self::rate_limit::{RateLimiter, Ticker};
 use super::{
     ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
 };
-use crate::batch::{SchemaRef, batch_with_rows};
+use crate::batch::{SchemaRef, TIMESTAMP_MICROS, batch_with_rows};
+use crate::timestamp;
 
 /// Generates the columns for a range of row numbers.
 trait RowGenerator: std::fmt::Debug + Send + Sync {
@@ -130,7 +131,13 @@ impl Split for GeneratorSplit {
             return Ok(Progress::Waiting);
         }
         let numbers = RowNumbers::new(self.next, count as usize, self.number, self.splits);
-        let columns = self.generator.columns(&numbers);
+        let mut columns = self.generator.columns(&numbers);
+        for (column, field) in columns.iter_mut().zip(self.schema.fields()) {
+            // Generators produce milliseconds.
+            if *field.data_type() == TIMESTAMP_MICROS {
+                *column = timestamp::convert(column, &TIMESTAMP_MICROS);
+            }
+        }
         let batch = batch_with_rows(&self.schema, columns, numbers.count)
             .map_err(|error| ConnectError::permanent("generated rows do not match the schema", error))?;
         result.bytes += batch.get_array_memory_size() as u64;

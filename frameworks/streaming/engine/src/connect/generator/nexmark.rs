@@ -11,7 +11,7 @@ use arrow_array::{ArrayRef, Int64Array, StringArray, TimestampMillisecondArray};
 
 use super::RowGenerator;
 use super::numbers::{RowNumbers, RowRng};
-use crate::batch::{DataType, EVENT_TIME, SchemaRef};
+use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIMESTAMP_MICROS};
 use crate::connect::{OptionError, Options};
 
 const PERSONS: u64 = 1;
@@ -163,7 +163,7 @@ fn column(table: Table, name: &str, data_type: &DataType) -> Result<Column, Opti
         Column::Time(_) => EVENT_TIME,
         Column::Text(_) => DataType::Utf8,
     };
-    match *data_type == expected {
+    match *data_type == expected || (expected == EVENT_TIME && *data_type == TIMESTAMP_MICROS) {
         true => Ok(column),
         false => Err(OptionError::new(name, format!("the type {expected}, for kind nexmark"))),
     }
