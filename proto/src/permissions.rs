@@ -29,7 +29,7 @@ pub const SHARED_LABEL: &str = "proffer.shared";
 
 /// Returns true if a granted role or namespace includes `name`: it is equal, an ancestor, or [`ALL`].
 pub fn covers(granted: &str, name: &str) -> bool {
-    granted == ALL || granted == name || roles::is_below(name, granted)
+    granted == ALL || roles::is_within(name, granted)
 }
 
 /// Returns true if a framework has the label [`SHARED_LABEL`].

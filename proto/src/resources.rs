@@ -370,7 +370,7 @@ impl Resources {
     pub fn available_to(&self, role: &str) -> Self {
         self.filter(|entry| match entry.key.reservation_role() {
             None => true,
-            Some(reserved) => reserved == role || roles::is_below(role, reserved),
+            Some(reserved) => roles::is_within(role, reserved),
         })
     }
 

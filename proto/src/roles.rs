@@ -48,6 +48,16 @@ pub fn is_below(role: &str, ancestor: &str) -> bool {
     role.strip_prefix(ancestor).is_some_and(|rest| rest.starts_with('/'))
 }
 
+/// Returns true if `role` is `ancestor` or one of its descendants.
+pub fn is_within(role: &str, ancestor: &str) -> bool {
+    role == ancestor || is_below(role, ancestor)
+}
+
+/// Returns the top-level role, such as `a` for `a/b`.
+pub fn team(role: &str) -> &str {
+    role.split('/').next().unwrap_or(role)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,5 +86,7 @@ mod tests {
         assert!(is_below("a/b", "a"));
         assert!(!is_below("ab", "a"));
         assert!(!is_below("a", "a"));
+        assert!(is_within("a", "a") && is_within("a/b", "a") && !is_within("ab", "a"));
+        assert_eq!([team("a"), team("a/b/c")], ["a", "a"]);
     }
 }

@@ -278,7 +278,7 @@ impl ClusterSnapshot {
     /// Reserved resources count against a limit whether they are used or not, so tasks may use them at the limit.
     fn exceeded_limit(&self, tasks: &WaitingTasks<'_>) -> Option<String> {
         let configs = self.quota.configs.iter();
-        let configs = configs.filter(|config| config.role == tasks.role || roles::is_below(tasks.role, &config.role));
+        let configs = configs.filter(|config| roles::is_within(tasks.role, &config.role));
         let mut limits = configs.flat_map(|config| config.limits.iter().map(move |limit| (&config.role, limit)));
         limits.find_map(|(role, (resource, limit))| {
             let (needed, limit) = (
@@ -425,7 +425,7 @@ pub fn free_offer(agent: &Agent, role: &str) -> Option<Offer> {
         let reserved_for = resource.reservations.last().map(|reservation| reservation.role());
         resource.revocable.is_none()
             && !is_dedicated(resource)
-            && reserved_for.is_none_or(|reserved_for| reserved_for == role || roles::is_below(role, reserved_for))
+            && reserved_for.is_none_or(|reserved_for| roles::is_within(role, reserved_for))
     };
     let usable = |resources: &[Resource]| {
         let resources: Vec<Resource> = resources.iter().filter(is_usable).cloned().collect();

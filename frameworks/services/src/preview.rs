@@ -110,7 +110,7 @@ impl<'a> Scope<'a> {
     }
 
     fn hides(&self, role: &str) -> bool {
-        !(self.sees_all_roles || role == self.highest_visible || roles::is_below(role, self.highest_visible))
+        !(self.sees_all_roles || roles::is_within(role, self.highest_visible))
     }
 }
 

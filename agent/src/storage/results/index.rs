@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use proffer_proto::internal::results;
 use proffer_proto::results::LEASE_MAX;
+use proffer_proto::roles::team;
 use proffer_units::unix_time;
 use serde::{Deserialize, Serialize};
 
@@ -54,11 +55,6 @@ pub(super) struct Index {
     records: HashMap<String, (Record, bool)>,
     /// By framework and name.
     groups: HashMap<(String, String), Group>,
-}
-
-/// Returns the top-level role.
-pub(super) fn team(role: &str) -> &str {
-    role.split('/').next().unwrap_or(role)
 }
 
 impl Record {

@@ -28,6 +28,7 @@ use proffer_files::modes::{self, PRIVATE_DIRECTORY};
 use proffer_images::checksum;
 use proffer_proto::internal::results::{Group, MANIFEST_BYTES_MAX, Manifest};
 use proffer_proto::results::Declaration;
+use proffer_proto::roles::team;
 use proffer_units::{format_bytes, unix_time};
 
 use self::index::{Index, Record};
@@ -114,7 +115,7 @@ impl Results {
         match self.usage(role, 0) {
             (kept, room) if kept > 0 && kept >= room => Err(format!(
                 "the team `{}` has filled its share of the agent's disk: it keeps {} of results, and {} are left",
-                index::team(role),
+                team(role),
                 format_bytes(kept),
                 format_bytes(room)
             )),
@@ -147,7 +148,7 @@ impl Results {
         Err(OutputsError::NoRoom(format!(
             "its results of {} do not fit into the share of the team `{}` on the agent's disk, where it keeps {}",
             format_bytes(bytes),
-            index::team(role),
+            team(role),
             format_bytes(kept.saturating_sub(bytes))
         )))
     }

@@ -5,9 +5,9 @@
 //! may use the service's role and Unix user, after it has filled in their defaults. A *team* is a top-level role with
 //! its descendants.
 
-use proffer_proto::Rejection;
 use proffer_proto::access::Right;
 use proffer_proto::permissions::ROOT;
+use proffer_proto::{Rejection, roles};
 use proffer_sdk::{Caller, Context};
 
 use super::{ChangeError, Message, Services};
@@ -42,10 +42,10 @@ impl Limit {
         role: &str,
         amounts: impl Iterator<Item = (&'a str, u64)>,
     ) -> Result<(), Rejection> {
-        let team = top_level(role);
+        let team = roles::team(role);
         let (mut per_team, mut total) = (0, 0);
         for (role, amount) in amounts {
-            per_team += if top_level(role) == team { amount } else { 0 };
+            per_team += if roles::team(role) == team { amount } else { 0 };
             total += amount;
         }
         let accepted = match (per_team > self.per_team, total > self.total) {
@@ -55,10 +55,6 @@ impl Limit {
         };
         Err(Rejection::new(field, "exceeds the scheduler's limit", accepted))
     }
-}
-
-fn top_level(role: &str) -> &str {
-    role.split('/').next().unwrap_or(role)
 }
 
 impl Services {

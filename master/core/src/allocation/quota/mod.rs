@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::internal::registry as wire;
 use proffer_proto::resources::Scalar;
+use proffer_proto::roles::is_within;
 
-use usage::{is_plain, is_within, self_and_ancestors};
+use usage::{is_plain, self_and_ancestors};
 
 use crate::allocation::allocator::Quota;
 use crate::allocation::offers::{self, Offer};

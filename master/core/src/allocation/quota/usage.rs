@@ -114,8 +114,3 @@ pub(crate) fn parent(role: &str) -> Option<&str> {
 pub(super) fn self_and_ancestors(role: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(role), |role| parent(role))
 }
-
-/// Returns true if `role` is `ancestor` or one of its descendants.
-pub(crate) fn is_within(role: &str, ancestor: &str) -> bool {
-    role == ancestor || proffer_proto::roles::is_below(role, ancestor)
-}
