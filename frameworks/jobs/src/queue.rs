@@ -5,6 +5,7 @@
 mod clock;
 mod describe;
 mod history;
+mod numbers;
 mod overview;
 mod requests;
 mod schedules;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 
 pub(crate) use overview::{Failure, Overview};
 pub(crate) use requests::{SubmissionUndo, Target};
-pub(crate) use stored::{Key, MUTABLE_PREFIXES, SPEC_PREFIX};
+pub(crate) use stored::{Key, MUTABLE_PREFIXES, UNCLAIMED_PREFIXES};
 
 use crate::Millis;
 use crate::cause::{Cause, Outcome};
@@ -39,6 +40,7 @@ pub(crate) struct Queue {
     by_name: BTreeMap<String, BTreeMap<u64, RunKey>>,
     unfinished: BTreeSet<RunKey>,
     schedules: BTreeMap<String, Schedule>,
+    last_numbers: BTreeMap<String, numbers::LastNumber>,
     last_key: RunKey,
     /// The time of the next check for expired history.
     prune_at: Millis,
@@ -103,12 +105,6 @@ impl Queue {
 
     fn unfinished_of(&self, name: &str) -> Vec<RunKey> {
         self.runs_of(name).filter(|key| self.unfinished.contains(key)).collect()
-    }
-
-    fn next_number(&self, name: &str) -> u64 {
-        let stored = self.runs_of(name).next_back().map(|key| self.runs[&key].record.number);
-        let scheduled = self.schedules.get(name).map(|schedule| schedule.record.last_run);
-        stored.max(scheduled).unwrap_or(0) + 1
     }
 
     fn insert(&mut self, key: RunKey, run: Run) {

@@ -187,8 +187,8 @@ pub enum TaskState {
 }
 
 impl JobStatus {
-    /// Returns false for a task of an earlier run with the same id. Numbers start again at 1 once a job has left the
-    /// history. Older schedulers do not mark their tasks.
+    /// Returns false for a task of an earlier run with the same id. An id is reused only if the job's last number is
+    /// lost, as with an older scheduler. The oldest schedulers do not mark their tasks.
     pub fn may_own(&self, task: &Task) -> bool {
         let labels = task.labels.iter().flat_map(|labels| &labels.labels);
         let mut groups = labels.filter(|label| label.key == GROUP);

@@ -4,10 +4,10 @@ use proffer_sdk::fenced_store::{FencedStore, Layout, StoreError};
 use proffer_sdk::program::retry_while_unavailable;
 use proffer_sdk::state::Bytes;
 
-use crate::queue::{Key, MUTABLE_PREFIXES, Queue, SPEC_PREFIX};
+use crate::queue::{Key, MUTABLE_PREFIXES, Queue, UNCLAIMED_PREFIXES};
 
-/// Specifications are large and never change, so they are not claimed.
-pub(crate) const LAYOUT: Layout = Layout::claiming(&MUTABLE_PREFIXES).unclaimed(&[SPEC_PREFIX]);
+/// Specifications are large and last numbers are numerous, so they are not claimed.
+pub(crate) const LAYOUT: Layout = Layout::claiming(&MUTABLE_PREFIXES).unclaimed(&UNCLAIMED_PREFIXES);
 
 /// Writes the dirty keys, in phases that are each durable before the next begins. Retries while no master leads. Keys
 /// stay dirty if the masters reject a write of their phase.

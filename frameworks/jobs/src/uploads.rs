@@ -209,7 +209,7 @@ impl Uploads {
 }
 
 fn team_prefix(id: &UploadId) -> String {
-    hex(&Sha256::digest(id.role.split('/').next().unwrap_or_default())[..16])
+    hex(&Sha256::digest(proffer_proto::roles::team(&id.role))[..16])
 }
 
 fn touch(path: &Path) -> io::Result<()> {

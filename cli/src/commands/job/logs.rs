@@ -1,21 +1,14 @@
 //! `proffer job logs`: the output of the latest attempt of each selected task.
 
-use std::time::{Duration, SystemTime};
-
 use proffer_jobs::status::{JobStatus, StepState, StepStatus};
-use proffer_jobs::task_id::AttemptId;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::operator::{TaskPage, TaskQuery, TaskRecord};
 
-use super::{Target, path};
+use super::{Target, attempts, path, require_run};
 use crate::commands::logs::{LogOptions, Printer, Selected, Source, TASKS_MAX};
 use crate::commands::session::stdio::warn;
 use crate::commands::task_search;
-use crate::commands::workload::instances::framework_id;
 use crate::exit::{Failure, FailureKind};
-
-/// The allowed difference between the clocks of the scheduler and the agents.
-const CLOCK_MARGIN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LogsArgs {
@@ -74,9 +67,7 @@ impl<'a> Run<'a> {
             }
             failure
         })?;
-        if status.run.is_none() {
-            return Err(Failure::not_found(format!("the job `{}` has not run yet", status.name)));
-        }
+        let status = require_run(status)?;
         let run = Run { target, args, status };
         match &args.step {
             Some(name) if run.steps().next().is_none() => {
@@ -92,27 +83,15 @@ impl<'a> Run<'a> {
     }
 
     async fn query(&self) -> Result<TaskQuery, Failure> {
-        let scheduler = self.target.scheduler.args();
-        let framework = framework_id(&scheduler).await?;
-        let framework =
-            framework.ok_or_else(|| Failure::not_found(format!("no framework is named `{}`", scheduler.framework)))?;
-        let mut query = task_search::in_framework(Some(framework.as_str()));
-        let id = &self.status.id;
-        query.id_prefix = Some(match (&Vec::from_iter(self.steps())[..], self.args.index) {
-            ([step], Some(index)) => format!("{id}.{}.{index}.", step.name),
-            ([step], None) => format!("{id}.{}.", step.name),
-            _ => format!("{id}."),
-        });
-        // The sandboxes of a forgotten job with the same name may still exist.
-        let submitted = SystemTime::UNIX_EPOCH + Duration::from_millis(self.status.submitted_ms.max(0) as u64);
-        let earliest = submitted.min(SystemTime::now()).checked_sub(CLOCK_MARGIN);
-        query.since = earliest.max(self.args.options.ended_since());
+        let steps = Vec::from_iter(self.steps().map(|step| step.name.as_str()));
+        let mut query = attempts::query(&self.target.scheduler, &self.status, &steps, self.args.index).await?;
+        query.since = self.args.options.ended_since();
         Ok(query)
     }
 
     /// Returns the position of a selected attempt's step among the selected steps, and its index.
     fn position(&self, record: &TaskRecord) -> Option<(usize, u32)> {
-        let id = AttemptId::parse(&record.task.task_id.value).filter(|_| self.status.may_own(&record.task))?;
+        let id = attempts::id(&self.status, record)?;
         let step = self.steps().position(|step| step.name == id.step)?;
         self.args
             .index

@@ -1,5 +1,6 @@
 //! `proffer job`: batch and scheduled jobs, through the API of their scheduler.
 
+mod attempts;
 mod clean;
 mod download;
 mod listing;

@@ -9,14 +9,13 @@ use proffer_jobs::status::{JobStatus, StepTasks, TaskGroup, TaskState};
 use proffer_jobs::task_id::AttemptId;
 use proffer_jobs::{Indices, Millis};
 use proffer_proto::v1;
-use proffer_sdk::operator::{TaskQuery, TaskRecord};
+use proffer_sdk::operator::TaskRecord;
 use proffer_units::{format_bytes, format_duration, format_timestamp, unix_time};
 use serde::Serialize;
 
-use super::{JobScheduler, SelectionArgs, Target};
+use super::{JobScheduler, SelectionArgs, Target, attempts};
 use crate::commands::session::stdio::warn;
 use crate::commands::task_search::{has_outage, warn_if_incomplete};
-use crate::commands::workload::instances::framework_id;
 use crate::commands::{OrFail as _, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format, RowPrinter, columns, or_dash};
@@ -25,9 +24,6 @@ use crate::output::{self, Format, RowPrinter, columns, or_dash};
 const BATCH_ROWS: usize = 10_000;
 
 const PAGE_SIZE: u32 = 1000;
-
-/// Attempts that finished this long before the submission belong to an earlier run with the same id.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TasksArgs {
@@ -141,22 +137,16 @@ impl TasksArgs {
 
 /// Collects the attempts of the selected tasks, and reports the agents that did not answer.
 async fn search(scheduler: &JobScheduler, run: &JobStatus, steps: &[StepTasks]) -> Result<Attempts, Failure> {
-    let mut query = TaskQuery::default();
-    query.framework_id = framework_id(&scheduler.args()).await?;
-    query.id_prefix = Some(match steps {
-        [only] => format!("{}.{}.", run.id, only.name),
-        _ => format!("{}.", run.id),
-    });
+    let names = Vec::from_iter(steps.iter().map(|step| step.name.as_str()));
+    let mut query = attempts::query(scheduler, run, &names, None).await?;
     query.labels = vec![("job".to_owned(), run.id.clone())];
     query.limit = Some(PAGE_SIZE);
-    let submitted = Duration::from_millis(run.submitted_ms.try_into().unwrap_or(0));
-    query.since = Some(SystemTime::UNIX_EPOCH + submitted.saturating_sub(CLOCK_SKEW_MAX));
     let (mut operator, mut attempts) = (scheduler.cluster.operator(), Attempts::new());
     let (mut active, mut missing) = (BTreeSet::new(), BTreeMap::new());
     loop {
         let mut page = operator.search_tasks(&query).await.or_fail(&scheduler.cluster)?;
         for record in &page.tasks {
-            if record.role.as_ref() == Some(&run.role) && run.may_own(&record.task) {
+            if attempts::id(run, record).is_some() {
                 // An attempt that finishes during the search is in two pages.
                 let is_new = !active.contains(&record.task.task_id);
                 active.extend(record.ended_at.is_none().then(|| record.task.task_id.clone()));

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_proto::internal::results::{Group, ResultsRequest, ResultsResponse};
+use proffer_proto::roles::is_within;
 use proffer_units::format_bytes;
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ const EMPTY_LISTING_TTL: Duration = Duration::from_secs(6 * 3600);
 
 const LARGEST_MAX: usize = 3;
 
-/// The name of a run's group. A run id alone is reused once its job has no history.
+/// The name of a run's group. Agents store it, so its form is fixed.
 pub(crate) fn group(run_id: &str, submitted_ms: Millis) -> String {
     format!("{run_id}@{submitted_ms}")
 }
@@ -41,12 +42,6 @@ pub(crate) fn run_id(group: &str) -> &str {
 pub(crate) fn lease(now: Millis, finished_ms: Option<Millis>) -> Duration {
     let age = finished_ms.map_or(0, |finished| (now - finished).max(0).unsigned_abs());
     LEASE.saturating_sub(Duration::from_millis(age)).max(2 * TOLERANCE)
-}
-
-/// Returns true if `role` is `ancestor`, or below it.
-pub(crate) fn is_within(role: &str, ancestor: &str) -> bool {
-    role.strip_prefix(ancestor)
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 #[derive(Debug, Default)]

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use proffer_proto::Rejection;
+use proffer_proto::roles::team;
 
 use super::{Key, Queue, RunKey};
 use crate::Millis;
@@ -24,10 +25,6 @@ const RETENTION_MS: Millis = 7 * 86_400_000;
 const RESULT_GRACE_MS: Millis = 60_000;
 
 const PRUNE_INTERVAL_MS: Millis = 60_000;
-
-fn team(role: &str) -> &str {
-    role.split('/').next().unwrap_or(role)
-}
 
 impl Queue {
     /// Checks that a team has room for another run or schedule of `size` bytes. The schedule named `replaced` is left
@@ -87,7 +84,11 @@ impl Queue {
             (*count, *bytes) = (*count + 1, *bytes + run.size());
             expired.extend((*count > FINISHED_MAX || *bytes > FINISHED_BYTES_MAX).then_some(key));
         }
-        expired.into_iter().for_each(|key| self.delete_run(key));
+        for key in expired {
+            let (spec, number) = (self.runs[&key].spec.clone(), self.runs[&key].record.number);
+            self.delete_run(key);
+            self.keep_number(now, &spec.name, number);
+        }
     }
 
     pub(super) fn delete_run(&mut self, key: RunKey) {

@@ -152,7 +152,10 @@ impl Queue {
         keys.retain(|key| target.is_whole_job || target.run == Some(*key));
         let mut ids: Vec<String> = keys.iter().map(|key| self.runs[key].id()).collect();
         keys.into_iter().for_each(|key| self.cancel_run(now, key));
-        if target.is_whole_job && self.schedules.remove(name).is_some() {
+        if target.is_whole_job
+            && let Some(schedule) = self.schedules.remove(name)
+        {
+            self.keep_number(now, name, schedule.record.last_run);
             self.dirty.insert(Key::Schedule(name.clone()));
             ids.push(name.clone());
         }

@@ -6,8 +6,9 @@
 //! | `tasks/KEY/STEP/CHUNK` | the state of up to 256 tasks |
 //! | `run/KEY` | the remaining state of a run. The run exists if this key does |
 //! | `schedule/NAME` | a schedule with its specification |
+//! | `number/NAME` | the last run number of a job whose latest run and schedule were deleted |
 //!
-//! There are no transactions, so keys are written in the order of this table, and `run/` is deleted first. Loading
+//! There are no transactions, so keys are written in the order of [`Key::phase`]. Loading
 //! repairs the effects of a crash between two writes. It deletes the keys of runs that lack `run/` or `spec/`, finishes
 //! runs whose tasks have finished, and advances each schedule past the runs that it has already started.
 //!
@@ -27,7 +28,7 @@ use crate::run::{Run, RunRecord};
 use crate::schedule::{Schedule, ScheduleRecord};
 use crate::spec::JobSpec;
 
-pub(crate) const SPEC_PREFIX: &str = "spec/";
+pub(crate) const UNCLAIMED_PREFIXES: [&str; 2] = ["spec/", "number/"];
 pub(crate) const MUTABLE_PREFIXES: [&str; 3] = ["schedule/", "run/", "tasks/"];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +38,7 @@ pub(crate) enum Key {
     Tasks(RunKey, usize, u32),
     Run(RunKey),
     Schedule(String),
+    Number(String),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -61,10 +63,10 @@ impl Key {
         match (self, is_deleted) {
             (Self::Spec(_), false) => 0,
             (Self::Tasks(..), false) => 1,
-            (Self::Run(_), false) => 2,
+            (Self::Run(_) | Self::Number(_), false) => 2,
             (Self::Schedule(_), _) => 3,
             (Self::Run(_), true) => 4,
-            (Self::Spec(_) | Self::Tasks(..), true) => 5,
+            (Self::Spec(_) | Self::Tasks(..) | Self::Number(_), true) => 5,
         }
     }
 
@@ -74,6 +76,7 @@ impl Key {
             ["tasks", key, step, chunk] => Self::Tasks(key.parse().ok()?, step.parse().ok()?, chunk.parse().ok()?),
             ["run", key] => Self::Run(key.parse().ok()?),
             ["schedule", name] => Self::Schedule(name.to_owned()),
+            ["number", name] => Self::Number(name.to_owned()),
             _ => return None,
         })
     }
@@ -86,6 +89,7 @@ impl fmt::Display for Key {
             Self::Tasks(key, step, chunk) => write!(f, "tasks/{key}/{step}/{chunk}"),
             Self::Run(key) => write!(f, "run/{key}"),
             Self::Schedule(name) => write!(f, "schedule/{name}"),
+            Self::Number(name) => write!(f, "number/{name}"),
         }
     }
 }
@@ -104,6 +108,7 @@ impl Queue {
                     state: record.clone(),
                 })
             }
+            Key::Number(name) => encode(self.last_numbers.get(name)?),
         })
     }
 
@@ -152,6 +157,7 @@ impl Queue {
                         .ok_or_else(|| unreadable(key, "its specification has no `schedule`"))?;
                     queue.load_schedule(schedule);
                 }
+                Key::Number(name) => drop(queue.last_numbers.insert(name.clone(), decode(key, value)?)),
             }
         }
         for key in queue.unfinished.clone() {

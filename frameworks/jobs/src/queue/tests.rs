@@ -358,12 +358,39 @@ fn history_and_unfinished_runs_are_bounded() {
     assert!(world.queue.find("a.10").is_none() && world.queue.find("a.11").is_some());
     world.pass(7 * 24 * 60);
     world.commit(usize::MAX);
-    assert_eq!(world.stored, BTreeMap::new());
+    assert_eq!(Vec::from_iter(world.stored.keys()), ["number/a"]);
 
     let job = |role: &str, number| parse(&format!("name: j{number}, role: {role}, command: x, array: 1-1000000"));
     let accepted = (0..20).filter(|number| world.queue.submit(0, job("a/x", *number), None).is_ok());
     assert_eq!(accepted.count(), 16);
     assert!(world.queue.check(&job("a", 20)).is_err() && world.queue.check(&job("b", 20)).is_ok());
+}
+
+#[test]
+fn a_run_number_outlives_its_run_whichever_write_is_the_last() {
+    for writes in 0..5 {
+        let mut world = World::with("name: a, command: x");
+        world.round(|_| Ok(()));
+        world.commit(usize::MAX);
+        world.pass(7 * 24 * 60 + 2);
+        assert!(world.queue.find("a").is_none());
+        world.fail_over_after(writes);
+        world.submit("name: a, command: x");
+        assert_eq!(world.status("a").id, "a.2", "{writes}");
+    }
+}
+
+#[test]
+fn stored_last_numbers_open_and_are_bounded() {
+    let fixture = include_bytes!("../../fixtures/last-number.json");
+    let mut queue = Queue::load(0, [("number/a", &fixture[..])].into_iter()).unwrap();
+    for job in 1..numbers::LAST_NUMBERS_MAX {
+        queue.keep_number(Millis::MAX, &job.to_string(), 1);
+    }
+    assert_eq!(queue.next_number("a"), 31);
+    queue.keep_number(0, "b", 7);
+    assert_eq!([queue.next_number("a"), queue.next_number("b")], [1, 8]);
+    assert!(queue.dirty.contains(&Key::Number("a".to_owned())));
 }
 
 #[test]

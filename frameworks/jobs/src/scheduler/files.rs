@@ -239,7 +239,6 @@ impl Jobs {
     fn readable_run(&self, caller: &Caller, id: &str) -> Result<&Run, RequestError> {
         let target = self.find(caller, id)?;
         caller.require(Right::Read, target.spec.role())?;
-        let no_run = || RequestError::Conflict(format!("the job `{id}` has not run yet"));
-        Ok(self.queue.run(target.run.ok_or_else(no_run)?))
+        Ok(self.queue.run(target.run_key()?))
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proffer_proto::internal::results::{ResultsRequest, ResultsResponse};
 use proffer_proto::results;
+use proffer_proto::roles::is_within;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, TaskStatus};
 use proffer_sdk::{Caller, Context, Masters};
@@ -12,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Jobs, now};
-use crate::outputs::ledger::{self, Ledger, is_within};
+use crate::outputs::ledger::{self, Ledger};
 use crate::outputs::{self, KnownAgent, Removal};
 use crate::request::{Request, RequestError};
 use crate::run::Run;
