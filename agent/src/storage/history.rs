@@ -59,6 +59,7 @@ impl History {
             .into_iter()
             .filter(is_visible)
             .for_each(|record| page.add(record));
+        // A full page does not stop the search: adopted records and clock steps break the order by time.
         self.log.visit(|frame| {
             if page.may_include(frame.ended_us)
                 && prefilter(frame.encoded)
@@ -126,12 +127,11 @@ impl History {
         for executor in saved.executors.values() {
             runs.remove(&executor.launch.container);
         }
-        self.log.visit(|frame| {
-            if !runs.is_empty()
-                && let Some(record) = frame.decode()
-            {
+        self.log.visit_while(|frame| {
+            if let Some(record) = frame.decode() {
                 runs.remove(record.run().unwrap_or_default());
             }
+            !runs.is_empty()
         })?;
         self.log.append(runs.values().flat_map(|run| describe_run(run)));
         Ok(())

@@ -110,14 +110,27 @@ impl HistoryLog {
 
     /// Visits all frames, from the last to the first.
     pub(crate) fn visit(&self, mut visitor: impl FnMut(Frame<'_>)) -> io::Result<()> {
-        let mut visit = |bytes: &[u8]| Vec::from_iter(frames(bytes)).into_iter().rev().for_each(&mut visitor);
+        self.visit_while(|frame| {
+            visitor(frame);
+            true
+        })
+    }
+
+    /// Visits frames from the last to the first, until `visitor` returns false.
+    pub(crate) fn visit_while(&self, mut visitor: impl FnMut(Frame<'_>) -> bool) -> io::Result<()> {
+        let mut visit = |bytes: &[u8]| Vec::from_iter(frames(bytes)).into_iter().rev().all(&mut visitor);
         // These go first, because they may move to a file meanwhile.
         let unwritten = self.active.lock().unwritten.clone();
-        visit(&unwritten);
+        if !visit(&unwritten) {
+            return Ok(());
+        }
         for number in numbers(&self.directory)?.into_iter().rev() {
-            match fs::read(segment_path(&self.directory, number)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                bytes => visit(&bytes?),
+            let bytes = match fs::read(segment_path(&self.directory, number)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                bytes => bytes?,
+            };
+            if !visit(&bytes) {
+                break;
             }
         }
         Ok(())
