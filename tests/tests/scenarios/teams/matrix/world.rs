@@ -149,6 +149,8 @@ impl World {
         ];
         self.values.extend(values);
         self.teams.file("job.sql", SQL)?;
+        // `stream plan` prints the caller's own script, which must not look like a leak.
+        self.teams.file("plain.sql", &SQL.replace(CONTENT, "plain"))?;
         self.teams.file(
             "service.yaml",
             "{id: apple-from-file, role: a, command: 'true', instances: 0}",
