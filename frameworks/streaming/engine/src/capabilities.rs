@@ -14,6 +14,9 @@ pub(crate) const TABLE_FORMAT: &str = "table";
 pub(crate) const ROWS_OPTION: &str = "rows";
 /// The option that makes a PostgreSQL sink with a `key` write from all workers, instead of from one.
 pub(crate) const PARALLEL_OPTION: &str = "parallel";
+/// The option that selects how a PostgreSQL table's values are converted, and its value for jobs of release 0.1.2.
+pub(crate) const CONVERSION_OPTION: &str = "conversion";
+pub(crate) const LEGACY_CONVERSION: &str = "legacy";
 /// The prefix of a `path` in object storage.
 pub(crate) const S3_SCHEME: &str = "s3://";
 

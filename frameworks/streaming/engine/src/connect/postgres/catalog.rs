@@ -136,6 +136,14 @@ impl TableColumn {
         }
     }
 
+    /// Returns SQL for this column as an operand of a comparison. A domain over an enum has no operators of its own.
+    pub(super) fn operand(&self) -> String {
+        match Type::from_oid(self.type_oid) {
+            Some(_) => quote(&self.name),
+            None => format!("{}::{}", quote(&self.name), self.type_name),
+        }
+    }
+
     /// Returns SQL for the value of this column that has this text.
     pub(super) fn literal(&self, text: &[u8]) -> String {
         format!("{}::{}", escape_literal(&String::from_utf8_lossy(text)), self.type_name)

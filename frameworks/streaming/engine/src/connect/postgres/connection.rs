@@ -254,7 +254,7 @@ pub(super) fn classify_code(operation: impl Into<String>, code: &str, message: S
 }
 
 /// Formats an error of the server on one line.
-fn describe(error: &DbError) -> String {
+pub(super) fn describe(error: &DbError) -> String {
     let text = match error.detail() {
         Some(detail) => format!("{} ({})", error.message(), detail.trim_end_matches('.')),
         None => error.message().to_owned(),

@@ -77,7 +77,7 @@ impl LookupConfig {
             parameters.push(format!("${number}"));
             aliases.push(format!("k{number}"));
             let key = column.key(&format!("k.k{number}"), &wire);
-            conditions.push(format!("t.{} = {key}", quote(&column.name)));
+            conditions.push(format!("t.{} = {key}", column.operand()));
         }
         Ok(format!(
             "SELECT {} FROM unnest({}) WITH ORDINALITY AS k({}, n) JOIN {} AS t ON {} LIMIT {}",

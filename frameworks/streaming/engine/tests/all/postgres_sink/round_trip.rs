@@ -430,7 +430,11 @@ fn large_values_survive_updates_of_other_columns_and_of_the_key() {
     let Some(postgres) = Postgres::start() else { return };
     postgres.run(&format!(
         r"{ROLES}; CREATE TYPE pair AS (at timestamptz, name text);
-        CREATE TABLE input (k pair PRIMARY KEY, n int, b bytea, hex bytea, a text[], list text[], v tsvector);
+        CREATE TYPE mood AS ENUM ('sad'); CREATE DOMAIN feeling AS mood;
+        CREATE TABLE input (
+            k pair, n int, b bytea, hex bytea, a text[], list text[], v tsvector, f feeling DEFAULT 'sad',
+            PRIMARY KEY (k, f)
+        );
         CREATE TABLE output (LIKE input INCLUDING ALL);
         INSERT INTO input
         SELECT (now(), '''\')::pair, 0, t::bytea, t::bytea, ARRAY[t], ARRAY[t], to_tsvector('simple', t)
@@ -439,9 +443,10 @@ fn large_values_survive_updates_of_other_columns_and_of_the_key() {
     // An ARRAY has no placeholder, so the source queries the table for each update.
     for (slot, list) in [("queried", "ARRAY<VARCHAR>"), ("kept", "VARCHAR")] {
         let script = format!(
-            "CREATE TABLE input (k VARCHAR PRIMARY KEY, n INT, b BYTES, hex VARCHAR, a VARCHAR, list {list}, v VARCHAR)
+            "CREATE TABLE input (k VARCHAR, n INT, b BYTES, hex VARCHAR, a VARCHAR, list {list}, v VARCHAR, f VARCHAR,
+                 PRIMARY KEY (k, f))
              WITH ({}, table = 'input', slot = '{slot}');
-             CREATE SINK output WITH ({}, table = 'output', key = 'k') AS SELECT * FROM input",
+             CREATE SINK output WITH ({}, table = 'output', key = 'k, f') AS SELECT * FROM input",
             options(&postgres, "reader"),
             options(&postgres, "writer")
         );

@@ -162,7 +162,8 @@ impl SourceTable {
     pub(super) fn compare_key<'a>(&self, operator: &str, key: impl Iterator<Item = &'a [u8]>) -> String {
         let literal = |(column, text): (&usize, &[u8])| self.types[*column].literal(text);
         let literals: Vec<String> = self.key.iter().zip(key).map(literal).collect();
-        format!("({}) {operator} ({})", self.key_list(), literals.join(", "))
+        let operands: Vec<String> = self.key.iter().map(|column| self.types[*column].operand()).collect();
+        format!("({}) {operator} ({})", operands.join(", "), literals.join(", "))
     }
 
     pub(super) fn key_list(&self) -> String {

@@ -24,6 +24,8 @@ pub(super) struct Statements {
 pub(super) struct Column {
     /// The quoted name in the table.
     pub(super) name: String,
+    /// That name as an operand of a comparison.
+    operand: String,
     /// The name and type in a staging table.
     definition: String,
     /// The constraint of the staged rows that rejects a key which the table would round, or an empty text.
@@ -56,7 +58,7 @@ impl Statements {
 
     /// The condition that `target` and `staged` have the same key.
     pub(super) fn same_key(&self) -> String {
-        let stored = list(&self.key(), |column| format!("target.{}", column.name));
+        let stored = list(&self.key(), |column| format!("target.{}", column.operand));
         format!("({stored}) = ({})", list(&self.key(), |column| column.value.clone()))
     }
 
@@ -94,6 +96,7 @@ impl Column {
         Ok(Column {
             constraint: is_exact.map_or_else(String::new, |check| format!("CONSTRAINT {constraint} CHECK ({check})")),
             name: quote(&column.name),
+            operand: column.operand(),
             is_key,
             definition: format!("c{index} pg_catalog.{}", wire.name()),
             value: match is_json && !matches!(wire, Type::TEXT | Type::JSON) {
