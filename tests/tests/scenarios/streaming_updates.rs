@@ -156,7 +156,7 @@ async fn an_update_that_adds_dead_letters_unblocks_a_sink() -> anyhow::Result<()
     let expected = "1|a\n3|c\n{\"id\":2,\"v\":\"too long\"}\n";
     let is_written = async || Ok(postgres.run("TABLE o ORDER BY 1; TABLE letters") == expected);
     until("the rows and the dead letter", is_written).await?;
-    shows(r#"table "o": {"id":2,"#).await?;
+    shows("1 by o since the workers started").await?;
     jobs.stop().await?;
     cluster.stop().await
 }

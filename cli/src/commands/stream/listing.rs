@@ -172,6 +172,10 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         });
         line("snapshot", snapshot);
         line("memory", Some(format!("{} MiB", report.memory_bytes >> 20)));
+        for vertex in report.vertices.iter().filter(|vertex| vertex.rejected > 0) {
+            let (count, step) = (vertex.rejected, &vertex.name);
+            line("rejected", Some(format!("{count} by {step} since the workers started")));
+        }
     }
     for progress in follow::migration(value).into_iter().flatten() {
         line("progress", Some(progress));

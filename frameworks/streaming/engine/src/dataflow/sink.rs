@@ -160,7 +160,10 @@ impl SinkOperator {
             meter.update(|metrics| metrics.rejected += rejected.len() as u64);
         }
         for Rejected { reason, place, record } in &rejected {
-            let first = || format!("{place}: {}", String::from_utf8_lossy(record));
+            let first = || {
+                tracing::warn!(step = name, reason, place, "a sink rejected a row");
+                format!("{place}: {}", String::from_utf8_lossy(record))
+            };
             self.shared.dropped_rows.borrow_mut().add(name, reason, 1, first);
         }
         for rejected in rejected.chunks(ROWS_MAX) {

@@ -511,12 +511,9 @@ impl Writer {
         }
         if let Some(error) = &self.failure {
             let (message, topic) = (self.settings.write_error_prefix(), &self.settings.topic);
-            return Err(match error {
-                KrafkaError::Broker {
-                    code: ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord,
-                    ..
-                } => ConnectError::rejected_row(message, topic, error),
-                _ => ConnectError::permanent(message, error.clone()),
+            return Err(match is_record_error(error) {
+                true => ConnectError::rejected_row(message, topic, error),
+                false => ConnectError::permanent(message, error.clone()),
             });
         }
         let (Some(open), Some(transactions)) = (open, &self.settings.transactions) else {
@@ -597,6 +594,17 @@ impl Writer {
             }
         }
     }
+}
+
+/// Returns true if a broker has rejected a record. In a transaction, the client library reports the code only as text.
+fn is_record_error(error: &KrafkaError) -> bool {
+    [
+        ErrorCode::MessageTooLarge,
+        ErrorCode::RecordListTooLarge,
+        ErrorCode::InvalidRecord,
+    ]
+    .iter()
+    .any(|code| format!("{error:?}").contains(&format!("{code:?}")))
 }
 
 fn warn_abort_failed(error: &KrafkaError) {
