@@ -45,7 +45,7 @@ fn a_reload_repairs_every_stop() {
         (&[DROP_SLOT], "the slot does not exist"),
     ] {
         let mut job = killed_before(&postgres, transactions);
-        postgres.run("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (9, 'new')");
+        postgres.run("DELETE FROM t WHERE id = 1; INSERT INTO t (id, name) VALUES (9, 'new')");
         job.restart(1);
         job.wait_until_stopped(expected);
         assert_eq!(job.rows(), ["1 a"]);
