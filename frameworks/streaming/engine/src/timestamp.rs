@@ -114,10 +114,11 @@ pub(crate) fn is_legacy(field: &Field) -> bool {
     field.metadata().contains_key(LEGACY)
 }
 
-/// The reason for rejecting a value that a timestamp key would round.
+/// The reason for rejecting a value that a TIMESTAMP or DECIMAL key would round.
 pub(crate) fn rounded_key_reason(field: &Field) -> String {
     let (unit, remedy) = match *field.data_type() {
         TIMESTAMP_MICROS => ("microseconds", "VARCHAR"),
+        DataType::Decimal128(..) => ("the declared scale", "a DECIMAL with a larger scale"),
         _ => ("milliseconds", "TIMESTAMP(6)"),
     };
     let name = field.name();

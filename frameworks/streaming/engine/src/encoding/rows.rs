@@ -31,6 +31,7 @@ pub(crate) enum Values {
         values: Vec<i128>,
         precision: u8,
         scale: i8,
+        is_key: bool,
     },
     Texts(StringColumnBuilder),
     /// Milliseconds, to which any finer value is rounded down.
@@ -232,6 +233,7 @@ impl Column {
                 values: Vec::new(),
                 precision: *precision,
                 scale: *scale,
+                is_key: timestamp::is_exact_key(field),
             },
             DataType::Utf8 => Values::Texts(StringColumnBuilder::new()),
             &EVENT_TIME if !timestamp::is_exact_key(field) => Values::Timestamps(Vec::new()),
@@ -339,9 +341,16 @@ impl Column {
             Values::BigInts(values) => put(values, text::parse_integer(text)),
             Values::Doubles(values) => put(values, text::parse_double(text)),
             Values::Decimals {
+                scale, is_key: true, ..
+            } if text::is_rounded_decimal(text, *scale) => {
+                *self.has_rounded_key.get_mut() = true;
+                false
+            }
+            Values::Decimals {
                 values,
                 precision,
                 scale,
+                ..
             } => put(values, text::parse_decimal(text, *precision, *scale)),
             Values::Timestamps(values) => put(values, timestamps.parse_text(text)),
             Values::PreciseTimestamps { pattern, .. } => {
@@ -400,6 +409,7 @@ impl Column {
                 values,
                 precision,
                 scale,
+                ..
             } => {
                 let array = Decimal128Array::new(take_values(values).into(), nulls);
                 let array = array.with_precision_and_scale(*precision, *scale);

@@ -152,7 +152,18 @@ pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
 }
 
 /// Parses a decimal as an unscaled value, rounded half away from zero. Returns `None` if it exceeds `precision` digits.
+#[inline]
 pub(crate) fn parse_decimal(text: &[u8], precision: u8, scale: i8) -> Option<i128> {
+    round_decimal(text, precision, scale).map(|(value, _)| value)
+}
+
+/// Returns true if a decimal has digits other than 0 beyond `scale`.
+pub(crate) fn is_rounded_decimal(text: &[u8], scale: i8) -> bool {
+    round_decimal(text, 38, scale).is_some_and(|(_, mut dropped)| dropped.any(|digit| digit != 0))
+}
+
+/// Like [`parse_decimal`], and also returns the digits that were dropped.
+fn round_decimal(text: &[u8], precision: u8, scale: i8) -> Option<(i128, impl Iterator<Item = i128>)> {
     let (negative, text) = split_sign(text);
     let (mantissa, exponent) = match text.iter().position(|byte| matches!(byte, b'e' | b'E')) {
         None => (text, 0),
@@ -181,11 +192,11 @@ pub(crate) fn parse_decimal(text: &[u8], precision: u8, scale: i8) -> Option<i12
             None => value = value.checked_mul(10)?,
         }
     }
-    if kept_digits >= 0 && digits.next().is_some_and(|digit| digit >= 5) {
+    if kept_digits >= 0 && digits.clone().next().is_some_and(|digit| digit >= 5) {
         value += 1;
     }
     let fits = value < 10_i128.checked_pow(u32::from(precision))?;
-    fits.then_some(if negative { -value } else { value })
+    fits.then_some((if negative { -value } else { value }, digits))
 }
 
 /// Parses `true`, `t`, `1`, `false`, `f` or `0`, case-insensitively.

@@ -378,6 +378,36 @@ fn debezium_and_nanosecond_keys_are_never_rounded() {
     }
 }
 
+#[test]
+fn decimal_keys_are_never_rounded() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().display();
+    fs::write(dir.path().join("in.csv"), "1.001\n1.002\n1.500\n").unwrap();
+    let formats = [
+        "json",
+        "csv",
+        #[cfg(feature = "parquet")]
+        "parquet",
+        #[cfg(feature = "avro")]
+        "avro",
+    ];
+    for format in formats {
+        let script = format!(
+            "CREATE SOURCE s (ts DECIMAL(9, 3)) WITH (connector = 'files', path = '{root}/in.csv', format = 'csv', bounded = TRUE);
+             CREATE SINK o WITH (connector = 'files', path = '{root}/{format}', format = '{format}') AS SELECT ts FROM s"
+        );
+        let plan = sql::plan(&script).unwrap();
+        Local::new("write", 1)
+            .run(move || plan.graph().unwrap(), &Handle::default())
+            .unwrap();
+        let options = format!("connector = 'files', path = '{root}/{format}/*', format = '{format}'");
+        let [keys, rejected] = read_keys("DECIMAL(9, 2)", &options);
+        assert_eq!((keys.len(), rejected.len()), (1, 2), "{format}: {keys:?}");
+        assert!(rejected[0].contains("a DECIMAL with a larger scale"), "{rejected:?}");
+        assert_eq!(read_keys("DECIMAL(9, 3)", &options).map(|rows| rows.len()), [3, 0]);
+    }
+}
+
 const ONE_ROW: &str = "CREATE SOURCE s (ts TIMESTAMP(6)) WITH (connector = 'generator', rows = 1,
                        'fields.ts.kind' = 'sequence', 'fields.ts.start' = 7);";
 

@@ -191,7 +191,7 @@ impl ParquetRows {
             let column = match (source, default) {
                 (Some((index, decoded)), _) => {
                     let (array, target) = (actual.column(*index), field.data_type());
-                    if timestamp::is_exact_key(field) && timestamp::is_timestamp(target) {
+                    if timestamp::is_exact_key(field) {
                         let reason = DecodeError::new(timestamp::rounded_key_reason(field));
                         reasons.extend(rounded_rows(array, target).into_iter().map(|row| (row, reason.clone())));
                     }

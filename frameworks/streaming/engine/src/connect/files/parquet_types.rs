@@ -10,6 +10,7 @@ use arrow_schema::{ArrowError, Fields};
 
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS, TimeUnit};
 use crate::encoding::json_nested::{nested_from_json, nested_to_json};
+use crate::encoding::text::is_rounded_decimal;
 use crate::timestamp;
 
 /// A Parquet logical type that is decoded as bytes, and converted to text.
@@ -54,10 +55,20 @@ pub(super) fn as_legacy(field: &Field) -> Field {
     })
 }
 
-/// The rows of a file's column whose values the timestamp type `target` would round.
+/// The rows of a file's column whose values the type `target` would round.
 pub(super) fn rounded_rows(array: &ArrayRef, target: &DataType) -> Vec<usize> {
     let nanoseconds = DataType::Timestamp(TimeUnit::Nanosecond, None);
     let array = match array.data_type() {
+        from if from == target => return Vec::new(),
+        _ if let DataType::Decimal128(_, scale) = *target
+            && let Ok(texts) = cast(array, &DataType::Utf8) =>
+        {
+            let texts = texts.as_string::<i32>();
+            let is_rounded =
+                |row: &usize| texts.is_valid(*row) && is_rounded_decimal(texts.value(*row).as_bytes(), scale);
+            return (0..texts.len()).filter(is_rounded).collect();
+        }
+        _ if !timestamp::is_timestamp(target) => return Vec::new(),
         DataType::Timestamp(..) => Arc::clone(array),
         text if text.is_string()
             && let Ok(parsed) = cast(array, &nanoseconds) =>

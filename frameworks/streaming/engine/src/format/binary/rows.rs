@@ -154,6 +154,7 @@ fn convert(column: &mut Column, cell: Cell<'_>, json: &mut JsonWriter) -> Result
                 values,
                 precision,
                 scale,
+                ..
             },
         ) if from == *scale => put(
             values,

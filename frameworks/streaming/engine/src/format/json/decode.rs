@@ -264,9 +264,12 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
             values,
             precision,
             scale,
+            is_key: false,
         } => put(values, text::parse_decimal(number.text, *precision, *scale)),
         Values::Texts(texts) => texts.put(number.text),
-        Values::Patterned { .. } | Values::PreciseTimestamps { .. } => column.put_text(number.text, timestamps),
+        Values::Decimals { .. } | Values::Patterned { .. } | Values::PreciseTimestamps { .. } => {
+            column.put_text(number.text, timestamps)
+        }
         Values::Nested { .. } => false,
         Values::Timestamps(values) => match timestamps {
             Timestamps::Milliseconds => put(values, int64()),
