@@ -22,7 +22,7 @@ from .cluster import Cluster, Failure, Refusal
 from .history import History
 from .job import Job
 
-REFUSABLE = ["update", "reload", "roll_back"]
+REFUSABLE = ["run", "update", "reload", "roll_back"]
 REPORTED = [*REFUSABLE, "force_roll_back", "rescale", "kill_worker", "kill_scheduler"]
 
 
@@ -106,7 +106,9 @@ class Trial:
 
 def generalized(reason: str) -> str:
     """Returns a reason without its names and numbers, so that equal reasons can be counted."""
-    return re.sub(r"`[^`]*`|\b(?:[otv]\d[\w.-]*|\d+)", "_", " ".join(reason.split()))[:240]
+    # The first step that would lose state, or else the first line.
+    cause = reason[max(reason.find("LOSES STATE"), 0) :].splitlines()[0]
+    return re.sub(r"`[^`]*`(?:, `[^`]*`)*|\b(?:[otv]\d[\w.-]*|\d+)", "_", cause)[:240]
 
 
 def main() -> int:

@@ -10,6 +10,7 @@ from .script import NUMBERS, TABLES, Editor, Script
 
 IDS = 24
 WORKERS_MAX = 3
+FIRST_SCRIPTS_MAX = 10
 COLORS = ["'red'", "'green'", "'blue'", "''", "NULL"]
 COLUMNS = "id int PRIMARY KEY, g int, x int, y int, s varchar(8)"
 
@@ -52,13 +53,19 @@ class History:
             self.act("sql", f"CREATE PUBLICATION {self.script.publication} FOR ALL TABLES")
         for table in TABLES:
             self.act("sql", f"CREATE TABLE {table} ({COLUMNS}); {self._insert(table, IDS)}")
-        self.editor.add_sink(self.script)
-        for _ in range(4):
-            self.editor.edit(self.script)
-        for sink in self.script.sinks.values():
-            self.act("sql", sink.definition())
-        if not self.act("run", *_described(self.script), self.rng.randint(1, WORKERS_MAX)):
-            raise Failure("the first script was refused")
+        empty = self.script
+        # The planner cannot prove the key of every query.
+        for _ in range(FIRST_SCRIPTS_MAX):
+            self.script = self.previous = copy.deepcopy(empty)
+            self.editor.add_sink(self.script)
+            for _ in range(4):
+                self.editor.edit(self.script)
+            for sink in self.script.sinks.values():
+                self.act("sql", sink.definition())
+            if self.act("run", *_described(self.script), self.rng.randint(1, WORKERS_MAX)):
+                break
+        else:
+            raise Failure("every first script was refused")
         self.act("check", False)
 
     def step(self) -> None:
