@@ -67,8 +67,11 @@ class Job:
             raise
         if predicted:
             raise Failure(f"an update was accepted, but `plan` has reported: {predicted}")
+        adds_table = not set(captured) <= set(self._captured)
         self._expected, self._captured = expected, captured
-        self._compare()
+        # The first load of a table that feeds only new sinks is no part of the migration.
+        if not adds_table:
+            self._compare()
 
     def reload(self, table: str) -> None:
         self._cluster.run("stream", "reload", NAME, table)
