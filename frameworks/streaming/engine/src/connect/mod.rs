@@ -18,6 +18,7 @@ mod postgres;
 mod print;
 mod print_table;
 mod registry;
+mod rejection;
 mod retry;
 #[cfg_attr(not(any(feature = "kafka", feature = "postgres", feature = "s3")), allow(unused))]
 pub(crate) mod secret;

@@ -106,7 +106,10 @@ impl AsyncStage {
                 self.pending.push_back((capabilities, batch.num_rows()));
                 self.operator.batch(0, batch, &mut output)?;
             }
-            let oldest = self.pending.front().map(|(capabilities, _)| capabilities[0].time().epoch);
+            let oldest = self
+                .pending
+                .front()
+                .map(|(capabilities, _)| capabilities[0].time().epoch);
             if self.shared.is_paused_in(oldest.unwrap_or(u64::MAX)) || !self.emit_completed(&mut output, emit)? {
                 break;
             }

@@ -19,6 +19,8 @@ use crate::connect::{ConnectError, Sink};
 /// The shared context of a worker. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct WorkerContext {
+    /// The name of the job.
+    pub(super) job: Rc<str>,
     pub(super) index: usize,
     /// The number of workers. `index` is this worker's index among them.
     pub(super) peers: usize,
@@ -94,11 +96,14 @@ impl WorkerContext {
         });
     }
 
-    /// Reports an error of a connector.
+    /// Reports an error of a connector. A connector knows neither name that the commands of its remedy need.
     pub(super) fn report_error(&self, name: &str, prefix: &str, error: &ConnectError) {
+        let text = format!("{prefix}{}", with_causes(error))
+            .replace("reload JOB TABLE`", &format!("reload {} {name}`", self.job))
+            .replace("`--reload TABLE`", &format!("`--reload {name}`"));
         (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
-            trouble: Some(format!("{prefix}{}", with_causes(error))),
+            trouble: Some(text),
             lasting: matches!(error, ConnectError::Lost { .. }),
         });
     }

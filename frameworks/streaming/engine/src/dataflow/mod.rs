@@ -172,6 +172,7 @@ pub fn run(
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());
     let shared = WorkerContext {
+        job: crate::job_id::name(&settings.job).into(),
         index: worker.index(),
         peers: worker.peers(),
         acknowledge: build::acknowledgements(worker, Rc::clone(&credit), settings.credit_bytes),
