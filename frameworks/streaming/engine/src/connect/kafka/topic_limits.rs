@@ -16,7 +16,7 @@ const OVERHEAD_BYTES: usize = 128;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TopicLimits {
     /// The maximum size of a key and its value.
-    record_bytes_max: usize,
+    pub(super) record_bytes_max: usize,
     is_compacted: bool,
 }
 

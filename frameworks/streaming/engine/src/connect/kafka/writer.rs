@@ -45,6 +45,7 @@ const QUEUE_CAPACITY: usize = 16;
 /// How long a record is retried before the worker fails. Commits wait behind writes, so this must stay far below the
 /// transaction timeout. The restarted worker then still has time to commit the prepared transactions.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const BATCH_BYTES: usize = 256 << 10;
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long the worker blocks for a response before it does other work.
 const POLL_TIMEOUT: Duration = Duration::from_millis(5);
@@ -309,6 +310,7 @@ struct Writer {
     /// The producer without transactions.
     plain_producer: Option<Producer>,
     slots: Vec<Slot>,
+    batch_bytes: usize,
     prepared: u64,
     deliveries: VecDeque<DeliveryHandle>,
     /// The first write error. Rows are missing after it, so nothing more can be prepared.
@@ -322,6 +324,7 @@ impl Writer {
             kafka,
             plain_producer: None,
             slots: Vec::new(),
+            batch_bytes: BATCH_BYTES,
             prepared: 0,
             deliveries: VecDeque::new(),
             failure: None,
@@ -363,9 +366,16 @@ impl Writer {
         }
     }
 
-    async fn limits(&self) -> Result<TopicLimits, ConnectError> {
+    /// Also fits batches to the limits, because a transactional producer does not split one that is too large.
+    async fn limits(&mut self) -> Result<TopicLimits, ConnectError> {
         let limits = TopicLimits::read(&self.kafka, &self.settings.topic).await;
-        limits.map_err(|error| classify_error(self.settings.write_error_prefix(), error))
+        let limits = limits.map_err(|error| classify_error(self.settings.write_error_prefix(), error))?;
+        if limits.record_bytes_max < self.batch_bytes {
+            self.batch_bytes = limits.record_bytes_max.max(1);
+            // No row was written yet. The next write creates the producer again, with the same transactional id.
+            self.slots.clear();
+        }
+        Ok(limits)
     }
 
     fn builder(&self) -> ProducerBuilder {
@@ -373,7 +383,7 @@ impl Writer {
         builder
             .compression(self.settings.compression)
             .delivery_timeout(DELIVERY_TIMEOUT)
-            .batch_size(256 << 10)
+            .batch_size(self.batch_bytes)
             .metrics_push(false)
     }
 
