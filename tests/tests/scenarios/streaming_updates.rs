@@ -91,6 +91,21 @@ async fn a_mirror_converges_after_updates_reloads_and_rollbacks() -> anyhow::Res
     jobs.ask(&["restart", "job"]).await?;
     let names_remedy = async || Ok(jobs.ask(&["show", "job"]).await?.contains("stream reload"));
     until("the source to stop", names_remedy).await?;
+    // The remedy has the real names, and a rebuild from the stopped table is no success.
+    let output = jobs.command(&["update", &script("v > 6")?, "--wait", "8"]).await?;
+    let error = String::from_utf8(output.stderr)?;
+    ensure!(
+        !output.status.success() && error.contains("not done after 8 s"),
+        "{error}"
+    );
+    jobs.ask(&["update", &script("v > 5")?]).await?;
+    let has_names = async || {
+        Ok(jobs
+            .ask(&["show", "job"])
+            .await?
+            .contains("`proffer stream reload job t`"))
+    };
+    until("the remedy", has_names).await?;
     refusal(&jobs, &["reload", "job", "unknown"]).await?;
     // The reload waits for a lock, which shows as progress and lets a stop through.
     let mut lock = postgres.psql();
@@ -177,7 +192,8 @@ async fn an_update_that_loses_state_is_refused_while_the_job_runs() -> anyhow::R
         let has_committed = async || Ok(show(&jobs).await?["committed"].as_u64() > job["committed"].as_u64());
         until("a commit", has_committed).await
     };
-    jobs.ask(&["run", &script("n % 2")?, "--detach"]).await?;
+    jobs.ask(&["run", &script("n % 2")?, "--detach", "--mem", "300"])
+        .await?;
     commits_after(&show(&jobs).await?).await?;
     let (before, file) = (show(&jobs).await?, script("n % 3")?);
     ensure!(jobs.ask(&["plan", &file]).await?.contains("needs --allow-state-loss"));
@@ -188,8 +204,14 @@ async fn an_update_that_loses_state_is_refused_while_the_job_runs() -> anyhow::R
     );
     commits_after(&show(&jobs).await?).await?;
     ensure!(show(&jobs).await?["attempt"] == before["attempt"]);
-    jobs.ask(&["update", &file, "--allow-state-loss", "--wait", "60"])
+    let output = jobs
+        .command(&["update", &file, "--allow-state-loss", "--wait", "60"])
         .await?;
+    let warning = String::from_utf8(output.stderr)?;
+    ensure!(
+        output.status.success() && warning.contains("resets mem to the default"),
+        "{warning}"
+    );
     commits_after(&show(&jobs).await?).await?;
     refusal(&jobs, &["update", &script("n % 4")?]).await?;
     jobs.stop().await?;

@@ -17,6 +17,8 @@ use crate::output::printable;
 const INTERVAL: Duration = Duration::from_millis(200);
 /// How long the scheduler may be unreachable before the command gives up on following the job.
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time after a rebuild within which the job's sources have opened, and reported their problems.
+const SOURCE_START: Duration = Duration::from_secs(2);
 /// Timeout of a savepoint request.
 pub(super) const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(65);
 
@@ -71,9 +73,17 @@ pub(super) async fn wait_for_change(
     print_version(name, response)?;
     let Some(timeout) = timeout else { return Ok(()) };
     let deadline = Instant::now() + Duration::from_secs(timeout);
+    // Rebuilt sinks are up to date only if the sources work.
+    let mut steps = response["steps"].as_array().into_iter().flatten();
+    let is_rebuild = steps.any(|step| step["action"] == "rebuild");
+    let mut settled_at = None;
     loop {
         let status = status(client, name).await;
         if let Ok((status, migration)) = &status {
+            if is_replaced(status, response) {
+                let text = format!("a later update of {name} has replaced this one, which may not have taken effect");
+                return Err(Failure::failed(text));
+            }
             if let Some(outcome) = &status.outcome {
                 let is_abandoned = migration.is_some() && *outcome == Outcome::Stopped && response["steps"].is_array();
                 return match is_abandoned {
@@ -83,7 +93,11 @@ pub(super) async fn wait_for_change(
                     false => report_outcome(name, outcome),
                 };
             }
-            if is_settled(status) && migration.is_none() {
+            let is_done = is_settled(status) && migration.is_none();
+            settled_at = is_done.then(|| settled_at.unwrap_or_else(Instant::now));
+            let has_started = settled_at.is_some_and(|at| Instant::now() >= deadline.min(at + SOURCE_START));
+            if is_done && (!is_rebuild || has_started && current_problems(status).next().is_none()) {
+                current_problems(status).for_each(|problem| eprintln!("warning: {}", printable(&problem)));
                 let gap = status.last_gap_ms.map(|gap| format!(", after a gap of {gap} ms"));
                 return print(&format!(
                     "{name}: {} workers{}\n",
@@ -104,6 +118,12 @@ pub(super) async fn wait_for_change(
         }
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// Returns true if the job has another script than at the version in `response`.
+fn is_replaced(status: &JobStatus, response: &Value) -> bool {
+    let mut history = status.versions.history.iter();
+    history.any(|past| response["version"] == past.version && past.spec.sql != status.versions.spec.sql)
 }
 
 /// Returns true if the job runs its newest program version with all wanted workers, and is not being stopped.

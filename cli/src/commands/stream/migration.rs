@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use proffer_stream_engine::sql;
 use proffer_stream_engine::update::{Action, Update};
-use proffer_streaming::scheduler::JobDefinition;
+use proffer_streaming::scheduler::{JobDefinition, JobSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -46,7 +46,9 @@ struct Review {
 
 pub(super) async fn update(target: &StreamingArgs, job: &JobDefinition, args: &MigrationArgs) -> Result<(), Failure> {
     let (client, name) = (target.find().await?, &job.spec.name);
-    let (method, path) = match find_job(&client, name).await? {
+    let status = find_job(&client, name).await?;
+    let reset = status.as_ref().map(|status| reset_fields(&status["spec"], job));
+    let (method, path) = match status {
         Some(status) if is_reviewed(&status) => {
             let query = format!("allow_state_loss={}", args.allow_state_loss);
             ("POST", format!("{}/update?{query}", job_path(name)))
@@ -58,7 +60,25 @@ pub(super) async fn update(target: &StreamingArgs, job: &JobDefinition, args: &M
         _ => ("PUT", job_path(name)),
     };
     let accepted = client.request(method, &path, Some(json!(job))).await?;
+    if let Some(reset) = reset.filter(|reset| !reset.is_empty()) {
+        eprintln!(
+            "warning: the update resets {} to the default; to keep a setting, repeat its flag or put it in the file",
+            reset.join(", ")
+        );
+    }
     args.report(&client, name, &accepted, true).await
+}
+
+/// The fields of a job's current specification that an update sets back to their defaults. The scheduler keeps the role,
+/// the user and the store.
+fn reset_fields(current: &Value, job: &JobDefinition) -> Vec<String> {
+    let (new, defaults) = (json!(job), json!(JobSpec::sql("", "")));
+    let fields = current.as_object().into_iter().flatten();
+    let reset = fields.filter(|(name, value)| new[name] != **value && new[name] == defaults[name]);
+    let names = reset.map(|(name, _)| name.clone());
+    names
+        .filter(|name| !["role", "user", "store"].contains(&name.as_str()))
+        .collect()
 }
 
 pub(super) async fn restart(

@@ -126,7 +126,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         args: MigrationArgs,
     },
-    /// Load tables of a job again, and correct its sinks. A stopped or failed job is restarted.
+    /// Load tables of a job again, and send the changes to its sinks. A stopped or failed job is restarted.
     Reload {
         #[command(flatten)]
         target: StreamingArgs,

@@ -159,7 +159,9 @@ impl Streaming {
                 record.former_planners = previous.former_planners;
                 lineage.set_migration(None);
             }
-            Change::Update(spec) => {
+            Change::Update(mut spec) => {
+                // The default store does not have the job's snapshots.
+                spec.store = spec.store.or_else(|| record.spec().store.clone());
                 // The record of a failed job may name a different planner version than its snapshot has. So the script
                 // is not checked against the recorded version, and the workers check it against the snapshot instead.
                 let has_failed = matches!(record.outcome, Some(Outcome::Failed(_)));

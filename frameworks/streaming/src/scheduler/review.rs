@@ -52,9 +52,9 @@ impl Review {
     /// The error message of a refused change.
     pub(super) fn refusal_text(&self) -> Option<String> {
         let refusal = self.refusal.as_ref()?;
-        Some(match self.update.steps.is_empty() {
-            true => refusal.clone(),
-            false => format!("{refusal}\n{}", self.update.to_string().trim_end()),
+        Some(match self.update.loses_state() {
+            false => refusal.clone(),
+            true => format!("{refusal}\n{}", self.update.to_string().trim_end()),
         })
     }
 

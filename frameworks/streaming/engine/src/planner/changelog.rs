@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
 
-use super::builder::unused_name;
+use super::builder::{base_node, unused_name};
 use super::error::{AtPosition, PlanError, column_names};
 use super::flink_options::split_unit;
 use super::volatile::{changelog_error, is_volatile};
@@ -82,6 +82,7 @@ pub(super) fn apply(
         final_rows: HashMap::new(),
         changelogs: HashMap::new(),
     };
+    planner.store_joined_tables();
     for index in 0..plan.nodes.len() {
         planner.check_lookups(index, roots)?;
         let added = planner.node(index)?;
@@ -162,6 +163,23 @@ struct ChangelogPlanner<'a> {
 }
 
 impl<'a> ChangelogPlanner<'a> {
+    /// Makes a bounded table emit a changelog if it is joined with a table that changes. Such a table keeps its rows, so
+    /// an update can replay them, and a reload can retract them.
+    fn store_joined_tables(&mut self) {
+        let nodes = &self.plan.nodes;
+        let joins = nodes.iter().filter(|node| matches!(node.kind, Kind::Join { .. }));
+        for join in joins.filter(|_| !compat::is_before_version_3()) {
+            let is_table =
+                |source: usize| matches!(&nodes[source].kind, Kind::Source(spec) if !spec.primary_key.is_empty());
+            let changes = |input: &usize| self.old_properties[*input].unbounded_source.is_some_and(is_table);
+            if join.inputs.iter().any(changes) {
+                for base in join.inputs.iter().map(|input| base_node(nodes, *input)) {
+                    self.feeds_changelog_sink[base] |= matches!(nodes[base].kind, Kind::Latest { .. });
+                }
+            }
+        }
+    }
+
     /// Translates a node of the old plan and returns its new index.
     fn node(&mut self, index: usize) -> Result<usize, PlanError> {
         let node = self.plan.nodes[index].clone();

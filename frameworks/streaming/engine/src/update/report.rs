@@ -160,19 +160,25 @@ impl Analysis<'_> {
 
     fn sink_verdict(&self, index: usize, reason: &str) -> Verdict {
         let is_rebuilt = !self.new.replayable_inputs(index).is_empty();
+        let removal = self.removal(index);
         let action = match self.fates[index].old {
-            _ if is_rebuilt => Action::Rebuild,
+            _ if is_rebuilt || matches!(removal, Removal::Keys { .. } | Removal::Difference) => Action::Rebuild,
             Some(_) => Action::Keep,
             None => Action::StartEmpty,
         };
         let loss = self.sink_loss(index);
-        let effect = loss.unwrap_or(match self.removal(index) {
+        let effect = loss.unwrap_or(match removal {
             Removal::Keys { .. } => "it gets all rows, and deletes of the rows that only the old query has",
             Removal::Difference => "it gets the difference between the old rows and the new ones",
             _ if is_rebuilt => "it gets all rows",
             _ => "this applies to later rows",
         });
         (action, format!("{reason}; {effect}"), loss.is_some())
+    }
+
+    fn uses_slot_of(&self, old: &SourceSpec) -> bool {
+        let mut sources = (0..self.new.nodes.len()).filter_map(|index| self.new.source(index));
+        sources.any(|spec| spec.options.get("slot") == old.options.get("slot"))
     }
 
     fn verdict_if_dropped(&self, old: usize) -> Option<Verdict> {
@@ -186,6 +192,7 @@ impl Analysis<'_> {
         }
         let (effect, loses_state) = match (class, self.old.source(old)) {
             (Class::Stateless, _) => return None,
+            (_, Some(spec)) if is_captured(spec) && self.uses_slot_of(spec) => ("", false),
             (_, Some(spec)) if is_captured(spec) => ("; its replication slot retains WAL until you drop it", false),
             (_, Some(spec)) if !spec.primary_key.is_empty() && can_be_read_again(spec) => ("", false),
             (Class::Source, _) => ("; its read positions are dropped", true),

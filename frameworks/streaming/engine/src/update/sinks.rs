@@ -98,14 +98,21 @@ impl<'a> Side<'a> {
 impl Analysis<'_> {
     pub(super) fn sink_fate(&self, index: usize) -> Fate {
         let spec = self.new.sink(index);
-        let is_renamed = |old: &usize| {
+        let is_same_place = |old: &usize, new: usize| {
             self.old.classes[*old] == Class::Sink
-                && self.new.find(&self.old.nodes[*old].name, &Class::Sink).is_none()
-                && !is_transient(spec)
-                && changed_option(&self.old.sink(*old).options, &spec.options, &TARGET).is_none()
+                && self.has_same_target(*old, new)
+                && changed_option(&self.old.sink(*old).options, &self.new.sink(new).options, &ADDRESS).is_none()
         };
-        let old = self.old.find(&self.new.nodes[index].name, &Class::Sink);
-        let Some(old) = old.or_else(|| (0..self.old.nodes.len()).find(is_renamed)) else {
+        let is_taken_over = |old: &usize| {
+            let successor = self.new.find(&self.old.nodes[*old].name, &Class::Sink);
+            !is_transient(spec) && is_same_place(old, index) && successor.is_none_or(|new| !is_same_place(old, new))
+        };
+        let namesake = self.old.find(&self.new.nodes[index].name, &Class::Sink);
+        let old = namesake.filter(|old| is_same_place(old, index));
+        let Some(old) = old
+            .or_else(|| (0..self.old.nodes.len()).find(is_taken_over))
+            .or(namesake)
+        else {
             return Fate::new(None, Some("it is new".to_owned()));
         };
         let before = self.old.sink(old);
@@ -157,25 +164,21 @@ impl Analysis<'_> {
 
     /// Decides how the rows that the replayable inputs of the old sink wrote leave a restarted sink.
     pub(super) fn removal(&self, index: usize) -> Removal {
-        let old = self.fates[index].old.filter(|_| self.is_known);
+        let old = self.fates[index].old;
+        let old = old.filter(|old| self.is_known && self.has_same_target(*old, index));
         let Some(old) = old.filter(|old| !self.old.replayable_inputs(*old).is_empty()) else {
             return Removal::Needless;
         };
         let (before, spec) = (self.old.sink(old), self.new.sink(index));
-        let removal = match mode(spec) {
+        match mode(spec) {
             ChangelogMode::Keys(key) => self.removal_by_key(old, index, key),
             ChangelogMode::Changes if self.has_same_records(old, index) && mode(before) == ChangelogMode::Changes => {
                 Removal::Difference
             }
             _ => Removal::Impossible("it has no key, so it gets all rows again, and no retractions of the old ones"),
-        };
-        match removal {
-            Removal::Impossible(_) if !self.has_same_target(old, index) => Removal::Needless,
-            removal => removal,
         }
     }
 
-    /// Keys are deleted even from another target, which may be the old one under a new name.
     fn removal_by_key(&self, old: usize, index: usize, new_key: Vec<usize>) -> Removal {
         let (before, spec) = (self.old.sink(old), self.new.sink(index));
         // A table finds its rows by value, and a topic by the bytes of the key.
@@ -220,9 +223,7 @@ impl Analysis<'_> {
             .iter()
             .any(|input| self.new.origins(*input).into_iter().any(is_continued))
         {
-            return Some(
-                "it gets only the rows that change from now on, because they depend on the history of a stream",
-            );
+            return Some("it gets only the rows that change from now on, because the others cannot be computed again");
         }
         let old = self.fates[index].old.filter(|old| self.has_same_target(*old, index))?;
         let inputs = &self.new.nodes[index].inputs;

@@ -108,6 +108,15 @@ impl Cluster {
 }
 
 #[tokio::test]
+async fn an_update_without_a_store_keeps_the_one_that_has_the_snapshots() {
+    let mut job = counts(2);
+    job["store"] = "/srv/snapshots".into();
+    let mut cluster = Cluster::with_job(&job).await;
+    cluster.accepted("/update?allow_state_loss=true", &counts(3)).await;
+    assert_eq!(cluster.hand_over().await.assignment.store, "/srv/snapshots");
+}
+
+#[tokio::test]
 async fn state_is_lost_only_with_consent_for_that_change() {
     let mut cluster = Cluster::with_job(&counts(2)).await;
     let error = cluster.refused("/update", &counts(3)).await;

@@ -95,3 +95,34 @@ fn a_reload_and_an_update_in_one_step_remove_the_rows_that_are_gone() {
     postgres.run("TRUNCATE orders; INSERT INTO orders VALUES (1, 1, 1)");
     check(&mut job, &postgres, &doubled);
 }
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn a_join_with_a_bounded_table_is_rebuilt_and_reloaded_without_consent() {
+    let Some(postgres) = Postgres::start() else { return };
+    postgres.run(TABLES);
+    let options = postgres.options();
+    let query = |name: &str| format!("SELECT o.id, {name} AS v FROM orders o JOIN customers c ON o.customer = c.id");
+    let script = |name: &str| {
+        format!(
+            "CREATE TABLE orders (id INT PRIMARY KEY, customer INT) WITH ({options}, table = 'orders', slot = 'a');
+             CREATE TABLE customers (id INT PRIMARY KEY, name VARCHAR) WITH ({options}, table = 'customers', bounded = TRUE);
+             CREATE SINK o WITH ({options}, table = 'o', key = 'id') AS {}",
+            query(name)
+        )
+    };
+    let mut job = Job::new();
+    for name in ["c.name", "UPPER(c.name)"] {
+        job.start(&script(name), 2);
+        check(&mut job, &postgres, &[&query(name)]);
+    }
+    postgres.run("DELETE FROM customers WHERE id = 1; UPDATE customers SET name = 'other' WHERE id = 2");
+    let plan = proffer_stream_engine::sql::plan(&script("UPPER(c.name)")).unwrap();
+    assert_eq!(
+        proffer_stream_engine::update::check_reload(&plan, "customers", false),
+        Ok(())
+    );
+    job.resume.reloads.insert("customers".to_owned(), 1);
+    job.start(&script("UPPER(c.name)"), 1);
+    check(&mut job, &postgres, &[&query("UPPER(c.name)")]);
+}

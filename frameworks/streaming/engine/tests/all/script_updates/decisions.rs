@@ -99,3 +99,28 @@ fn only_a_table_whose_input_is_complete_is_reloaded_without_consent() {
     let refusal = update::check_reload(&plan, "s", true).unwrap_err();
     assert_eq!(refusal, "the job has no TABLE `s`; it reads t, fixed");
 }
+
+#[cfg(feature = "postgres")]
+#[test]
+fn old_rows_are_deleted_only_from_the_target_that_has_them() {
+    let server = "connector = 'postgres', host = 'db', database = 'd', user = 'u'";
+    let plan = |sinks: &[(&str, &str, &str)]| {
+        let sinks = sinks.iter().map(|(name, table, filter)| {
+            format!("CREATE SINK {name} WITH ({server}, table = '{table}', key = 'id') AS SELECT id, n FROM t WHERE {filter};")
+        });
+        sql::plan(&format!("{SOURCES}{}", sinks.collect::<String>())).unwrap()
+    };
+    let old = plan(&[("x", "a", "n < 3"), ("y", "b", "n > 5")]);
+    for (sinks, expected) in [
+        ([("x", "c", "n < 2"), ("y", "b", "n > 5")], ""),
+        ([("x", "b", "n < 3"), ("y", "a", "n > 5")], "x y"),
+        ([("x", "c", "n < 3"), ("z", "a", "n < 2")], "z"),
+    ] {
+        let steps = update::compare(&old, &plan(&sinks)).steps.into_iter();
+        let deleting: Vec<String> = steps
+            .filter(|step| step.reason.contains("deletes"))
+            .map(|step| step.name)
+            .collect();
+        assert_eq!(deleting.join(" "), expected, "{sinks:?}");
+    }
+}
