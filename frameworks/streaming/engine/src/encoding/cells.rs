@@ -50,7 +50,6 @@ pub(crate) enum Cell<'a> {
     Timestamp(i64),
     TimestampMicros(i64),
     /// Only decoders produce this: no column has nanoseconds.
-    #[cfg_attr(not(any(feature = "avro", feature = "protobuf")), expect(dead_code))]
     TimestampNanos(i128),
     Date(i32),
     /// Microseconds since midnight.
