@@ -379,7 +379,10 @@ fn spawn_dataflow(
 /// Builds the graph, and adapts it and the snapshot to each other.
 fn migrated_graph(build: &Build, restore: &mut Restore) -> Result<Graph, String> {
     let mut graph = build()?;
-    graph.resume_with(resume::from_environment()?);
+    let mut resume = resume::from_environment()?;
+    // Other teams may run as the job's Unix user.
+    resume.omit_script = true;
+    graph.resume_with(resume);
     graph.migrate(restore)
 }
 

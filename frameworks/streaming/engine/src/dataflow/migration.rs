@@ -31,9 +31,11 @@ pub struct Resume {
     pub allow_state_loss: bool,
     /// The tables to reload, each with the number of the request. Snapshots record it, so a request is served once.
     pub reloads: BTreeMap<String, u64>,
-    /// The script that wrote the snapshot. Only snapshots of releases before 0.1.3 need it. Without it, their script
-    /// counts as unchanged, or with `allow_state_loss` as unknown.
+    /// The script that wrote the snapshot, for a snapshot that has none.
     pub previous: Option<Script>,
+    /// True if snapshots must not have the script, whose text can be confidential. The next run then needs `previous`.
+    #[serde(skip)]
+    pub omit_script: bool,
 }
 
 /// The script of a job.

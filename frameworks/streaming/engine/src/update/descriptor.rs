@@ -1,4 +1,4 @@
-//! The *descriptor* of a snapshot says what its state is: the script that wrote it, and the columns of each step. It is
+//! The *descriptor* of a snapshot says what its state is: the columns of each step, and which script wrote it. It is
 //! one part of the snapshot, as JSON. Releases before 0.1.3 neither write nor read it.
 
 use std::collections::BTreeMap;
@@ -9,6 +9,7 @@ use super::analysis::Analysis;
 use super::{Resume, is_captured, tables};
 use crate::connect::BuiltinConnectors;
 use crate::dataflow::{DESCRIPTOR, Graph, Layouts};
+use crate::key;
 use crate::plan::{Plan, SourceSpec};
 use crate::planner::{Mode, PlanOrigin};
 use crate::state::{Restore, Writer};
@@ -19,8 +20,11 @@ const REMEDY: &str = "go back to the old script, or add --allow-state-loss";
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Descriptor {
     version: u32,
-    /// The script without credentials. A Rust job has none.
+    /// The script without credentials. A Rust job has none, and neither has a job whose scheduler records its scripts.
     origin: Option<PlanOrigin>,
+    /// A hash of the plan's text, which identifies an omitted script if the scheduler has lost its record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    plan_hash: Option<u64>,
     steps: Layouts,
     /// The last reload request that was served for each table.
     reloads: BTreeMap<String, u64>,
@@ -69,6 +73,7 @@ impl Graph {
                 .as_ref()
                 .and_then(PlanOrigin::of)
                 .and_then(PlanOrigin::without_credentials),
+            plan_hash: plan.as_ref().map(|plan| key::hash_bytes(plan.explain().as_bytes())),
             steps: std::mem::take(&mut self.layouts),
             ..stored.clone().unwrap_or_default()
         };
@@ -110,6 +115,7 @@ impl Graph {
             )?,
         }
         if descriptor.origin.is_some() || !descriptor.steps.is_empty() {
+            descriptor.origin.take_if(|_| resume.omit_script);
             self.migration.descriptor = serde_json::to_vec(&descriptor).ok();
         }
         Ok(self)
@@ -117,27 +123,27 @@ impl Graph {
 }
 
 fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &PlanOrigin, resume: &Resume) -> Writing {
-    let old = match (stored, &resume.previous) {
-        (Some(stored), _) if stored.origin == current.origin && stored.steps == current.steps => return Writing::Same,
-        // Other columns mean that this release plans the script differently, or that a program modified the plan.
-        (Some(stored), _) => {
-            let old = stored
-                .origin
-                .as_ref()
-                .and_then(|origin| origin.replan(&BuiltinConnectors));
-            old.filter(|old| old.layouts() == stored.steps)
-        }
-        (None, Some(script)) => {
-            let previous = PlanOrigin {
-                script: script.text.clone(),
-                mode: if script.at_end { Mode::AtEnd } else { Mode::Accepted },
-                version: origin.version,
-            };
-            previous.replan(&BuiltinConnectors)
-        }
-        (None, None) if resume.allow_state_loss => None,
-        (None, None) => return Writing::Same,
+    let previous = resume.previous.as_ref().and_then(|script| {
+        let previous = PlanOrigin {
+            script: script.text.clone(),
+            mode: if script.at_end { Mode::AtEnd } else { Mode::Accepted },
+            version: origin.version,
+        };
+        previous.without_credentials()
+    });
+    let fits = |steps: &Layouts| stored.is_none_or(|stored| stored.steps == *steps);
+    let Some(old) = stored.and_then(|stored| stored.origin.clone()).or(previous) else {
+        let is_same = stored.map_or(!resume.allow_state_loss, |stored| stored.plan_hash == current.plan_hash);
+        return match is_same && fits(&current.steps) {
+            true => Writing::Same,
+            false => Writing::Unknown,
+        };
     };
+    if old == *origin && fits(&current.steps) {
+        return Writing::Same;
+    }
+    // Other columns mean that this release plans the script differently, or that a program modified the plan.
+    let old = old.replan(&BuiltinConnectors).filter(|old| fits(&old.layouts()));
     old.map_or(Writing::Unknown, Writing::Other)
 }
 
@@ -150,7 +156,7 @@ fn check_consent(old: Option<&Plan>, new: &Plan, resume: &Resume) -> Result<(), 
         }
         Some(_) => Ok(()),
         None => Err(format!(
-            "the state does not fit: its steps and columns are not those of the script that wrote it; {REMEDY}"
+            "the snapshot was written by another script, which is unknown; {REMEDY}"
         )),
     }
 }
