@@ -1,8 +1,7 @@
 //! The *replay* of a stored table: all its rows as insertions, for steps that start without state.
 
-use std::cell::Cell;
 use std::fmt;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{BATCHES_PER_CALL, LastRows, RowStore};
 use crate::batch::{ROWS_MAX, SchemaRef};
@@ -14,11 +13,18 @@ pub(crate) const REPLAY_PORT: usize = 1;
 
 /// The number of replayed rows, and of all rows. `None` until the replay begins.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ReplayProgress(Rc<Cell<Option<(usize, usize)>>>);
+pub(crate) struct ReplayProgress(Arc<Mutex<Option<(usize, usize)>>>);
+
+impl ReplayProgress {
+    // A `Cell` would make the public operators that contain a materializer lose `Send` and `Sync`.
+    fn lock(&self) -> MutexGuard<'_, Option<(usize, usize)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 impl fmt::Display for ReplayProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.get() {
+        match *self.lock() {
             None => f.write_str("rebuilding: the replay has not begun"),
             Some((done, all)) if done < all => write!(f, "rebuilding: {done} of {all} rows replayed"),
             Some((_, all)) => write!(f, "rebuilding: all {all} rows replayed; committing the results"),
@@ -38,11 +44,11 @@ impl Replay {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        self.progress.0.get().is_some_and(|(done, all)| done < all)
+        self.progress.lock().is_some_and(|(done, all)| done < all)
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.progress.0.get().is_some_and(|(done, all)| done == all)
+        self.progress.lock().is_some_and(|(done, all)| done == all)
     }
 
     /// Emits the next rows. `rows` must not change until the replay is complete.
@@ -62,8 +68,8 @@ impl Replay {
             output.emit_to(REPLAY_PORT, batch);
         }
         self.next_slot = slots.last().map_or(0, |last| last + 1);
-        let done = self.progress.0.get().map_or(0, |(done, _)| done);
-        self.progress.0.set(Some((done + slots.len(), rows.count())));
+        let done = self.progress.lock().map_or(0, |(done, _)| done);
+        *self.progress.lock() = Some((done + slots.len(), rows.count()));
         Ok(())
     }
 }
