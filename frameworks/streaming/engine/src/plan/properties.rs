@@ -3,10 +3,13 @@
 //! An upsert is a row that replaces an earlier row with the same key, without a retraction. This file matches every
 //! kind of node by name, so a new kind does not compile until its upsert handling and its unique keys are defined.
 
+mod values;
+
+use self::values::{constants, projected_keys};
 use super::{JoinKind, Kind, Node, Step, Window, any_join};
 use crate::capabilities;
 use crate::changes;
-use crate::expr::Expr;
+use crate::expr::{Expr, compat};
 
 /// Limit on the unique keys that are tracked for one node, because each join multiplies their number.
 const KEYS_MAX: usize = 8;
@@ -58,6 +61,8 @@ pub(crate) struct Properties {
     pub(crate) adjacent_key: Option<Key>,
     /// The index of an unbounded source upstream of the node, if there is one.
     pub(crate) unbounded_source: Option<usize>,
+    /// The columns that have the same value in all rows. No unique key needs them.
+    constants: Vec<usize>,
 }
 
 impl Kind {
@@ -108,7 +113,16 @@ impl Properties {
         let inputs: Vec<&Properties> = node.inputs.iter().map(|input| &derived[*input]).collect();
         let mut keys = keys(node, nodes, &inputs);
         keys.truncate(KEYS_MAX);
+        // Keys decide which steps precede a sink, so planner versions 1 and 2 must not find more of them.
+        let constants = match compat::is_before_version_3() {
+            true => Vec::new(),
+            false => constants(node, &inputs),
+        };
+        for key in &mut keys {
+            key.retain(|column| !constants.contains(column));
+        }
         Properties {
+            constants,
             mode: mode(node, &inputs),
             keys,
             adjacent_key: adjacent_key(node, &inputs),
@@ -214,8 +228,14 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
         Kind::Source(spec) if spec.primary_key.is_empty() => Vec::new(),
         Kind::Source(spec) => vec![spec.primary_key.clone()],
         Kind::Filter(_) => inputs[0].keys.clone(),
-        Kind::Over { .. } => inputs[0].row_keys().to_vec(),
-        Kind::Project(exprs) => inputs[0].keys.iter().filter_map(|key| projected(key, exprs)).collect(),
+        Kind::Over { partition, calls, .. } => {
+            let columns = calls.iter().zip(width(node).saturating_sub(calls.len())..);
+            let numbers =
+                columns.filter(|(call, _)| call.function == super::OverFunction::Number && node.emits_changelog());
+            let numbers = numbers.map(|(_, column)| [&partition[..], &[column]].concat());
+            inputs[0].row_keys().iter().cloned().chain(numbers).collect()
+        }
+        Kind::Project(exprs) => projected_keys(&inputs[0].keys, exprs),
         Kind::Aggregate { window, keys, .. } => match window {
             Window::Global | Window::All => leading_columns(keys.len()),
             Window::Tumble { .. } | Window::Hop { .. } | Window::Processing { .. } | Window::Session { .. } => {
@@ -294,7 +314,9 @@ fn join_keys([left, right]: [&[Key]; 2], width: usize, on: [&[usize]; 2], outer:
 fn adjacent_key(node: &Node, inputs: &[&Properties]) -> Option<Key> {
     match &node.kind {
         Kind::Filter(_) => inputs[0].adjacent_key.clone(),
-        Kind::Project(exprs) => projected(inputs[0].adjacent_key.as_ref()?, exprs),
+        Kind::Project(exprs) => projected_keys(inputs[0].adjacent_key.as_slice(), exprs)
+            .into_iter()
+            .next(),
         Kind::Changing(changing) => match &changing.step {
             Step::Group { keys, .. } => Some((0..keys.len()).collect()),
             Step::Latest { keys } => Some(keys.clone()),

@@ -243,6 +243,16 @@ impl Planner {
                 if keys.len() == before {
                     return Ok(None);
                 }
+                // Sessions are formed for each group.
+                let is_key = |expr: &Expr| expr.as_literal().is_some() || keys.contains(expr);
+                if let Some(partition) = &pending.partition
+                    && !(partition.iter().all(is_key) && keys.iter().all(|key| partition.contains(key)))
+                {
+                    return plan_err!(
+                        Span::empty(),
+                        "GROUP BY must have exactly the window bounds and the PARTITION BY keys of SESSION"
+                    );
+                }
                 Ok(Some(WindowGrouping {
                     window: pending.window,
                     lateness_ms: pending.lateness_ms,

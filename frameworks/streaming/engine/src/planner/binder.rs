@@ -3,13 +3,13 @@
 use sqlparser::ast::{
     AccessExpr, BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField, Expr as Ast,
     Function as Call, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, InTarget, OrderByExpr, OrderByOptions,
-    OrderBySort, Spanned, Subscript, TrimWhereField, UnaryOperator,
+    OrderBySort, Spanned, Subscript, TrimWhereField, UnaryOperator, WindowType,
 };
 use sqlparser::tokenizer::Span;
 
 use super::aggregate_function::{self, AggregateCall};
-use super::column_type::data_type;
-use super::error::{AtPosition, PlanError};
+use super::column_type::{data_type, unapplied_modifier};
+use super::error::{AtPosition, PlanError, reject_since_version_3};
 use super::literal::{interval_length, literal, unknown_unit};
 use super::over::{OverCalls, requires_over};
 use super::relation::{self, Column, Ranking};
@@ -18,7 +18,9 @@ use super::subquery_predicate::comparisons;
 use super::{routines, window};
 use crate::batch::{DataType, EVENT_TIME, TIMESTAMP_MICROS};
 use crate::calendar::Length;
-use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, budget, compat, unit};
+use crate::expr::{
+    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, budget, compat, is_number, unit,
+};
 use crate::plan::Descending;
 
 /// Binds expressions against a list of columns.
@@ -78,9 +80,14 @@ impl<'a> Binder<'a> {
                     SqlType::Timestamp(None, _) if value.has_microsecond_text() => TIMESTAMP_MICROS,
                     ref other => self::data_type(other).at(text.value.span)?,
                 };
-                let cast = value.cast(&data_type).at(text.value.span)?;
+                let mut cast = value.cast(&data_type).at(text.value.span)?;
+                if !compat::is_before_version_3() {
+                    check_type_modifiers(&text.data_type, text.value.span)?;
+                    cast = super::cast::apply_type_modifiers(cast, &text.data_type, /* is_try */ false)
+                        .at(text.value.span)?;
+                }
                 match cast.as_literal() {
-                    Some(Value::Null) => {
+                    Some(Value::Null) | None => {
                         let name = crate::expr::type_name(&data_type);
                         plan_err!(text.value.span, "invalid {name} literal")
                     }
@@ -97,6 +104,15 @@ impl<'a> Binder<'a> {
             },
             Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
             Ast::UnaryOp { op, expr } => self.unary(op, expr),
+            Ast::IsNull(row) | Ast::IsNotNull(row) if let Some(values) = row_values(row) => {
+                // A row is NULL if all of its values are, and NOT NULL if none is.
+                let mut all = Expr::literal(Value::Boolean(true));
+                for value in self.bind_all(values)? {
+                    let holds = negate(matches!(ast, Ast::IsNotNull(_)), value.is_null())?;
+                    all = Expr::and(all, holds).or_at(&[row])?;
+                }
+                Ok(all)
+            }
             Ast::IsNull(inner) => Ok(self.bind(inner)?.is_null()),
             Ast::IsNotNull(inner) => self.bind(inner)?.is_null().logical_not().or_at(&[inner]),
             Ast::IsTrue(inner) => self.bind(inner)?.is(true).or_at(&[inner]),
@@ -143,8 +159,13 @@ impl<'a> Binder<'a> {
                 right,
                 ..
             } if !matches!(**right, Ast::Subquery(_)) => {
-                let arguments = vec![self.bind(right)?, self.bind(left)?];
-                Expr::call("ARRAY_CONTAINS", arguments).or_at(&[right, left])
+                if let Ast::Array(array) = &**right
+                    && !array.elem.is_empty()
+                    && !compat::is_before_version_3()
+                {
+                    return self.bind(left)?.in_list(self.bind_all(&array.elem)?).or_at(&[left]);
+                }
+                Expr::equals_any(self.bind(right)?, self.bind(left)?).or_at(&[right, left])
             }
             Ast::Like {
                 negated,
@@ -165,14 +186,17 @@ impl<'a> Binder<'a> {
                 negate(*negated, like)
             }
             Ast::Cast {
-                kind: CastKind::Cast | CastKind::TryCast | CastKind::SafeCast | CastKind::DoubleColon,
+                kind,
                 expr,
                 data_type: target_type,
                 format: None,
             } => {
                 let result = data_type(target_type).map_err(|message| PlanError::new(expr.span(), message))?;
-                let value = self.bind(expr)?.cast(&result).or_at(&[expr])?;
-                super::cast::apply_type_modifiers(value, target_type).or_at(&[expr])
+                check_type_modifiers(target_type, expr.span())?;
+                let is_try = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
+                let cast = if is_try { Expr::try_cast } else { Expr::cast };
+                let value = cast(self.bind(expr)?, &result).or_at(&[expr])?;
+                super::cast::apply_type_modifiers(value, target_type, is_try).or_at(&[expr])
             }
             Ast::Case {
                 operand,
@@ -388,13 +412,19 @@ impl<'a> Binder<'a> {
             // A MAP is stored as JSON text.
             (DataType::Utf8, Some(Value::Text(key))) => {
                 let path = Expr::literal(Value::Text(member_path(key)));
-                Expr::call("JSON_VALUE", vec![value, path]).or_at(&[root, position])
+                value.json_member(path, /* is_text */ true).or_at(&[root, position])
             }
             _ => Expr::element(value, key).or_at(&[root, position]),
         }
     }
 
     fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast) -> Result<Expr, PlanError> {
+        if let Ast::BinaryOp { op: first, .. } = left
+            && comparisons(first).and(comparisons(op)).is_some()
+        {
+            let message = "comparisons cannot be chained; combine them with AND, or put one in parentheses";
+            reject_since_version_3(right.span(), message)?;
+        }
         // The length of an interval of months depends on the timestamp that it is added to.
         if let (BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(interval)) = (op, right)
             && let Length::Months(months) = interval_length(interval)?
@@ -434,8 +464,7 @@ impl<'a> Binder<'a> {
         .or_at(&[left, right])
     }
 
-    /// Binds `json -> 'name'`, which may return an object, `json ->> 'name'`, which returns a scalar as text, and `row
-    /// -> name`.
+    /// Binds `json -> 'name'`, `json ->> 'name'` and `row -> name`.
     fn member(&mut self, left: &Ast, is_text: bool, right: &Ast) -> Result<Expr, PlanError> {
         let value = self.bind(left)?;
         if let (DataType::Struct(_), Ast::Identifier(name)) = (value.data_type(), right) {
@@ -452,20 +481,19 @@ impl<'a> Binder<'a> {
             }
         };
         let path = Expr::literal(Value::Text(path));
-        let part = |name: &str| Expr::call(name, vec![value.clone(), path.clone()]).or_at(&[left, right]);
-        match is_text {
-            true => part("JSON_VALUE"),
-            false => {
-                let parts = vec![part("JSON_QUERY")?, part("JSON_VALUE")?];
-                Expr::call("COALESCE", parts).or_at(&[left, right])
-            }
-        }
+        value.json_member(path, is_text).or_at(&[left, right])
     }
 
     fn unary(&mut self, op: &UnaryOperator, inner: &Ast) -> Result<Expr, PlanError> {
         match op {
             UnaryOperator::Not => self.bind(inner)?.logical_not().or_at(&[inner]),
-            UnaryOperator::Plus => self.bind(inner),
+            UnaryOperator::Plus => {
+                let value = self.bind(inner)?;
+                if !is_number(value.data_type()) && ![DataType::Null, INTERVAL].contains(value.data_type()) {
+                    reject_since_version_3(inner.span(), "unary + requires a number or an interval")?;
+                }
+                Ok(value)
+            }
             UnaryOperator::Minus => self.bind(inner)?.negated().or_at(&[inner]),
             _ => plan_err!(
                 inner.span(),
@@ -494,11 +522,14 @@ impl<'a> Binder<'a> {
         if super::json_constructor::is_constructor(&name) {
             return self.json_constructor(&name, call);
         }
-        super::call_modifiers::check(&name, call)?;
         if let Some(expr) = self.pattern_function(&name, call)? {
             return Ok(expr);
         }
+        super::call_modifiers::check(&name, call)?;
         if let Some(over) = &call.over {
+            if let (WindowType::WindowSpec(spec), Some(calls)) = (over, &self.over_calls) {
+                super::named_window::check_refinement(spec, &calls.named)?;
+            }
             let is_ranking = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
             return match is_ranking {
                 true => self.defer_row_number(over, span),
@@ -512,7 +543,7 @@ impl<'a> Binder<'a> {
             );
         }
         if let Some(bound) = window::bound(&name) {
-            return Ok(bound);
+            return self.check_window_bound(&name, call).map(|()| bound);
         }
         if aggregate_function::is_aggregate(&name) {
             return self.aggregate(&name, call);
@@ -573,6 +604,26 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
     Ok(())
 }
 
+/// Returns the values of `(a, b)` or `ROW(a, b)`. Planner versions 1 and 2 treat such a row as a single value.
+fn row_values(ast: &Ast) -> Option<Vec<&Ast>> {
+    match ast {
+        _ if compat::is_before_version_3() => None,
+        Ast::Nested(inner) => row_values(inner),
+        Ast::Tuple(values) => Some(values.iter().collect()),
+        Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("ROW") => {
+            super::call_modifiers::plain_arguments(call).ok()
+        }
+        _ => None,
+    }
+}
+
+fn check_type_modifiers(target_type: &SqlType, at: Span) -> Result<(), PlanError> {
+    unapplied_modifier(target_type, false).map_or(Ok(()), |part| {
+        let message = format!("CAST cannot apply the length or precision of {part} here; remove it");
+        reject_since_version_3(at, &message)
+    })
+}
+
 /// The JSON path of an object's member.
 fn member_path(name: &str) -> String {
     format!("$.\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))
@@ -582,15 +633,20 @@ fn member_path(name: &str) -> String {
 fn similar_to_regex(pattern: &str) -> String {
     let mut regex = "^(?s:".to_owned();
     let mut characters = pattern.chars();
-    let mut in_brackets = false;
+    // Brackets nest, as in `[[:digit:]_]`.
+    let mut depth = 0_usize;
     while let Some(character) = characters.next() {
+        let in_brackets = depth > 0;
         match character {
             '%' if !in_brackets => regex.push_str(".*"),
             '_' if !in_brackets => regex.push('.'),
             '.' | '^' | '$' if !in_brackets => regex.extend(['\\', character]),
-            '\\' => regex.push_str(&regex::escape(&characters.next().unwrap_or('\\').to_string())),
+            '\\' => match characters.next().unwrap_or('\\') {
+                class @ ('d' | 'D' | 's' | 'S' | 'w' | 'W') => regex.extend(['\\', class]),
+                other => regex.push_str(&regex::escape(&other.to_string())),
+            },
             other => {
-                in_brackets = (in_brackets || other == '[') && other != ']';
+                depth = (depth + usize::from(other == '[')).saturating_sub(usize::from(other == ']'));
                 regex.push(other);
             }
         }

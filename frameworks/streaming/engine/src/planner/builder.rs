@@ -15,7 +15,7 @@ use super::relation::{
     Bounds, Relation, WINDOW_END, WINDOW_START, WindowShape, Windows, append_fields, intern, is_last_millisecond,
     named_columns, window_fields,
 };
-use super::{flink_options, routines, version, volatile};
+use super::{drain, flink_options, routines, version, volatile};
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::capabilities::Connectors;
 use crate::expr::{Expr, Function, Value, type_name};
@@ -100,7 +100,6 @@ impl Planner {
         statements: &[Statement],
         sinkless: SinklessQuery,
     ) -> Result<(Plan, Vec<usize>), PlanError> {
-        version::select(statements)?;
         // Reserve the declared names first, so that no node takes the name of a sink that is declared later.
         for statement in statements {
             let name = match statement {
@@ -172,6 +171,7 @@ impl Planner {
             Statement::Model(declaration) => routines::declare_model(declaration),
             Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
             Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
+            Statement::Set(setting) if setting.key == drain::SETTING => drain::parse(setting).map(drop),
             Statement::Set(setting) => self.set_state_ttl(None, setting),
             Statement::Query(_, at) if sinkless == SinklessQuery::Rejected => plan_err!(
                 *at,
@@ -549,21 +549,32 @@ pub(super) fn check_column_count(count: usize, at: Span) -> Result<(), PlanError
 fn common_subexpressions<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Vec<Expr> {
     /// Beyond this, the search costs more than it saves.
     const SUBEXPRESSIONS_MAX: usize = 500;
-    fn visit<'a>(expr: &'a Expr, seen: &mut Vec<&'a Expr>, repeated: &mut Vec<Expr>) {
+    fn visit<'a>(expr: &'a Expr, roots: &[&Expr], seen: &mut Vec<&'a Expr>, repeated: &mut Vec<Expr>) {
         let Some((_, arguments)) = expr.as_call() else { return };
         if repeated.contains(expr) {
             return;
         }
-        if seen.contains(&expr) {
+        // Outside of its CASE, an expression would count overflows in the rows that do not need it.
+        let is_movable = || {
+            crate::expr::compat::is_before_version_3()
+                || !expr.can_overflow()
+                || roots.iter().any(|root| root.always_needs(expr))
+        };
+        if seen.contains(&expr) && is_movable() {
             return repeated.push(expr.clone());
         }
         if seen.len() < SUBEXPRESSIONS_MAX {
             seen.push(expr);
-            arguments.iter().for_each(|argument| visit(argument, seen, repeated));
+            arguments
+                .iter()
+                .for_each(|argument| visit(argument, roots, seen, repeated));
         }
     }
     let (mut seen, mut repeated) = (Vec::new(), Vec::new());
-    exprs.for_each(|expr| visit(expr, &mut seen, &mut repeated));
+    let roots: Vec<&Expr> = exprs.collect();
+    roots
+        .iter()
+        .for_each(|expr| visit(expr, &roots, &mut seen, &mut repeated));
     repeated
 }
 

@@ -1,12 +1,13 @@
 //! Validation of call modifiers such as DISTINCT and FILTER: each is applied or rejected, never ignored.
 
 use sqlparser::ast::{
-    DuplicateTreatment, Function as Call, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
+    DuplicateTreatment, Expr as Ast, Function as Call, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
     NullTreatment, Spanned,
 };
 
 use super::aggregate_function::{is_aggregate, is_ordered};
-use super::error::PlanError;
+use super::binder::arguments;
+use super::error::{PlanError, reject_since_version_3};
 use crate::expr::compat;
 
 /// Rejects a modifier that the function `name` would ignore.
@@ -36,6 +37,8 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
         ),
         FunctionArguments::None | FunctionArguments::Subquery(_) => (false, false, false),
     };
+    let is_order = |clause: &FunctionArgumentClause| matches!(clause, FunctionArgumentClause::OrderBy(_));
+    let has_order = matches!(args, FunctionArguments::List(list) if list.clauses.iter().any(is_order));
     let (accepts_order, is_aggregate_call, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
     let is_positional = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
     // Planner version 1, which older jobs still use, supports only each function's default for IGNORE NULLS or RESPECT
@@ -58,6 +61,10 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
         (
             has_clauses && !accepts_order,
             "ORDER BY or other clauses in its arguments",
+        ),
+        (
+            has_order && !within_group.is_empty() && !compat::is_before_version_3(),
+            "both ORDER BY in its arguments and WITHIN GROUP",
         ),
         (
             filter.is_some() && !is_aggregate_call,
@@ -90,6 +97,22 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Rejects every modifier of a call that the binder does not see, such as a window in GROUP BY.
+pub(super) fn check_plain(call: &Call) -> Result<(), PlanError> {
+    let name = call.name.to_string().to_ascii_uppercase();
+    if call.over.is_some() || null_treatment(call).is_some() {
+        let message = format!("{name} does not support OVER, IGNORE NULLS or RESPECT NULLS");
+        reject_since_version_3(call.name.span(), &message)?;
+    }
+    check(&name, call).or_else(|error| reject_since_version_3(error.at, &error.message))
+}
+
+/// Returns the arguments of a call that must have no modifier.
+pub(super) fn plain_arguments(call: &Call) -> Result<Vec<&Ast>, PlanError> {
+    check_plain(call)?;
+    arguments(call)
 }
 
 /// Returns IGNORE NULLS or RESPECT NULLS, from inside or after the parentheses.

@@ -43,6 +43,7 @@ fn merge_duplicates(plan: &mut Plan, roots: &BTreeSet<usize>) {
         let duplicate = plan.nodes[..index].iter().position(|other| {
             other.inputs == node.inputs
                 && other.kind == node.kind
+                && (other.event_time == node.event_time || !matches!(node.kind, Kind::IntervalJoin { .. }))
                 && statement(other) == statement(node)
                 && (!feeds_sink || other.schema == node.schema)
         });

@@ -1,6 +1,8 @@
 //! Maps SQL type names to Arrow types.
 
-use sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, StructField};
+use sqlparser::ast::{
+    ArrayElemTypeDef, CharLengthUnits, CharacterLength, DataType as SqlType, ExactNumberInfo, StructField,
+};
 
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS};
 use crate::expr::{INTERVAL, compat, list_of};
@@ -76,6 +78,40 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
             ));
         }
     })
+}
+
+/// Returns the part of a type that would change values, and that CAST does not apply. `is_nested` is true for the
+/// type of an element or a field.
+pub(super) fn unapplied_modifier(data_type: &SqlType, is_nested: bool) -> Option<&SqlType> {
+    let is_unapplied = match data_type {
+        SqlType::Array(
+            ArrayElemTypeDef::AngleBracket(element)
+            | ArrayElemTypeDef::SquareBracket(element, _)
+            | ArrayElemTypeDef::Parenthesis(element)
+            | ArrayElemTypeDef::Qualified(element, _),
+        ) => return unapplied_modifier(element, true),
+        SqlType::Struct(fields, _) => {
+            let mut fields = fields.iter();
+            return fields.find_map(|field| unapplied_modifier(&field.field_type, true));
+        }
+        SqlType::Varchar(Some(CharacterLength::IntegerLength { length: _, unit }))
+        | SqlType::Char(Some(CharacterLength::IntegerLength { length: _, unit }))
+        | SqlType::CharacterVarying(Some(CharacterLength::IntegerLength { length: _, unit })) => {
+            is_nested || *unit == Some(CharLengthUnits::Octets)
+        }
+        SqlType::String(Some(_))
+        | SqlType::Timestamp(Some(0..=2), _)
+        | SqlType::Datetime(Some(0..=2))
+        | SqlType::Time(Some(0..=3), _) => is_nested,
+        SqlType::Float(ExactNumberInfo::PrecisionAndScale(..))
+        | SqlType::Double(ExactNumberInfo::PrecisionAndScale(..))
+        | SqlType::Bytes(Some(_))
+        | SqlType::Varbinary(Some(_))
+        | SqlType::Binary(Some(_))
+        | SqlType::Blob(Some(_)) => true,
+        _ => false,
+    };
+    is_unapplied.then_some(data_type)
 }
 
 pub(super) fn is_storable(data_type: &DataType) -> bool {

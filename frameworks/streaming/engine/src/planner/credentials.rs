@@ -20,9 +20,8 @@ const PLACEHOLDER: &str = r#"'hidden:hidden username="hidden" password="hidden"'
 
 /// Returns a script that has the same steps, but no comments, and a placeholder for each credential in a `WITH` clause.
 pub(super) fn without_credentials(script: &str) -> Option<String> {
-    let tokens = Tokenizer::new(&StreamingDialect, script)
-        .tokenize_with_location()
-        .ok()?;
+    let tokenize = |dialect: StreamingDialect| Tokenizer::new(&dialect, script).tokenize_with_location().ok();
+    let tokens = tokenize(StreamingDialect::Standard).or_else(|| tokenize(StreamingDialect::Legacy))?;
     let mut texts = Texts {
         rest: script,
         at: Location::new(1, 1),

@@ -17,7 +17,7 @@ use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{Column, Relation, inlined, uses};
-use super::select::{Ctes, has_limit, limit, offset, order_by_keys};
+use super::select::{Ctes, has_limit, limit, offset, order_by_keys, reject_unsupported_query_clauses};
 use super::subquery_domain::{DependentSubquery, outer_column};
 use super::subquery_lookup::Lookup;
 use super::subquery_predicate::{all_of, numbered, split_and};
@@ -399,6 +399,7 @@ fn normalized(query: &Query, usage: SubqueryUsage) -> Query {
         && query.with.is_none()
         && query.order_by.is_none()
         && !has_limit(query)
+        && (compat::is_before_version_3() || reject_unsupported_query_clauses(query).is_ok())
     {
         return normalized(inner, usage);
     }

@@ -6,7 +6,7 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 
 use crate::batch::Schema;
-use crate::expr::CallError;
+use crate::expr::{CallError, compat};
 
 /// An error in a script. It is displayed with the offending line and a caret under the position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +87,14 @@ impl From<CallError> for PlanError {
     /// The result has no position: see [`PlanError::or_at`].
     fn from(error: CallError) -> PlanError {
         PlanError::new(Span::empty(), error.message)
+    }
+}
+
+/// Rejects syntax that planner versions 1 and 2 ignore or read as something else. Their jobs must be able to restart.
+pub(super) fn reject_since_version_3(at: impl Into<Position>, message: &str) -> Result<(), PlanError> {
+    match compat::is_before_version_3() {
+        true => Ok(()),
+        false => Err(PlanError::new(at, message)),
     }
 }
 

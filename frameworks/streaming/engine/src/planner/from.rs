@@ -6,8 +6,9 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
 use super::decorrelation::{self, SubqueryUsage};
-use super::error::{AtPosition, PlanError};
+use super::error::{AtPosition, PlanError, reject_since_version_3};
 use super::join::JoinSide;
+use super::join_columns::ColumnNumbering;
 use super::join_order::{Constraint, FromItem};
 use super::relation::{
     Bounds, Column, ROW_NUMBER_COLUMN, Relation, WINDOW_START, WindowShape, Windows, append_fields, uses, window_end,
@@ -120,20 +121,32 @@ impl Planner {
                     alias,
                     with_ordinality,
                 };
-                return self.join_unnest(tables, &array, (outer, constraint), span, scope);
+                let comma = last_comma(&tables.items, follows_comma);
+                let relation = self.join_unnest(tables, &array, (outer, constraint), span, scope)?;
+                tables.items.push(FromItem {
+                    comma,
+                    ..FromItem::comma_joined(relation, span)
+                });
+                return Ok(());
             }
             TableKind::Named { name, as_of: time } => {
                 let relation = self.table(name, ctes)?;
                 if let Some(time) = time {
                     let preceding = if follows_comma { &[][..] } else { &tables.items };
-                    as_of_time = as_of(time, &columns_of(preceding), &relation)?;
+                    as_of_time = as_of(time, preceding, &relation)?;
                 }
                 relation
             }
             TableKind::Function { name, arguments } => {
                 self.windows(&unquoted_name(name), arguments, name.span(), ctes, scope)?
             }
-            TableKind::Joins(joins) => self.nested(joins, ctes, scope)?,
+            TableKind::Joins(joins) => {
+                let mut relation = self.nested(joins, ctes, scope)?;
+                // An alias or a pattern hides the names of the joined tables.
+                let is_renamed = alias.is_some() || factor.pattern.is_some();
+                relation.columns.retain(|column| !(is_renamed && column.is_merged));
+                relation
+            }
             TableKind::Query { query, lateral: false } => {
                 let inner = alias.map_or_else(|| scope.to_owned(), |alias| format!("{scope}.{}", alias.name));
                 self.query(query, ctes, &inner)?.named("")
@@ -142,6 +155,10 @@ impl Planner {
                 let inner = format!("{scope}.{}", alias.map_or("lateral", |alias| alias.name));
                 let relation;
                 (relation, lateral) = self.lateral(query, tables, ctes, &inner)?;
+                if !lateral.is_empty() && outer.is_outer(1) {
+                    let message = "a LATERAL subquery that uses the preceding tables requires JOIN or LEFT JOIN";
+                    reject_since_version_3(span, message)?;
+                }
                 relation.named("")
             }
         };
@@ -150,7 +167,7 @@ impl Planner {
             relation: self.aliased(relation, alias)?,
             join_type: outer,
             constraint,
-            follows_comma,
+            comma: follows_comma.then_some(0),
             as_of_time,
             lateral,
             span,
@@ -165,7 +182,7 @@ impl Planner {
         (outer, constraint): (JoinKind, Constraint<'_>),
         span: Span,
         scope: &str,
-    ) -> Result<(), PlanError> {
+    ) -> Result<Relation, PlanError> {
         let preceding = self.join_preceding(tables, span, scope)?;
         let mut relation = self.unnest(preceding, array, outer == JoinKind::Left, scope)?;
         let condition = match constraint {
@@ -187,8 +204,7 @@ impl Planner {
                 );
             }
         }
-        tables.items.push(FromItem::comma_joined(relation, span));
-        Ok(())
+        Ok(relation)
     }
 
     /// Plans a LATERAL subquery. Also returns the conditions that join its keys to the preceding tables.
@@ -202,19 +218,23 @@ impl Planner {
         if let Ok(relation) = self.try_or_roll_back(|planner| planner.query(query, ctes, scope)) {
             return Ok((relation, Vec::new()));
         }
-        let outer = subquery_predicate::numbered(&columns_of(&tables.items), 0);
+        let outer = numbered_columns(&tables.items);
         let mut plan = self.decorrelate_rows(query, SubqueryUsage::Lateral, &outer, ctes, scope)?;
         let mut rows = match plan.rows {
             decorrelation::SubqueryPlan::Keyed(rows) => *rows,
             _ => {
                 // The domain is taken from the joined tables.
+                let comma = last_comma(&tables.items, false);
                 let preceding = self.join_preceding(tables, query.span(), scope)?;
                 let outer = subquery_predicate::numbered(&preceding.columns, 0);
                 plan = self.decorrelate_rows(query, SubqueryUsage::Lateral, &outer, ctes, scope)?;
                 let joined = JoinSide::new(preceding.clone());
                 let values: Vec<Expr> = plan.outer.iter().map(|value| joined.resolve(value)).collect();
                 let rows = self.keyed_rows(&plan, &preceding, &values, scope)?;
-                tables.items.push(FromItem::comma_joined(preceding, query.span()));
+                tables.items.push(FromItem {
+                    comma,
+                    ..FromItem::comma_joined(preceding, query.span())
+                });
                 rows
             }
         };
@@ -397,6 +417,7 @@ impl Planner {
             }
         };
         let mut relation = self.materialize_deferred(relation, scope)?;
+        self.choose_event_time(&name, &arguments[1..], &mut relation, span)?;
         let is_changelog = self
             .changelog_windows(&name, &arguments[1..], &mut relation, span, scope)
             .at(span)?;
@@ -435,9 +456,8 @@ impl Planner {
             .retain(|column| bounds.iter().all(|(name, ..)| *name != column.name));
         relation.columns.extend(bounds.map(|(name, expr, hidden)| Column {
             table: table.clone(),
-            name: name.to_owned(),
-            expr,
             hidden,
+            ..Column::new(name, expr)
         }));
         Ok(relation)
     }
@@ -448,9 +468,34 @@ fn columns_of(items: &[FromItem<'_>]) -> Vec<Column> {
     columns.collect()
 }
 
+/// Returns the columns of tables with the common ones of USING and NATURAL, if there are any.
+fn with_common_columns(items: &[FromItem<'_>]) -> Option<Vec<Column>> {
+    let merges = |item: &FromItem<'_>| matches!(item.constraint, Constraint::Using(_) | Constraint::Natural);
+    if compat::is_before_version_3() || !items.iter().any(merges) {
+        return None;
+    }
+    // An error is reported when the tables are joined.
+    Some(ColumnNumbering::of(items).ok()?.columns)
+}
+
+/// Returns the columns that a later item of FROM can name, numbered as in the output of the joins.
+fn numbered_columns(items: &[FromItem<'_>]) -> Vec<Column> {
+    with_common_columns(items).unwrap_or_else(|| subquery_predicate::numbered(&columns_of(items), 0))
+}
+
+/// Returns [`FromItem::comma`] for the join of `items` and one more table.
+fn last_comma(items: &[FromItem<'_>], follows_comma: bool) -> Option<usize> {
+    let numbering = ColumnNumbering::of(items).ok();
+    Some(match numbering.filter(|_| !compat::is_before_version_3()) {
+        Some(numbering) if follows_comma => numbering.columns.len(),
+        Some(numbering) => numbering.list_item_start,
+        None => 0,
+    })
+}
+
 /// Returns the conjuncts that use only the tables in `items` and are safe to evaluate twice.
 fn applicable_conjuncts(condition: &Ast, items: &[FromItem<'_>]) -> Option<Ast> {
-    let columns = subquery_predicate::numbered(&columns_of(items), 0);
+    let columns = numbered_columns(items);
     let conditions = subquery_predicate::split_and(condition);
     let is_applicable = |item: &&Ast| {
         Binder::new(&columns)
@@ -462,7 +507,7 @@ fn applicable_conjuncts(condition: &Ast, items: &[FromItem<'_>]) -> Option<Ast> 
 
 /// Takes the conjuncts with subqueries out of a condition.
 fn split_subquery_conjuncts(condition: Option<Ast>, items: &[FromItem<'_>]) -> (Option<Ast>, Vec<Ast>) {
-    let columns = columns_of(items);
+    let columns = with_common_columns(items).unwrap_or_else(|| columns_of(items));
     let conditions = condition.iter().flat_map(subquery_predicate::split_and);
     let has_queries = |item: &&Ast| !find_subqueries(&columns, |binder| binder.condition(item)).is_empty();
     let (with_subqueries, plain): (Vec<&Ast>, Vec<&Ast>) = conditions.partition(has_queries);
@@ -488,11 +533,10 @@ fn split_join_conditions(items: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec
     items.iter().enumerate().skip(first).filter_map(split).collect()
 }
 
-/// Binds FOR SYSTEM_TIME AS OF against `preceding`, the columns of the tables before it in FROM. Returns `None` for
-/// processing time.
-fn as_of(time_ast: &Ast, preceding: &[Column], table: &Relation) -> Result<Option<Expr>, PlanError> {
-    // Number the preceding columns consecutively, as in the join's output.
-    let time = Binder::new(&subquery_predicate::numbered(preceding, 0)).bind(time_ast)?;
+/// Binds FOR SYSTEM_TIME AS OF against the tables before it in FROM. Returns `None` for processing time.
+fn as_of(time_ast: &Ast, preceding: &[FromItem<'_>], table: &Relation) -> Result<Option<Expr>, PlanError> {
+    let time = Binder::new(&numbered_columns(preceding)).bind(time_ast)?;
+    let preceding = columns_of(preceding);
     // A column that is computed as PROCTIME() also means processing time.
     let source_column = time.as_column().and_then(|index| preceding.get(index));
     match source_column.map_or(&time, |column| &column.expr).as_call() {

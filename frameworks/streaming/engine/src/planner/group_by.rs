@@ -9,7 +9,7 @@ use super::aggregate_function::AggregateCall;
 use super::aggregation::{GroupedOutput, NamedAggregate};
 use super::binder::Binder;
 use super::builder::Planner;
-use super::error::PlanError;
+use super::error::{PlanError, reject_since_version_3};
 use super::relation::{
     self, Column, FIRST_AGGREGATE_COLUMN, Relation, WINDOW_START, Windows, intern, named_columns, uses, window_end,
     window_start,
@@ -114,7 +114,10 @@ impl Planner {
                 return plan_err!(call.span(), "a window requires a time column and a size");
             };
             let name = call.name.to_string().to_ascii_uppercase();
+            super::call_modifiers::check_plain(call)?;
+            self.choose_event_time(&name, &list.args, relation, call.name.span())?;
             let pending = self.window(&name, &list.args, relation, call.name.span(), scope)?;
+            window::declare_group_window(&name, &list.args, relation)?;
             relation.windows = Windows::Pending(Box::new(pending));
             bounds = vec![window_start(), window_end()];
         }
@@ -243,10 +246,16 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanErro
             if let Ok(column) = relation::column(&relation.columns, std::slice::from_ref(name)) {
                 return Ok(column.expr.clone());
             }
-            select.projection.iter().position(|item| match item {
+            let has_alias = |item: &SelectItem| match item {
                 SelectItem::ExprWithAlias { alias, expr: _ } => alias.value.eq_ignore_ascii_case(&name.value),
                 _ => false,
-            })
+            };
+            let mut named = select.projection.iter().filter(|item| has_alias(item)).map(expr_of);
+            if named.next().is_some_and(|first| named.any(|other| other != first)) {
+                let message = format!("column `{name}` is ambiguous; give the columns distinct names with AS");
+                reject_since_version_3(name.span, &message)?;
+            }
+            select.projection.iter().position(has_alias)
         }
         _ => whole_number(ast).map(|number| number.wrapping_sub(1)),
     };

@@ -1,6 +1,6 @@
 //! INSERT INTO and other writes to sinks: printed queries, late rows and dead letters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use sqlparser::ast::{Ident, Query};
@@ -180,11 +180,10 @@ impl Planner {
         at: &Ident,
     ) -> Result<(), PlanError> {
         let mut fields: Vec<Field> = Vec::new();
-        for (index, column) in visible.iter().enumerate() {
-            let name = names.get(index).map_or(&column.name, |name| &name.value);
-            if fields.iter().any(|field| field.name() == name) {
-                return plan_err!(at.span, "duplicate column name `{name}`; rename one with AS");
-            }
+        let written = visible.iter().enumerate();
+        let written = written.map(|(index, column)| names.get(index).map_or(&column.name, |name| &name.value));
+        let distinct = distinct_names(&self.sinks[sink].spec, &written.collect::<Vec<_>>()).at(at.span)?;
+        for (column, name) in visible.iter().zip(distinct) {
             if !is_storable(column.expr.data_type()) {
                 let found = type_name(column.expr.data_type());
                 return plan_err!(
@@ -231,4 +230,29 @@ impl Planner {
         let node = self.push(&name, vec![origin], Arc::clone(&schema), None, Kind::Rejected)?;
         self.write_side_output(Relation::of_node(node, &schema, Windows::None), sink, &name)
     }
+}
+
+/// Returns the column names of a sink, with a numeric suffix for each repeated one. Fails if the sink looks that name up.
+fn distinct_names(sink: &SinkSpec, names: &[&String]) -> Result<Vec<String>, String> {
+    let mut taken: HashSet<String> = names.iter().map(|name| (*name).clone()).collect();
+    let mut distinct = Vec::with_capacity(names.len());
+    for (index, &name) in names.iter().enumerate() {
+        if !names[..index].contains(&name) {
+            distinct.push(name.clone());
+            continue;
+        }
+        let lists_name = |value: &String| value.split(',').any(|part| part.trim() == name);
+        let is_looked_up = ["key", "partition_by"]
+            .iter()
+            .any(|key| sink.options.get(*key).is_some_and(lists_name));
+        if is_looked_up || capabilities::has_option(&sink.options, "connector", "postgres") {
+            return Err(format!(
+                "sink `{}` finds column `{name}` by its name, which the query has twice; rename one with AS",
+                sink.name
+            ));
+        }
+        let mut numbered = (2..).map(|number| format!("{name}_{number}"));
+        distinct.extend(numbered.find(|name| taken.insert(name.clone())));
+    }
+    Ok(distinct)
 }

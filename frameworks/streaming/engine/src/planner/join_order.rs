@@ -5,7 +5,6 @@
 //! restarted job gets the same plan and finds its state. No table moves across a RIGHT or FULL JOIN.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use sqlparser::ast::{Expr as Ast, Ident};
 use sqlparser::tokenizer::Span;
@@ -15,9 +14,9 @@ use super::builder::{Planner, conjuncts};
 use super::disjunction::{branches, factored, implied};
 use super::error::{AtPosition, PlanError};
 use super::join::JoinSide;
+use super::join_columns::ColumnNumbering;
 use super::join_keys::equality_operands;
-use super::relation::{self, Column, Relation};
-use super::subquery_predicate::equal;
+use super::relation::{Column, Relation};
 use super::volatile::is_random;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::JoinKind;
@@ -28,8 +27,9 @@ pub(super) struct FromItem<'a> {
     pub(super) relation: Relation,
     pub(super) join_type: JoinKind,
     pub(super) constraint: Constraint<'a>,
-    /// True if the table directly follows FROM or a comma, and false if it follows JOIN.
-    pub(super) follows_comma: bool,
+    /// The index of the table's first column after a comma of FROM: 0 if the table directly follows FROM or a comma,
+    /// and `None` if it follows JOIN. It is greater only for a relation of several tables that are already joined.
+    pub(super) comma: Option<usize>,
     /// The expression of FOR SYSTEM_TIME AS OF in a temporal join, over the columns of the preceding tables.
     pub(super) as_of_time: Option<Expr>,
     /// The conditions that join a correlated LATERAL subquery to the preceding tables. Columns are numbered as in
@@ -53,7 +53,7 @@ impl FromItem<'_> {
             relation,
             join_type: JoinKind::Inner,
             constraint: Constraint::None,
-            follows_comma: true,
+            comma: Some(0),
             as_of_time: None,
             lateral: Vec::new(),
             span,
@@ -66,107 +66,7 @@ impl FromItem<'_> {
     }
 }
 
-/// The columns of all tables, numbered consecutively in the written order.
-#[derive(Default)]
-struct ColumnNumbering {
-    /// The columns for name resolution. USING hides columns, and adds one in a FULL JOIN.
-    columns: Vec<Column>,
-    /// For each table, the exclusive end of its columns' numbers.
-    ends: Vec<usize>,
-    /// The index in `columns` of the first column after the most recent comma of FROM.
-    list_item_start: usize,
-}
-
 impl ColumnNumbering {
-    /// Adds the columns of a table, and returns the conjuncts of its join condition.
-    fn add(&mut self, item: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
-        let numbered = |number: usize, column: &Column, padded: bool| {
-            let nullable = padded || column.expr.nullable();
-            Expr::column_of(number, &column.name, column.expr.data_type().clone(), nullable)
-        };
-        for column in self.columns.iter_mut().filter(|_| item.pads_left()) {
-            column.expr = column.expr.transform(&mut |expr| {
-                let nullable = Expr::column_of(expr.as_column()?, &column.name, expr.data_type().clone(), true);
-                Some(nullable)
-            });
-        }
-        let (start, first) = (self.columns.len(), self.ends.last().copied().unwrap_or(0));
-        let padded = matches!(item.join_type, JoinKind::Left | JoinKind::Full);
-        let columns = (first..).zip(&item.relation.columns).map(|(number, column)| Column {
-            expr: numbered(number, column, padded),
-            ..column.clone()
-        });
-        self.columns.extend(columns);
-        self.ends.push(first + item.relation.columns.len());
-        if item.follows_comma {
-            self.list_item_start = start;
-        }
-        let mut on = match &item.constraint {
-            Constraint::None => Vec::new(),
-            Constraint::On(ast) => conjuncts(Binder::new(&self.columns).condition(ast)?),
-            Constraint::Using(names) => self.using(names, item)?,
-            Constraint::Natural => self.using(&self.common_names(start, item.span), item)?,
-        };
-        on.extend(item.lateral.iter().cloned());
-        Ok(on)
-    }
-
-    /// Returns the column names of a NATURAL JOIN: those on both sides. The right side's columns begin at `start`.
-    fn common_names(&self, start: usize, span: Span) -> Vec<Ident> {
-        let shown = |range: Range<usize>| self.columns[range].iter().filter(|column| !column.hidden);
-        let is_common = |column: &&Column| {
-            shown(self.list_item_start..start).any(|other| other.name.eq_ignore_ascii_case(&column.name))
-        };
-        let common = shown(start..self.columns.len()).filter(is_common);
-        common.map(|column| Ident::with_span(span, &column.name)).collect()
-    }
-
-    /// Returns the equalities of `USING (names)`. Also hides duplicate columns, so that an unqualified name refers to
-    /// the side that an outer join preserves.
-    fn using(&mut self, names: &[Ident], item: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
-        let mut on = Vec::with_capacity(names.len());
-        for name in names {
-            let (start, end) = (self.columns.len() - item.relation.columns.len(), self.columns.len());
-            let left = self
-                .find(self.list_item_start..start, name)
-                .or_else(|_| self.find(0..start, name))?;
-            let right = self.find(start..end, name)?;
-            let both = [left, right].map(|index| self.columns[index].expr.clone());
-            on.push(equal(both[0].clone(), both[1].clone(), name.span)?);
-            match item.join_type {
-                JoinKind::Inner | JoinKind::Left => self.columns[right].hidden = true,
-                JoinKind::Right => self.columns[left].hidden = true,
-                JoinKind::Full if compat::is_version_1() => {}
-                JoinKind::Full => {
-                    let coalesced = Expr::call("COALESCE", both.into()).at(name.span)?;
-                    (self.columns[left].hidden, self.columns[right].hidden) = (true, true);
-                    let coalesced = Column::new(&self.columns[left].name, coalesced);
-                    self.columns.insert(left, coalesced);
-                }
-            }
-        }
-        Ok(on)
-    }
-
-    fn find(&self, range: Range<usize>, name: &Ident) -> Result<usize, PlanError> {
-        let columns = &self.columns[range.clone()];
-        let found = relation::column(columns, std::slice::from_ref(name))?;
-        let index = columns.iter().position(|column| std::ptr::eq(column, found));
-        Ok(range.start + index.unwrap_or_default())
-    }
-
-    fn numbers(&self, table: usize) -> Range<usize> {
-        table.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[table]
-    }
-
-    fn tables(&self, expr: &Expr) -> BTreeSet<usize> {
-        let mut tables = BTreeSet::new();
-        expr.visit_columns(&mut |column| {
-            tables.insert(self.ends.partition_point(|end| *end <= column));
-        });
-        tables
-    }
-
     fn conjunct(&self, expr: Expr) -> Conjunct {
         Conjunct {
             tables: self.tables(&expr),
@@ -258,7 +158,7 @@ impl<'a> JoinOrder<'a> {
             shared_conditions.extend(implied);
         }
         Ok(JoinOrder {
-            output_positions: vec![0; numbering.ends.last().copied().unwrap_or(0)],
+            output_positions: vec![0; numbering.width()],
             unjoined: items.into_iter().map(Some).collect(),
             numbering,
             join_conditions,

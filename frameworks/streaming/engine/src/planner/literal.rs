@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Span;
 
 use super::error::PlanError;
 use crate::calendar::Length;
-use crate::expr::{Expr, Value, integer_value, unit, unit_names};
+use crate::expr::{Expr, Value, unit, unit_names};
 
 pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
     Ok(Expr::literal(match value {
@@ -32,23 +32,10 @@ pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
 
 /// Parses a number. It is a DOUBLE if it has an exponent, and otherwise an integer or a DECIMAL of the written scale.
 fn number(text: &str) -> Option<Value> {
-    if let Ok(number) = text.parse() {
-        return Some(integer_value(number));
+    match text.contains(['e', 'E']) {
+        true => text.parse().ok().map(Value::Double),
+        false => Value::exact_number(text),
     }
-    if text.contains(['e', 'E']) {
-        return text.parse().ok().map(Value::Double);
-    }
-    let (integer_part, fraction_part) = text.split_once('.').unwrap_or((text, ""));
-    let digits: i128 = format!("{integer_part}{fraction_part}").parse().ok()?;
-    let count = digits
-        .checked_ilog10()
-        .map_or(1, |log| log + 1)
-        .max(fraction_part.len() as u32);
-    (count <= 38).then_some(Value::Decimal {
-        digits,
-        precision: count as u8,
-        scale: fraction_part.len() as i8,
-    })
 }
 
 /// Parses `INTERVAL '10' SECOND`, `INTERVAL 10 SECOND` or `INTERVAL '10 seconds'`.
@@ -100,6 +87,12 @@ pub(super) fn interval_length(interval: &Interval) -> Result<Length, PlanError> 
     match unit.length() {
         Length::Ms(length) => {
             let fraction_ms = i128::from(fraction) * i128::from(length) / 10_i128.pow(fraction_part.len() as u32);
+            let is_exact = i128::from(fraction) * i128::from(length) % 10_i128.pow(fraction_part.len() as u32) == 0;
+            let digits = fraction_part.trim_end_matches('0').len() as u64;
+            if !is_exact || interval.fractional_seconds_precision.is_some_and(|kept| kept < digits) {
+                let message = "an interval must be a whole number of milliseconds, and fit its precision";
+                super::error::reject_since_version_3(span, message)?;
+            }
             let ms = count
                 .checked_mul(length)
                 .and_then(|ms| ms.checked_add(fraction_ms as i64));

@@ -30,6 +30,7 @@ mod ddl;
 mod decorrelation;
 mod dialect_hints;
 mod disjunction;
+mod drain;
 mod error;
 mod flink_options;
 mod from;
@@ -37,12 +38,14 @@ mod function_registry;
 mod group_by;
 mod insert;
 mod join;
+mod join_columns;
 mod join_keys;
 mod join_order;
 mod json_constructor;
 mod kafka_keys;
 mod literal;
 mod match_recognize;
+mod named_window;
 mod over;
 mod parameters;
 mod parse;
@@ -112,7 +115,8 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         } else {
             SinklessQuery::Rejected
         };
-        let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, sinkless)?;
+        let (mut plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, sinkless)?;
+        drain::attach(&script.statements, &mut plan);
         Ok((plan, compat::planner_version().number()))
     })?;
     let script = script.to_owned();

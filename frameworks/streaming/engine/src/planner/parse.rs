@@ -2,88 +2,31 @@
 //!
 //! The depth of the syntax tree is limited, so that later passes can recurse safely.
 
+mod dialect;
 mod routine;
 mod tokens;
 
+use std::collections::HashSet;
+
 use sqlparser::ast::{CastKind, DataType, Expr, Ident, Query};
-use sqlparser::dialect::Dialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
+pub(super) use self::dialect::StreamingDialect;
 pub(super) use self::routine::{DeclaredType, FunctionDeclaration, ModelDeclaration};
-use self::tokens::{charge_budget, check_list_lengths, check_nesting_depth, drop_emit_changes, drop_table_keyword};
+pub(super) use self::tokens::SESSION_KEYS;
+use self::tokens::{
+    charge_budget, check_list_lengths, check_nesting_depth, drop_emit_changes, find_setting, parenthesize_values,
+    rewrite_window_calls, standard_tokens,
+};
 use super::dialect_hints::with_dialect_hint;
-use super::error::{AtPosition, PlanError, listed};
-use super::type_parser::{self, parse_type};
+use super::error::{AtPosition, PlanError, listed, reject_since_version_3};
+use super::{type_parser, version};
 use crate::expr::compat;
 
 pub(super) const BYTES_MAX: usize = 1 << 20;
 const RECURSION_MAX: usize = 50;
-/// The `sqlparser` dialect of streaming SQL.
-#[derive(Debug)]
-pub(super) struct StreamingDialect;
-
-impl Dialect for StreamingDialect {
-    fn is_identifier_start(&self, character: char) -> bool {
-        character.is_alphabetic() || character == '_'
-    }
-
-    fn is_identifier_part(&self, character: char) -> bool {
-        character.is_alphanumeric() || character == '_'
-    }
-
-    fn supports_filter_during_aggregation(&self) -> bool {
-        true
-    }
-
-    fn supports_group_by_expr(&self) -> bool {
-        true
-    }
-
-    fn supports_window_function_null_treatment_arg(&self) -> bool {
-        true
-    }
-
-    fn supports_table_versioning(&self) -> bool {
-        true
-    }
-
-    fn supports_window_clause_named_window_reference(&self) -> bool {
-        true
-    }
-
-    fn supports_match_recognize(&self) -> bool {
-        true
-    }
-
-    /// Parses JSON_OBJECT, JSON_ARRAY and CAST. CAST accepts the same type syntax as DDL.
-    fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
-        let kind = match &parser.peek_token_ref().token {
-            Token::Word(word) if word.keyword == Keyword::CAST => CastKind::Cast,
-            Token::Word(word) if word.keyword == Keyword::TRY_CAST => CastKind::TryCast,
-            _ => return super::json_constructor::parse(parser, self),
-        };
-        if parser.peek_nth_token_ref(1).token != Token::LParen {
-            return None;
-        }
-        let cast = || {
-            parser.next_token();
-            parser.expect_token(&Token::LParen)?;
-            let expr = Box::new(parser.parse_expr()?);
-            parser.expect_keyword_is(Keyword::AS)?;
-            let data_type = parse_type(parser)?;
-            parser.expect_token(&Token::RParen)?;
-            Ok(Expr::Cast {
-                kind,
-                expr,
-                data_type,
-                format: None,
-            })
-        };
-        Some(cast())
-    }
-}
 
 #[derive(Debug)]
 pub(super) enum Statement {
@@ -193,22 +136,30 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
         );
     }
     let mut tokens = Vec::new();
-    Tokenizer::new(&StreamingDialect, script)
+    Tokenizer::new(&StreamingDialect::Legacy, script)
         .tokenize_with_location_into_buf_with_mapper(&mut tokens, charge_budget)
         .map_err(|error| PlanError::new(error.location, error.message))?;
+    let limits_lists = !compat::is_stored_v1_job();
+    // The grammar depends on the planner version, which the script may set anywhere.
+    version::select(find_setting(&tokens, version::SETTING))?;
+    let mut dialect = StreamingDialect::Legacy;
+    if !compat::is_before_version_3() {
+        drop(tokens);
+        (dialect, tokens) = (StreamingDialect::Standard, standard_tokens(script)?);
+    }
     let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
     // Every space is a token, so indentation would take more memory than the statements.
     let is_blank = |token: &TokenWithSpan| matches!(token.token, Token::Whitespace(_));
     tokens.dedup_by(|next, previous| is_blank(next) && is_blank(previous));
     tokens.shrink_to_fit();
     check_nesting_depth(&tokens)?;
-    if !compat::is_stored_v1_job() {
+    if limits_lists {
         check_list_lengths(&tokens)?;
     }
-    let parser = Parser::new(&StreamingDialect).with_recursion_limit(RECURSION_MAX);
+    let parser = Parser::new(&dialect).with_recursion_limit(RECURSION_MAX);
     let mut script_parser = ScriptParser {
         parser: parser.with_tokens_with_locations(super::match_recognize::rewrite_tokens(drop_emit_changes(
-            drop_table_keyword(tokens.clone()),
+            rewrite_window_calls(parenthesize_values(tokens.clone())),
         ))?),
         end,
         explain: None,
@@ -259,7 +210,9 @@ impl ScriptParser<'_> {
         let words: Vec<String> = (0..7).map(|index| self.word(index)).collect();
         let starts_with = |expected: &[&str]| expected.iter().zip(&words).all(|(expected, word)| expected == word);
         if words[0] == "DROP" {
+            let is_condition = |last: &usize| words[last - 1] == "IF" && !words[..*last].contains(&String::new());
             let exists = words.iter().position(|word| word == "EXISTS");
+            let exists = exists.filter(|last| is_condition(last) || compat::is_before_version_3());
             let Some(last) = (words[1] == "VIEW" && words[2] != "IF").then_some(1).or(exists) else {
                 return Ok(false);
             };
@@ -387,6 +340,7 @@ impl ScriptParser<'_> {
         self.keyword(Keyword::INTO)?;
         let sink = self.ident("the name of a sink")?;
         let columns = self.names()?;
+        check_distinct(&columns, "column")?;
         let query = self.query()?;
         Ok(Statement::Insert { sink, columns, query })
     }
@@ -406,7 +360,7 @@ impl ScriptParser<'_> {
         self.comment()?;
         let at = self.position();
         if self.skip(&["PARTITIONED", "BY"]) {
-            let columns = self.names()?;
+            let columns = self.key_columns()?;
             let value = columns.iter().map(|column| column.value.as_str()).collect::<Vec<_>>();
             declaration.options.push(Setting {
                 key: super::flink_options::PARTITIONED_BY.to_owned(),
@@ -423,7 +377,10 @@ impl ScriptParser<'_> {
 
     fn settings(&mut self) -> Result<Vec<Setting>, PlanError> {
         self.token(&Token::LParen, "(")?;
-        self.list(Self::setting)
+        let settings = self.list(Self::setting)?;
+        let key = |setting: &Setting| Ident::with_quote_and_span('`', Span::new(setting.at, setting.at), &setting.key);
+        check_distinct(&settings.iter().map(key).collect::<Vec<_>>(), "option")?;
+        Ok(settings)
     }
 
     /// Parses one entry of a column list: a column, a watermark or a primary key.
@@ -431,6 +388,9 @@ impl ScriptParser<'_> {
         let at = self.position();
         if self.skip(&["CONSTRAINT"]) {
             self.ident("the name of a constraint")?;
+            if self.word(0) != "PRIMARY" && !compat::is_before_version_3() {
+                return Err(self.unexpected("PRIMARY KEY"));
+            }
         }
         if self.skip(&["WATERMARK", "FOR"]) {
             let column = self.ident("a column")?;
@@ -441,8 +401,8 @@ impl ScriptParser<'_> {
             }
             declaration.watermark = Some(WatermarkFor { column, expr, at });
         } else if self.skip(&["PRIMARY", "KEY"]) {
-            declaration.primary_key = self.names()?;
-            self.not_enforced();
+            let columns = self.key_columns()?;
+            self.primary_key(declaration, columns, at)?;
         } else {
             let column = self.column(declaration)?;
             declaration.columns.push(column);
@@ -461,17 +421,21 @@ impl ScriptParser<'_> {
         if self.skip(&["METADATA"]) {
             return self.metadata(name, data_type, declaration);
         }
-        let mut not_null = false;
+        let (mut not_null, mut null) = (false, false);
         loop {
             self.comment()?;
             if self.parser.parse_keywords(&[Keyword::NOT, Keyword::NULL]) {
                 not_null = true;
             } else if self.parser.parse_keywords(&[Keyword::PRIMARY, Keyword::KEY]) {
-                declaration.primary_key = vec![name.clone()];
-                self.not_enforced();
-            } else if !self.parser.parse_keyword(Keyword::NULL) {
+                self.primary_key(declaration, vec![name.clone()], name.span.start)?;
+            } else if self.parser.parse_keyword(Keyword::NULL) {
+                null = true;
+            } else {
                 break;
             }
+        }
+        if null && not_null {
+            reject_since_version_3(name.span, "a column cannot be both NULL and NOT NULL")?;
         }
         let kind = ColumnKind::Plain {
             data_type,
@@ -544,15 +508,37 @@ impl ScriptParser<'_> {
         Ok(items)
     }
 
-    /// Skips NOT ENFORCED, which other engines require after a key.
-    fn not_enforced(&mut self) {
-        let _ = self.parser.parse_keywords(&[Keyword::NOT, Keyword::ENFORCED]);
+    /// Sets the primary key, and skips NOT ENFORCED, which other engines require after it.
+    fn primary_key(&mut self, declaration: &mut Declaration, key: Vec<Ident>, at: Location) -> Result<(), PlanError> {
+        if !std::mem::replace(&mut declaration.primary_key, key).is_empty() {
+            let message = "a table can have only one primary key; write several columns as PRIMARY KEY (a, b)";
+            reject_since_version_3(at, message)?;
+        }
+        self.skip(&["NOT", "ENFORCED"]);
+        Ok(())
+    }
+
+    /// Parses the columns of PRIMARY KEY or PARTITIONED BY.
+    fn key_columns(&mut self) -> Result<Vec<Ident>, PlanError> {
+        let columns = self.names()?;
+        if columns.is_empty() && !compat::is_before_version_3() {
+            return Err(self.unexpected("a list of columns in parentheses"));
+        }
+        check_distinct(&columns, "column").map(|()| columns)
     }
 
     /// `key = 'value'`. The key may have dots, and may be quoted.
     fn setting(&mut self) -> Result<Setting, PlanError> {
         let (mut key, at) = (String::new(), self.position());
+        let mut follows_name = false;
         while self.parser.peek_token_ref().token != Token::Eq {
+            let is_name = matches!(
+                self.parser.peek_token_ref().token,
+                Token::Word(_) | Token::SingleQuotedString(_)
+            );
+            if std::mem::replace(&mut follows_name, is_name) && is_name && !compat::is_before_version_3() {
+                return Err(self.unexpected("="));
+            }
             match self.parser.next_token().token {
                 Token::Word(word) => key.push_str(&word.value),
                 Token::SingleQuotedString(text) => key.push_str(&text),
@@ -655,6 +641,7 @@ impl ScriptParser<'_> {
         let message = match expected.and_then(|rest| rest.rsplit_once(", found: ")) {
             Some((expected, "EOF")) => format!("expected {expected}, found the end of the script"),
             Some((expected, found)) => format!("expected {expected}, found `{found}`"),
+            None if message.starts_with("No infix parser") => "unsupported operator".to_owned(),
             None => message.to_owned(),
         };
         PlanError::new(at, message)
@@ -673,6 +660,18 @@ pub(super) fn validated_name(ident: &Ident) -> Result<String, PlanError> {
         ident.span,
         "invalid name {ident}: use at most 100 characters from a-z, A-Z, 0-9, _ and -"
     )
+}
+
+/// Rejects a list that has a name twice. Two names that differ in case are distinct only if one of them is quoted.
+pub(super) fn check_distinct<'a>(names: impl IntoIterator<Item = &'a Ident>, kind: &str) -> Result<(), PlanError> {
+    let (mut exact, mut folded) = (HashSet::new(), HashSet::new());
+    for name in names {
+        if !exact.insert(&name.value) || name.quote_style.is_none() && !folded.insert(name.value.to_lowercase()) {
+            let message = format!("{kind} `{}` is specified more than once", name.value);
+            return reject_since_version_3(name.span, &message);
+        }
+    }
+    Ok(())
 }
 
 /// Like [`find`], but returns the index of the name.

@@ -46,6 +46,8 @@ pub(super) struct Column {
     pub(super) expr: Expr,
     /// True if `SELECT *` omits the column.
     pub(super) hidden: bool,
+    /// True if USING or NATURAL replaced the column by a common one. Only `table.name` and `table.*` still find it.
+    pub(super) is_merged: bool,
 }
 
 impl Column {
@@ -55,7 +57,13 @@ impl Column {
             name: name.into(),
             expr,
             hidden: false,
+            is_merged: false,
         }
+    }
+
+    /// Returns true if `SELECT *` has the column.
+    pub(super) fn is_visible(&self) -> bool {
+        !self.hidden && !self.is_merged
     }
 }
 
@@ -77,6 +85,8 @@ pub(super) struct Pending {
     pub(super) lateness_ms: i64,
     /// The sink for late rows.
     pub(super) late: Option<Ident>,
+    /// The PARTITION BY of a session window, which GROUP BY must repeat.
+    pub(super) partition: Option<Vec<Expr>>,
 }
 
 /// The columns that hold the window bounds.
@@ -166,7 +176,7 @@ impl Relation {
     }
 
     pub(super) fn visible(&self) -> impl Iterator<Item = &Column> + Clone {
-        self.columns.iter().filter(|column| !column.hidden)
+        self.columns.iter().filter(|column| column.is_visible())
     }
 
     pub(super) fn named(mut self, table: &str) -> Relation {
@@ -197,7 +207,12 @@ impl Relation {
     /// Rewrites the expressions of the columns and of the ranking.
     pub(super) fn replace(&mut self, mut replace: impl FnMut(&Expr) -> Option<Expr>) {
         let columns = self.columns.iter_mut().map(|column| &mut column.expr);
-        for expr in columns.chain(self.ranking.iter_mut().flat_map(Ranking::exprs)) {
+        let partition = match &mut self.windows {
+            Windows::Pending(pending) => pending.partition.as_mut(),
+            Windows::None | Windows::Columns(_) => None,
+        };
+        let ranked = self.ranking.iter_mut().flat_map(Ranking::exprs);
+        for expr in columns.chain(ranked).chain(partition.into_iter().flatten()) {
             *expr = expr.transform(&mut replace);
         }
     }
@@ -283,7 +298,7 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
             || (!exact && ident.quote_style.is_none() && ident.value.to_lowercase() == name.to_lowercase())
     };
     let is_in_table = |column: &&Column, exact: bool| match (table, &column.table) {
-        (None, _) => true,
+        (None, _) => !column.is_merged,
         (Some(table), Some(candidate)) => matches_name(table, candidate, exact),
         (Some(_), None) => false,
     };
@@ -304,6 +319,13 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
                 let tables = found
                     .iter()
                     .filter_map(|column| Some(format!("{}.{name}", column.table.as_ref()?)));
+                let tables: Vec<String> = tables.collect();
+                if tables.len() < found.len() || tables.windows(2).any(|pair| pair[0] == pair[1]) {
+                    return plan_err!(
+                        name.span,
+                        "column `{name}` is ambiguous; qualify it, or give the columns distinct names with AS"
+                    );
+                }
                 let candidates = listed(tables);
                 return plan_err!(name.span, "column `{name}` is ambiguous; candidates: {candidates}");
             }

@@ -10,15 +10,18 @@ use sqlparser::ast::{
 use self::items::SelectList;
 use super::binder::{Binder, add_order};
 use super::builder::{Planner, check_column_count, conjuncts};
-use super::error::{AtPosition, PlanError};
+use super::error::{AtPosition, PlanError, reject_since_version_3};
 use super::group_by::{self, GroupingSet};
+use super::named_window;
 use super::over::BoundOver;
+use super::parse::check_distinct;
 use super::relation::{
     Column, FIRST_OVER_COLUMN, FIRST_SUBQUERY_COLUMN, ROW_NUMBER_COLUMN, Ranking, Relation, WINDOW_END, WINDOW_START,
     Windows, row_number, uses,
 };
 use super::subquery_domain::check_aggregates;
 use crate::expr::{Comparison, Expr, Function, Value, compat};
+use crate::plan::{JoinKind, Kind, Window};
 
 /// The name of the hidden column that holds the condition of QUALIFY.
 const QUALIFY: &str = "QUALIFY ";
@@ -29,33 +32,10 @@ pub(super) type Ctes = [(String, Relation)];
 impl Planner {
     /// Plans a query. The names of its nodes start with `scope`.
     pub(super) fn query(&mut self, query: &Query, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
-        // Patterns in this file list every field, so that a new field in the parser's AST must be handled or rejected.
-        let Query {
-            with,
-            body,
-            order_by: _,
-            limit_clause: _,
-            fetch: _,
-            locks,
-            for_clause,
-            settings,
-            format_clause,
-            pipe_operators,
-        } = query;
-        let is_unsupported = !locks.is_empty()
-            || for_clause.is_some()
-            || settings.is_some()
-            || format_clause.is_some()
-            || !pipe_operators.is_empty();
-        if is_unsupported {
-            return plan_err!(
-                query.span(),
-                "unsupported clause; a query may use WITH, SELECT, set operations, ORDER BY and LIMIT"
-            );
-        }
-        let in_scope = self.plan_ctes(with.as_ref(), ctes, scope)?;
+        reject_unsupported_query_clauses(query)?;
+        let in_scope = self.plan_ctes(query.with.as_ref(), ctes, scope)?;
         let order = order_by_keys(query)?;
-        let relation = match &**body {
+        let relation = match &*query.body {
             SetExpr::Select(select) => self.select(select, order, &in_scope, scope)?,
             body => self.query_body(body, &in_scope, scope)?,
         };
@@ -79,6 +59,7 @@ impl Planner {
         if *recursive {
             return plan_err!(with.span(), "WITH RECURSIVE is not supported");
         }
+        check_distinct(cte_tables.iter().map(|table| &table.alias.name), "WITH query")?;
         for table in cte_tables {
             // MATERIALIZED is only a hint.
             let Cte {
@@ -130,10 +111,19 @@ impl Planner {
         if !has_limit && (order.is_empty() || is_distinct_on) {
             return Ok(without_sort_columns(relation));
         }
+        if let ([], Some(rows), Some(0)) = (order, limit(query), offset(query))
+            && self.row_count_max(relation.node).is_some_and(|count| count <= rows)
+            && !matches!(relation.windows, Windows::Pending(_))
+        {
+            return Ok(without_sort_columns(relation));
+        }
         // ORDER BY without LIMIT sorts all rows.
         let rows = if has_limit { limit(query) } else { Some(usize::MAX) };
         let (Some(rows), Some(skipped), false) = (rows, offset(query), order.is_empty()) else {
-            return plan_err!(query.span(), "LIMIT requires a positive integer and an ORDER BY");
+            return plan_err!(
+                query.span(),
+                "LIMIT requires a positive integer, and an ORDER BY if the query can have more rows"
+            );
         };
         let relation = self.materialize_deferred(relation, scope)?;
         let mut by = Vec::with_capacity(order.len());
@@ -155,6 +145,56 @@ impl Planner {
         let after_offset = after_offset.and_then(Result::ok).into_iter().collect();
         relation.node = self.filter(relation.node, after_offset, scope)?;
         Ok(relation)
+    }
+
+    /// Returns an upper bound on the rows of a node at any time, if the plan alone gives one.
+    fn row_count_max(&self, node: usize) -> Option<usize> {
+        let mut counts: Vec<Option<usize>> = Vec::with_capacity(node + 1);
+        for node in &self.nodes[..=node] {
+            let inputs: Option<Vec<usize>> = node.inputs.iter().map(|input| counts[*input]).collect();
+            counts.push(match (&node.kind, inputs.as_deref()) {
+                _ if self.has_one_row(counts.len()) => Some(1),
+                (Kind::Source(spec), _) if spec.has_option("kind", "sequence") => {
+                    spec.options.get("rows").and_then(|rows| rows.parse().ok())
+                }
+                (
+                    Kind::TopN {
+                        partition,
+                        n,
+                        window: None,
+                        ..
+                    },
+                    _,
+                ) if partition.is_empty() => Some(*n),
+                (
+                    Kind::Join {
+                        outer: JoinKind::Inner, ..
+                    },
+                    Some([left, right]),
+                ) => left.checked_mul(*right),
+                (
+                    Kind::Join {
+                        outer: JoinKind::Full, ..
+                    },
+                    Some([left, right]),
+                ) => Some(left.saturating_mul(*right).max(left.saturating_add(*right))),
+                (Kind::Join { .. }, Some([left, right])) => left.max(&1).checked_mul(*right.max(&1)),
+                (Kind::TableJoin { .. }, _) => counts[node.inputs[0]],
+                (
+                    Kind::Filter(_)
+                    | Kind::Project(_)
+                    | Kind::Over { .. }
+                    | Kind::TopN { .. }
+                    | Kind::Union
+                    | Kind::Aggregate {
+                        window: Window::Global, ..
+                    },
+                    Some(inputs),
+                ) => inputs.iter().copied().try_fold(0, usize::checked_add),
+                _ => None,
+            });
+        }
+        counts[node]
     }
 
     /// Plans a SELECT. Sort keys that are not selected become hidden columns.
@@ -356,7 +396,35 @@ fn is_unique_by_row_number(relation: &Relation) -> bool {
     ranking.is_some_and(|ranking| is_selected(&row_number()) && ranking.partition.iter().all(is_selected))
 }
 
-fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
+pub(super) fn reject_unsupported_query_clauses(query: &Query) -> Result<(), PlanError> {
+    // Patterns in this file list every field, so that a new field in the parser's AST must be handled or rejected.
+    let Query {
+        with: _,
+        body: _,
+        order_by: _,
+        limit_clause: _,
+        fetch: _,
+        locks,
+        for_clause,
+        settings,
+        format_clause,
+        pipe_operators,
+    } = query;
+    let is_unsupported = !locks.is_empty()
+        || for_clause.is_some()
+        || settings.is_some()
+        || format_clause.is_some()
+        || !pipe_operators.is_empty();
+    match is_unsupported {
+        true => plan_err!(
+            query.span(),
+            "unsupported clause; a query may use WITH, SELECT, set operations, ORDER BY and LIMIT"
+        ),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
     // Hints do not affect results. The flags only record the order of the clauses.
     let Select {
         select_token: _,
@@ -399,7 +467,7 @@ fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
     ];
     match unsupported.iter().find(|(is_present, _)| *is_present) {
         Some((_, clause)) => plan_err!(select.span(), "unsupported syntax: {clause}"),
-        None => Ok(()),
+        None => named_window::check_definitions(&select.named_window),
     }
 }
 
@@ -411,8 +479,23 @@ pub(super) fn order_by_keys(query: &Query) -> Result<&[OrderByExpr], PlanError> 
     let Some(order) = &query.order_by else { return Ok(&[]) };
     let OrderBy { kind, interpolate } = order;
     match (kind, interpolate) {
-        (OrderByKind::Expressions(exprs), None) if !exprs.is_empty() => Ok(exprs),
+        (OrderByKind::Expressions(exprs), None) if !exprs.is_empty() => {
+            let is_misread = |by: &&OrderByExpr| is_number_or_string(&by.expr) && whole_number(&by.expr).is_none();
+            if let Some(by) = exprs.iter().find(is_misread) {
+                let message = "a constant in ORDER BY must be a position in the select list; quote a name with \"...\"";
+                reject_since_version_3(by.expr.span(), message)?;
+            }
+            Ok(exprs)
+        }
         _ => plan_err!(order.span(), "unsupported ORDER BY; expected a list of expressions"),
+    }
+}
+
+fn is_number_or_string(ast: &Ast) -> bool {
+    match ast {
+        Ast::Value(value) => matches!(value.value, SqlValue::Number(..) | SqlValue::SingleQuotedString(_)),
+        Ast::UnaryOp { op: _, expr } => is_number_or_string(expr),
+        _ => false,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Subqueries that are planned as a single join: primary key lookups in a TABLE, and NOT EXISTS within an event-time
 //! interval. Unlike general decorrelation, these joins neither retract outer rows nor store them forever.
 
-use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
+use sqlparser::ast::{Distinct, GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
 use super::binder::Binder;
 use super::builder::{Planner, conjunction, conjuncts};
@@ -9,10 +9,10 @@ use super::decorrelation::{Decorrelated, SubqueryPlan, SubqueryUsage, correlated
 use super::error::PlanError;
 use super::relation::{Relation, Windows, uses};
 use super::scalar_subquery::join_input_columns;
-use super::select::{Ctes, has_limit};
+use super::select::{Ctes, has_limit, reject_unsupported_clauses, reject_unsupported_query_clauses};
 use super::subquery_predicate::{SubqueryPredicate, boolean_literal, not, split_and, three_valued};
 use super::table_factor::{self, TableRef};
-use crate::expr::{Comparison, Expr, Function, common_type, compat};
+use crate::expr::{Comparison, Expr, Function, compat, is_widening};
 use crate::plan::Kind;
 
 /// A subquery of the form `SELECT select_list FROM table WHERE conditions`. Its expressions number the correlated
@@ -99,7 +99,7 @@ impl Planner {
         let plan = self.lookup(predicate.query, predicate.usage, outer, ctes)?;
         let lookup = plan.as_lookup()?;
         if let (true, [operand], [key]) = (lookup.key_from_in_operand, operands, &plan.types[..]) {
-            let casts_key = common_type(operand.data_type(), key).as_ref() != Some(key);
+            let casts_key = !is_widening(operand.data_type(), key);
             let is_inexact = predicate.negated && operand.nullable() && self.prefers_decorrelation(lookup, outer);
             if casts_key || (is_inexact && !compat::is_version_1()) {
                 return None;
@@ -279,6 +279,14 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
         && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
         && select.having.is_none()
         && select.qualify.is_none();
+    // Planner versions 1 and 2 ignore these clauses in a lookup.
+    let has_other_clauses = matches!(select.distinct, Some(Distinct::On(_)))
+        || matches!(&select.group_by, GroupByExpr::Expressions(_, modifiers) if !modifiers.is_empty())
+        || reject_unsupported_query_clauses(query).is_err()
+        || reject_unsupported_clauses(select).is_err();
+    if has_other_clauses && !compat::is_before_version_3() {
+        return None;
+    }
     let [from] = &select.from[..] else { return None };
     let factor = TableRef::of(&from.relation)
         .ok()

@@ -9,7 +9,7 @@ use sqlparser::ast::{FunctionArg, FunctionArgExpr, ObjectName};
 use sqlparser::tokenizer::Span;
 
 use super::call_modifiers;
-use super::error::PlanError;
+use super::error::{PlanError, reject_since_version_3};
 use super::join_order::Constraint;
 use super::match_recognize::{MatchClause, SUBQUERY};
 use super::select::unquoted_name;
@@ -140,13 +140,12 @@ impl<'a> TableRef<'a> {
                 table_with_joins,
                 alias,
             } => (TableKind::Joins(table_with_joins), alias),
-            // `match_recognize::rewrite_tokens` has rejected ALL ROWS PER MATCH before parsing.
             TableFactor::MatchRecognize {
                 table,
                 partition_by,
                 order_by,
                 measures,
-                rows_per_match: _,
+                rows_per_match,
                 after_match_skip,
                 pattern: regex,
                 symbols,
@@ -164,6 +163,7 @@ impl<'a> TableRef<'a> {
                     partition_by,
                     order_by,
                     measures,
+                    rows_per_match: rows_per_match.as_ref(),
                     skip: after_match_skip.as_ref(),
                     pattern: regex,
                     symbols,
@@ -282,6 +282,15 @@ impl<'a> Alias<'a> {
             ),
         ];
         reject_unsupported(name.span, &clauses)?;
+        let is_reserved = |word: &&str| name.quote_style.is_none() && name.value.eq_ignore_ascii_case(word);
+        if let Some(word) = ["ALL", "ANY", "SOME"]
+            .into_iter()
+            .find(is_reserved)
+            .filter(|_| !explicit)
+        {
+            let message = format!("{word} JOIN is not supported; to use this word as an alias, write AS before it");
+            reject_since_version_3(name.span, &message)?;
+        }
         let column = |TableAliasColumnDef { name, data_type }: &TableAliasColumnDef| {
             let typed = (data_type.is_some(), "types in a list of column names; use CAST");
             reject_unsupported(name.span, &[typed]).map(|()| name.clone())
@@ -330,7 +339,18 @@ pub(super) fn join_kind_and_constraint(join: &Join) -> Result<(JoinKind, Constra
         JoinOperator::StraightJoin(_) => return reject("STRAIGHT_JOIN is not supported; use JOIN"),
     };
     let constraint = match constraint {
-        JoinConstraint::None => Constraint::None,
+        JoinConstraint::None => {
+            // The arguments of UNNEST and the WHERE of a lateral subquery take the place of a condition.
+            let is_lateral = matches!(
+                TableRef::of(relation)?.rows,
+                TableKind::Unnest { .. } | TableKind::Query { lateral: true, .. }
+            );
+            if !is_lateral && !matches!(join_operator, JoinOperator::CrossJoin(_)) {
+                let message = "JOIN requires ON or USING; to combine all rows, use CROSS JOIN";
+                reject_since_version_3(relation.span(), message)?;
+            }
+            Constraint::None
+        }
         JoinConstraint::On(on) => Constraint::On(on),
         JoinConstraint::Natural => Constraint::Natural,
         JoinConstraint::Using(names) => {

@@ -5,6 +5,8 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
+use crate::expr::compat;
+
 pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<DataType, ParserError> {
     let (data_type, closes_enclosing_type) = parse_nested(parser)?;
     match closes_enclosing_type {
@@ -79,16 +81,17 @@ fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError
         // All timestamps are UTC, so these are the same as TIMESTAMP.
         "TIMESTAMP_LTZ" | "TIMESTAMP_NTZ" | "TIMESTAMPTZ" => {
             parser.next_token();
-            // A lower precision is ignored: a cast to it does not truncate.
-            let precision = parser
-                .parse_optional_precision()?
-                .filter(|digits| (4..=9).contains(digits));
+            // Planner versions 1 and 2 ignore the precision.
+            let precision = parser.parse_optional_precision()?;
+            let precision = precision.filter(|digits| (4..=9).contains(digits) || !compat::is_before_version_3());
             (DataType::Timestamp(precision, TimezoneInfo::None), false)
         }
         _ => (parser.parse_data_type()?, false),
     };
     if !closes_enclosing_type {
-        skip(parser, &["WITH", "LOCAL", "TIME", "ZONE"]);
+        if matches!(data_type, DataType::Timestamp(..) | DataType::Time(..)) || compat::is_before_version_3() {
+            skip(parser, &["WITH", "LOCAL", "TIME", "ZONE"]);
+        }
         while skip(parser, &["ARRAY"]) {
             data_type = DataType::Array(ArrayElemTypeDef::AngleBracket(Box::new(data_type)));
         }
@@ -111,7 +114,10 @@ fn field(parser: &mut Parser<'_>) -> Result<(StructField, bool), ParserError> {
     let _ = parser.consume_token(&Token::Colon);
     let (field_type, closes_enclosing_type) = element(parser)?;
     if !closes_enclosing_type && skip(parser, &["COMMENT"]) {
-        parser.next_token();
+        let text = parser.next_token();
+        if !matches!(text.token, Token::SingleQuotedString(_)) && !compat::is_before_version_3() {
+            return parser.expected("a string in single quotes", text);
+        }
     }
     let field = StructField {
         field_name: Some(name),

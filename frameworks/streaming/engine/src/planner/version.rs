@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::error::PlanError;
-use super::parse::Statement;
+use super::parse::Setting;
 use crate::capabilities::Connectors;
 use crate::expr::compat::{self, PlanVersion};
 use crate::plan::{Kind, Plan};
@@ -111,11 +111,7 @@ pub(crate) fn with_version_up_to<T>(
 
 /// Selects the planner version of a script: the value of its first `SET planner_version`, or else the version of the
 /// job's state.
-pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
-    let setting = statements.iter().find_map(|statement| match statement {
-        Statement::Set(setting) if setting.key == SETTING => Some(setting),
-        _ => None,
-    });
+pub(super) fn select(setting: Option<Setting>) -> Result<(), PlanError> {
     let newest = VERSION_SCOPE.get().map_or(PlanVersion::CURRENT, |scope| scope.newest);
     let requested = setting.map(|setting| {
         let version = setting.value.parse().ok().and_then(PlanVersion::from_number);

@@ -1,18 +1,21 @@
 //! The window functions TUMBLE, HOP and SESSION. In FROM their first argument is a table; in GROUP BY it is omitted.
 
-use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Ident, Spanned};
+use sqlparser::ast::{Expr as Ast, Function as Call, FunctionArg, FunctionArgExpr, Ident, Spanned};
 use sqlparser::tokenizer::Span;
 
 use super::binder::Binder;
 use super::builder::Planner;
-use super::error::{PlanError, listed};
+use super::call_modifiers::plain_arguments;
+use super::error::{PlanError, listed, reject_since_version_3};
 use super::literal::interval_length;
+use super::parse::SESSION_KEYS;
 use super::relation::{
     Column, Pending, Relation, Windows, is_last_millisecond, last_millisecond, window_end, window_start,
 };
+use super::volatile::equals_ignoring_identity;
 use crate::calendar::Length;
 use crate::expr::{Expr, Function, compat};
-use crate::plan::{Kind, Node, Window};
+use crate::plan::{JoinKind, Kind, Node, Window};
 use crate::timestamp::is_timestamp;
 
 /// Limit on the number of overlapping windows that contain one row, and on the number of slices into which a HOP window
@@ -32,6 +35,60 @@ pub(super) fn bound(name: &str) -> Option<Expr> {
         "END" => Some(window_end()),
         "ROWTIME" => Some(last_millisecond(window_end())),
         _ => None,
+    }
+}
+
+/// The name of a hidden column for the window in GROUP BY, before the name of its function. The column is a ROW of the
+/// positional arguments.
+const GROUP_WINDOW: &str = "GROUP BY ";
+
+/// Declares the window of GROUP BY to [`Binder::check_window_bound`].
+pub(super) fn declare_group_window(
+    name: &str,
+    arguments: &[FunctionArg],
+    relation: &mut Relation,
+) -> Result<(), PlanError> {
+    if compat::is_before_version_3() {
+        return Ok(());
+    }
+    let mut values = Vec::new();
+    for ast in WindowArguments::new(name, arguments, Span::empty())?.unnamed {
+        let value = Binder::new(&relation.columns).bind(unwrap_descriptor(ast)?)?;
+        values.push((String::new(), value));
+    }
+    // The placeholder keeps the ROW from being folded, and from being written with late rows.
+    values.insert(0, (String::new(), window_start()));
+    relation.columns.push(Column {
+        hidden: true,
+        ..Column::new(format!("{GROUP_WINDOW}{name}"), Expr::row(values))
+    });
+    Ok(())
+}
+
+impl Binder<'_> {
+    /// Rejects a call such as `TUMBLE_START(ts, size)` if it describes another window than the one in GROUP BY.
+    pub(super) fn check_window_bound(&self, name: &str, call: &Call) -> Result<(), PlanError> {
+        let mut columns = self.columns.iter().filter(|column| column.hidden);
+        let Some((function, window)) =
+            columns.find_map(|column| Some((column.name.strip_prefix(GROUP_WINDOW)?, &column.expr)))
+        else {
+            return Ok(());
+        };
+        let mut is_same = name.starts_with(function);
+        for (ast, expected) in plain_arguments(call)?
+            .into_iter()
+            .zip(window.arguments().iter().skip(1))
+        {
+            let found = Binder::new(self.columns).bind(unwrap_descriptor(ast)?)?;
+            is_same &= equals_ignoring_identity(&found, expected);
+        }
+        match is_same {
+            true => Ok(()),
+            false => plan_err!(
+                call.name.span(),
+                "{name} must have the function and the arguments of the window in GROUP BY"
+            ),
+        }
     }
 }
 
@@ -137,6 +194,52 @@ fn usage(name: &str) -> String {
 }
 
 impl Planner {
+    /// Makes the time of a window the relation's event time, if it is the other time of an inner interval join.
+    pub(super) fn choose_event_time(
+        &mut self,
+        name: &str,
+        arguments: &[FunctionArg],
+        relation: &mut Relation,
+        span: Span,
+    ) -> Result<(), PlanError> {
+        let time = WindowArguments::new(name, arguments, span)?.next("time");
+        let time = time.and_then(|time| Binder::new(&relation.columns).bind(unwrap_descriptor(time).ok()?).ok());
+        if let Some(column) = time.and_then(|time| time.as_time_column())
+            && let Some(node) = self.with_event_time(relation.node, column)?
+        {
+            relation.node = node;
+        }
+        Ok(())
+    }
+
+    /// Returns a copy of a node whose event time is `column`, if that needs only a copy of an interval join with
+    /// another watermark delay. The original stays for other queries, and is dropped if none reads it.
+    fn with_event_time(&mut self, index: usize, column: usize) -> Result<Option<usize>, PlanError> {
+        let mut node = self.nodes[index].clone();
+        if node.event_time == Some(column) || column >= self.width(index) {
+            return Ok(None);
+        }
+        let input_column = match &node.kind {
+            Kind::IntervalJoin {
+                left_time,
+                right_time,
+                outer: JoinKind::Inner,
+                ..
+            } if [*left_time, right_time + self.width(node.inputs[0])].contains(&column) => None,
+            Kind::Project(exprs) if let Some(column) = exprs[column].as_time_column() => Some(column),
+            Kind::Filter(_) | Kind::Unnest { .. } | Kind::TableJoin { .. } => Some(column),
+            _ => return Ok(None),
+        };
+        if let Some(column) = input_column {
+            let Some(input) = self.with_event_time(node.inputs[0], column)? else {
+                return Ok(None);
+            };
+            node.inputs[0] = input;
+        }
+        let copy = self.push(&node.name, node.inputs, node.schema, Some(column), node.kind)?;
+        Ok(Some(copy))
+    }
+
     /// Assigns windows to rows that may change after their window has closed. The bounds become plain columns, so a
     /// window's groups are updated with its rows. Returns false for append-only input, which is aggregated when the
     /// window closes.
@@ -302,9 +405,20 @@ fn parse_window(
         Some(Ast::Identifier(sink)) => Some(sink.clone()),
         Some(Ast::Value(value)) => {
             let text = value.value.clone().into_string();
+            if text.is_none() {
+                reject_since_version_3(value.span, "the window argument `late` must be the name of a sink")?;
+            }
             text.map(|text| Ident::with_span(value.span, text))
         }
         Some(other) => return plan_err!(other.span(), "the window argument `late` must be the name of a sink"),
+    };
+    let partition = match args.by_name(SESSION_KEYS) {
+        None => None,
+        Some(keys) if name != "SESSION" => {
+            return plan_err!(keys.span(), "only SESSION takes PARTITION BY; put the keys in GROUP BY");
+        }
+        Some(Ast::Tuple(keys)) => Some(Binder::new(columns).bind_all(keys)?),
+        Some(key) => Some(vec![Binder::new(columns).bind(key)?]),
     };
     if let Some((name, _)) = args.named.first() {
         let supported = listed(["size", "slide", "gap", "offset", "lateness", "late"]);
@@ -317,6 +431,7 @@ fn parse_window(
         window,
         lateness_ms,
         late,
+        partition,
     })
 }
 
@@ -350,7 +465,7 @@ fn hop(args: &mut WindowArguments<'_>, time: usize) -> Result<Window, PlanError>
 fn unwrap_descriptor(ast: &Ast) -> Result<&Ast, PlanError> {
     match ast {
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("DESCRIPTOR") => {
-            match super::binder::arguments(call)?[..] {
+            match plain_arguments(call)?[..] {
                 [column] => Ok(column),
                 _ => plan_err!(call.name.span(), "DESCRIPTOR expects exactly one column"),
             }

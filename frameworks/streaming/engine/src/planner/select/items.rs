@@ -10,7 +10,7 @@ use super::{QUALIFY, has_over, sort_column_name, unquoted_name, whole_number};
 use crate::expr::{Expr, Value, compat};
 use crate::planner::aggregate_function::AggregateCall;
 use crate::planner::binder::Binder;
-use crate::planner::error::PlanError;
+use crate::planner::error::{PlanError, reject_since_version_3};
 use crate::planner::over::{BoundOver, OverCalls};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
 use crate::planner::scalar_subquery::Subquery;
@@ -75,7 +75,13 @@ impl SelectList {
         // Aliases of the select list are also in scope, unless an input column has the same name.
         let mut columns = relation.columns.clone();
         for item in items.iter().filter(|item| !item.hidden) {
-            if columns
+            // A repeated alias is ambiguous. Planner versions 1 and 2 take the first.
+            let others = if compat::is_before_version_3() {
+                &columns
+            } else {
+                &relation.columns
+            };
+            if others
                 .iter()
                 .all(|column| !column.name.eq_ignore_ascii_case(&item.name))
             {
@@ -194,6 +200,14 @@ fn bind_sort_keys(
     };
     let all = distinct_on.iter().chain(order.iter().map(|by| &by.expr));
     // A result column takes precedence over an input column of the same name.
+    for ast in all.clone() {
+        if let Ast::Identifier(name) = ast
+            && let Err(error) = relation::column(&result, std::slice::from_ref(name))
+            && error.unresolved.is_none()
+        {
+            reject_since_version_3(error.at, &error.message)?;
+        }
+    }
     let others = all.filter(|ast| whole_number(ast).is_none() && Binder::new(&result).bind(ast).is_err());
     let item = |ast: &Ast| Ok(Item::new(sort_column_name(ast), binder.bind(ast)?, ast.span(), true));
     // After DISTINCT, only selected expressions can be sort keys.
@@ -230,7 +244,8 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
             );
         }
         let is_in_table = |column: &&Column| match table {
-            None => true,
+            _ if column.hidden => false,
+            None => !column.is_merged,
             Some(table) => column
                 .table
                 .as_ref()
@@ -238,7 +253,7 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
         };
         let count_before = items.len();
         let item = |column: &Column| Item::new(column.name.clone(), column.expr.clone(), span, false);
-        items.extend(relation.visible().filter(is_in_table).map(item));
+        items.extend(relation.columns.iter().filter(is_in_table).map(item));
         match items.len() > count_before {
             true => Ok(()),
             false => plan_err!(span, "* matches no columns; check the table name and the FROM clause"),
