@@ -54,21 +54,24 @@ pub(super) fn summary(
             let _ = writeln!(text, "{vertex}: wrote {}", rows(written));
         }
         for dropped in dropped_rows.iter().filter(|dropped| dropped.vertex == *vertex) {
-            let (count, first) = (rows(dropped.rows), &dropped.first);
-            let _ = match &*dropped.reason {
-                DroppedRows::LATE => writeln!(text, "{vertex}: {count} too late, the first {first}"),
-                DroppedRows::TIMELESS => writeln!(
-                    text,
-                    "{vertex}: {count} in no window, without event time, the first {first}"
-                ),
-                reason @ DroppedRows::UNKNOWN_VALUE => {
-                    writeln!(text, "{vertex}: {count} with NULL, {reason}, the first {first}")
-                }
-                reason => writeln!(text, "{vertex}: {count} rejected, {reason}, the first at {first}"),
-            };
+            let _ = writeln!(text, "{}", describe_dropped(dropped));
         }
     }
     text
+}
+
+/// Describes the rows that a vertex has dropped or altered for one reason.
+pub(super) fn describe_dropped(dropped: &DroppedRows) -> String {
+    let (vertex, count, first) = (&dropped.vertex, rows(dropped.rows), &dropped.first);
+    match &*dropped.reason {
+        DroppedRows::LATE => format!("{vertex}: {count} too late, the first {first}"),
+        DroppedRows::TIMELESS => format!("{vertex}: {count} in no window, without event time, the first {first}"),
+        reason @ DroppedRows::OVERFLOW => {
+            format!("{vertex}: {count} with NULL for a rejected result, {reason}, the first in {first}")
+        }
+        reason @ DroppedRows::UNKNOWN_VALUE => format!("{vertex}: {count} with NULL, {reason}, the first {first}"),
+        reason => format!("{vertex}: {count} rejected, {reason}, the first at {first}"),
+    }
 }
 
 /// Returns a source that rejected all of its records.

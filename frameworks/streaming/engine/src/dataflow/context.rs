@@ -6,8 +6,9 @@ use std::rc::Rc;
 
 use proffer_errors::with_causes;
 
+use super::alignment_board::AlignmentBoard;
 use super::backpressure::{Credit, Gate};
-use super::dropped_rows::DroppedRowCounters;
+use super::dropped_rows::{DroppedRowCounters, DroppedRows};
 use super::metrics::Meter;
 use super::migration::Migration;
 use super::snapshot_tracker::SnapshotTracker;
@@ -15,6 +16,7 @@ use super::source::SourceVertex;
 use super::source_progress::ProgressBoard;
 use super::{Event, Restore};
 use crate::connect::{ConnectError, Sink};
+use crate::operators::{Output, Warning};
 
 /// The shared context of a worker. Cheap to clone.
 #[derive(Clone)]
@@ -38,10 +40,13 @@ pub(super) struct WorkerContext {
     /// The current epoch: the sequence number of the interval between two snapshots. Sources stamp new rows with it.
     pub(super) epoch: Rc<Cell<u64>>,
     pub(super) read_limit: Rc<Cell<ReadLimit>>,
-    pub(super) restore: Rc<Restore>,
+    /// The restored snapshot. It is empty once the dataflow is built.
+    pub(super) restore: Rc<RefCell<Restore>>,
+    pub(super) restored_epoch: u64,
     /// The names of the sources that never hold back the watermark, such as lookup tables.
     pub(super) without_watermark: Rc<HashSet<String>>,
     pub(super) source_progress: Rc<ProgressBoard>,
+    pub(super) alignment: Rc<AlignmentBoard>,
     pub(super) migration: Rc<Migration>,
     /// Set by a source that waits for the end of the current epoch.
     pub(super) end_epoch_early: Rc<Cell<bool>>,
@@ -63,6 +68,31 @@ impl WorkerContext {
         let meter = Meter::default();
         self.meters.borrow_mut().push((name.to_owned(), meter.clone()));
         meter
+    }
+
+    /// Takes the warnings of the vertex `name`, and counts their rows by reason and in its metrics.
+    pub(super) fn count_warnings(&self, name: &str, meter: &Meter, output: &mut Output) {
+        if let Some((rows, first)) = crate::expr::overflow::take() {
+            output.warn(DroppedRows::OVERFLOW, rows, first);
+        }
+        for Warning { reason, rows, first } in output.warnings.drain(..) {
+            meter.update(|metrics| match reason {
+                DroppedRows::LATE => metrics.late += rows,
+                DroppedRows::UNKNOWN_VALUE => {}
+                _ => metrics.rejected += rows,
+            });
+            self.dropped_rows.borrow_mut().add(name, reason, rows, || {
+                if reason != DroppedRows::LATE {
+                    tracing::warn!(
+                        step = name,
+                        reason,
+                        first,
+                        "an operator skipped rows or emitted incomplete rows"
+                    );
+                }
+                first
+            });
+        }
     }
 
     pub(super) fn may_read(&self) -> bool {
@@ -96,11 +126,9 @@ impl WorkerContext {
         });
     }
 
-    /// Reports an error of a connector. A connector knows neither name that the commands of its remedy need.
+    /// Reports an error of a connector.
     pub(super) fn report_error(&self, name: &str, prefix: &str, error: &ConnectError) {
-        let text = format!("{prefix}{}", with_causes(error))
-            .replace("reload JOB TABLE`", &format!("reload {} {name}`", self.job))
-            .replace("`--reload TABLE`", &format!("`--reload {name}`"));
+        let text = format!("{prefix}{}", with_causes(error));
         (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
             trouble: Some(text),

@@ -20,9 +20,11 @@ pub struct DroppedRows {
 
 impl DroppedRows {
     /// The reason for late rows.
-    pub const LATE: &str = "late";
+    pub const LATE: &str = crate::operators::TOO_LATE;
     /// The reason for rows that belong to no window, because their event time is NULL.
     pub const TIMELESS: &str = "no event time";
+    /// The reason for rows in which NULL replaced a number that did not fit its type.
+    pub const OVERFLOW: &str = "numeric overflow";
     /// The reason for table rows in which NULL replaced a value that the source omitted.
     pub const UNKNOWN_VALUE: &str = crate::operators::UNKNOWN_VALUE;
 }

@@ -17,7 +17,7 @@ pub struct OperatorMetrics {
     pub rows_out: u64,
     /// Bytes read from the external system.
     pub bytes_in: u64,
-    /// Records that failed to decode.
+    /// Records that failed to decode, rows that were dropped for a reason other than lateness, and numeric overflows.
     pub rejected: u64,
     /// Late rows.
     pub late: u64,

@@ -8,23 +8,22 @@ mod datetime;
 mod json_path;
 pub(super) mod library;
 pub(super) mod nested;
+pub(super) mod numeric;
 mod predicate;
 mod signature;
 mod text;
 mod time_of_day;
 
-pub(crate) use self::arithmetic::integer_value;
 pub(crate) use self::datetime::{unit, unit_names};
 pub(super) use self::predicate::float_bits;
 pub(super) use self::signature::signature_name;
 
 use self::arithmetic::rounding;
-use self::predicate::{common, comparable};
+use self::predicate::{choice, comparable};
 use self::signature::SIGNATURES;
-use crate::encoding::json_nested::is_nested;
 use crate::expr::Expr;
 use crate::expr::function::Function;
-use crate::expr::value::{Value, type_name};
+use crate::expr::value::Value;
 
 /// A function cannot be applied to its arguments.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -143,24 +142,7 @@ fn bind_special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             let branch = (next(), next());
             Expr::case(vec![branch], Some(next()))
         }
-        "COALESCE" | "IFNULL" | "GREATEST" | "LEAST" => {
-            let values: Vec<Expr> = args.collect();
-            let common = common(values.iter(), &format!("the arguments of {name}"))?;
-            if is_nested(&common) && matches!(name, "GREATEST" | "LEAST") {
-                return Err(CallError::new(format!(
-                    "{name} expects comparable values, found {}",
-                    type_name(&common)
-                )));
-            }
-            let nullable = values.iter().all(Expr::nullable);
-            let values = values.into_iter().map(|value| value.cast_to(&common)).collect();
-            let function = match name {
-                "GREATEST" => Function::Greatest(true),
-                "LEAST" => Function::Greatest(false),
-                _ => Function::Coalesce,
-            };
-            Ok(Expr::new_call(function, values, common, nullable))
-        }
+        "COALESCE" | "IFNULL" | "GREATEST" | "LEAST" => choice(name, args.collect()),
         "NULLIF" => {
             let first = next();
             let (left, right) = comparable(first.clone(), next())?;
@@ -172,10 +154,7 @@ fn bind_special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             let first = next();
             match args.next() {
                 None => Expr::call("LN", vec![first]),
-                Some(number) => {
-                    let (number, base) = (Expr::call("LN", vec![number])?, Expr::call("LN", vec![first])?);
-                    Expr::arithmetic(Function::Divide, number, base)
-                }
+                Some(number) => numeric::logarithm(first, number),
             }
         }
         "REGEXP_LIKE" | "REGEXP_EXTRACT" | "REGEXP_REPLACE" | "JSON_VALUE" | "JSON_QUERY" | "INSTR" | "LOCATE" => {

@@ -55,6 +55,10 @@ impl Expr {
             (Function::Library(Library::Scalar(model)), _) if model.is_model() => {
                 write!(f, "PREDICT({}, {})", model.name, CommaSeparated(arguments))
             }
+            (Function::Library(Library::Numeric(numeric)), _) => {
+                let suffix = numeric.sql_suffix(&self.data_type);
+                write!(f, "{}({}{suffix})", numeric.sql_name(), CommaSeparated(arguments))
+            }
             (Function::IsNull, [operand]) => write!(f, "{} IS NULL", Parenthesized(operand)),
             (Function::Is(truth), [operand]) => write!(f, "{} IS {}", Parenthesized(operand), Value::Boolean(*truth)),
             (Function::Not, [operand]) => match operand.as_call() {
@@ -93,6 +97,25 @@ impl Expr {
             (Function::NullIf, [first, _, second]) => write!(f, "NULLIF({first}, {second})"),
             (Function::Part(part), [operand]) => write!(f, "EXTRACT({} FROM {operand})", name_in(&Part::ALL, part)),
             (Function::Floored(unit), [operand]) => write!(f, "DATE_TRUNC('{}', {operand})", name_in(&Unit::ALL, unit)),
+            (
+                Function::Library(
+                    Library::TruncateInZone(unit) | Library::WindowStart(unit) | Library::WindowEnd(unit),
+                ),
+                _,
+            ) => {
+                let (name, unit) = (function.sql_name(), name_in(&Unit::ALL, unit));
+                write!(f, "{name}('{unit}', {})", CommaSeparated(arguments))
+            }
+            (Function::Library(Library::Like { escape, .. }), [text, pattern]) => {
+                write!(
+                    f,
+                    "{} {} {}",
+                    Parenthesized(text),
+                    function.sql_name(),
+                    Parenthesized(pattern)
+                )?;
+                escape.map_or(Ok(()), |escape| write!(f, " ESCAPE {}", Quoted(&escape.to_string())))
+            }
             (Function::Between(unit), [from, to]) => {
                 write!(f, "TIMESTAMPDIFF({}, {from}, {to})", name_in(&Unit::ALL, unit))
             }
@@ -148,7 +171,7 @@ impl fmt::Display for Constants<'_> {
             Function::Format(pattern) | Function::Parse(pattern) => write!(f, ", {}", Quoted(pattern.as_str())),
             Function::Clock(zone) | Function::Moment(zone) => write!(f, ", {}", Quoted(zone.name())),
             Function::Nested(Nested::Percentile(fraction)) => write!(f, ", {fraction}"),
-            Function::Json { steps, .. } | Function::Library(Library::JsonExists(steps)) => {
+            Function::Json { steps, .. } | Function::Library(Library::JsonExists(steps) | Library::JsonText(steps)) => {
                 f.write_str(", '$")?;
                 for step in steps {
                     match step {
@@ -200,7 +223,8 @@ impl Function {
             | IsNull
             | Is(_)
             | In(_)
-            | Join => true,
+            | Join
+            | Function::Library(Library::Like { .. }) => true,
             Matches(matcher) => matcher.operator != "REGEXP",
             _ => false,
         }

@@ -1,7 +1,7 @@
 //! Expressions over the columns of a batch.
 //!
 //! Expressions are typed at planning time. Built-in functions never fail: overflow, division by zero and invalid
-//! conversions yield NULL. Only a [`ScalarFunction`] can fail.
+//! conversions yield NULL, and a job counts the overflows. Only a [`ScalarFunction`] can fail.
 
 pub(crate) mod budget;
 mod call;
@@ -10,6 +10,7 @@ mod display;
 mod function;
 mod kernel;
 mod matcher;
+pub(crate) mod overflow;
 mod replacement;
 mod scalar_function;
 mod suggestions;
@@ -25,17 +26,21 @@ use self::budget::MemoryReservation;
 pub use self::call::library::{Library, UrlPart};
 pub use self::call::nested::Nested;
 pub(crate) use self::call::nested::{list_of, percentile};
+pub use self::call::numeric::Numeric;
 pub use self::call::{CallError, function_names};
-pub(crate) use self::call::{integer_value, unit, unit_names};
+pub(crate) use self::call::{unit, unit_names};
 pub use self::function::{Change, Comparison, Function, Math, Part, Set, Step, TrimSides, Unit};
 use self::kernel::Operand;
 pub use self::matcher::Matcher;
+#[cfg(feature = "kafka")]
+pub(crate) use self::matcher::compile_regex;
+use self::overflow::Overflows;
 #[cfg(feature = "models")]
 pub(crate) use self::scalar_function::Implementation;
 pub(crate) use self::scalar_function::coerce_arguments;
 pub use self::scalar_function::{FunctionError, ScalarFunction};
 pub use self::types::common_type;
-pub(crate) use self::types::is_number;
+pub(crate) use self::types::{is_number, is_widening};
 pub use self::value::{INTERVAL, Value, type_name};
 pub use self::zone::Zone;
 use crate::batch::{DataType, RecordBatch, Schema, batch_with_rows};
@@ -116,11 +121,14 @@ impl Expr {
 
     fn folded(self) -> Expr {
         let row = batch_with_rows(&Schema::empty().into(), Vec::new(), 1).expect("no columns match the empty schema");
-        // A failing call stays in the plan, and reports its error when it runs.
-        let Ok(value) = self.try_evaluate(&row) else {
+        // A call that fails or overflows stays in the plan, and reports that when it runs.
+        let mut overflows = Overflows::default();
+        let value = self.operand(&row, &mut overflows).ok();
+        let is_valid = overflows.first().is_none() || compat::is_before_version_3();
+        let Some(value) = value.filter(|_| is_valid) else {
             return self;
         };
-        let value = Value::from_array(&value, 0);
+        let value = Value::from_array(&value.array, 0);
         let nullable = value == Value::Null;
         Expr::new(Kind::Literal(value), self.data_type, nullable)
     }
@@ -229,11 +237,14 @@ impl Expr {
     /// # Errors
     /// A model or a registered function failed.
     pub fn try_evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef, CallError> {
-        Ok(self.operand(batch)?.to_array(batch.num_rows()))
+        let mut overflows = Overflows::default();
+        let result = self.operand(batch, &mut overflows)?;
+        overflows.count(batch);
+        Ok(result.to_array(batch.num_rows()))
     }
 
     /// Evaluates the expression, to a scalar if the result is the same for all rows.
-    fn operand(&self, batch: &RecordBatch) -> Result<Operand, CallError> {
+    fn operand<'a>(&'a self, batch: &RecordBatch, overflows: &mut Overflows<'a>) -> Result<Operand, CallError> {
         let rows = batch.num_rows();
         Ok(match &self.kind {
             Kind::Column { index, .. } => match batch.columns().get(*index) {
@@ -245,24 +256,30 @@ impl Expr {
             Kind::Call {
                 function: Function::Now,
                 arguments,
-            } if let [stored] = &arguments[..] => stored.operand(batch)?,
+            } if let [stored] = &arguments[..] => stored.operand(batch, overflows)?,
             Kind::Call {
                 function: Function::Library(Library::Scalar(function)),
                 arguments,
             } => {
-                let arrays = arguments.iter().map(|argument| argument.try_evaluate(batch));
+                let operands = arguments.iter().map(|argument| argument.operand(batch, overflows));
+                let arrays = operands.map(|operand| operand.map(|operand| operand.to_array(rows)));
                 Operand::rows(function.call(&arrays.collect::<Result<Vec<_>, _>>()?, rows)?)
             }
             Kind::Call { function, arguments } => {
                 let mut operands = Vec::with_capacity(arguments.len());
                 for argument in arguments {
-                    operands.push(argument.operand(batch)?);
+                    let first = overflows.len();
+                    let operand = argument.operand(batch, overflows)?;
+                    overflows.keep_needed(first, function, &operands, rows);
+                    operands.push(operand);
                 }
                 let is_scalar = operands.iter().all(|operand| operand.is_scalar) && !function.is_random();
                 let rows = if is_scalar { 1 } else { rows };
                 let array = kernel::call(function, &operands, rows, &self.data_type);
                 debug_assert_eq!((array.len(), array.data_type()), (rows, &self.data_type), "{self}");
-                Operand { array, is_scalar }
+                let result = Operand { array, is_scalar };
+                overflows.detect(self, &operands, &result, batch.num_rows());
+                result
             }
         })
     }

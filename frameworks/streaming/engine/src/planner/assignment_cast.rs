@@ -3,18 +3,23 @@
 use super::builder::Planner;
 use super::relation::Column;
 use crate::batch::{DataType, EVENT_TIME, Field, TIMESTAMP_MICROS};
-use crate::expr::{Expr, Function, common_type, type_name};
+use crate::expr::{Expr, Function, common_type, compat, type_name};
 use crate::plan::{Kind, OverFunction, SinkSpec, Statistic};
 
 /// Rejects the implicit rounding of a sink's key, which would merge distinct rows.
 pub(super) fn check_key_precision(sink: &SinkSpec, column: &Column, field: &Field) -> Result<(), String> {
     let name = field.name();
     let is_key = |names: &String| names.split(',').any(|key| key.trim() == name);
-    let is_rounded = *column.expr.data_type() == TIMESTAMP_MICROS && *field.data_type() == EVENT_TIME;
+    let (from, to) = (column.expr.data_type(), field.data_type());
+    let is_rounded = match (from, to) {
+        (DataType::Decimal128(_, from), DataType::Decimal128(_, to)) => from > to && !compat::is_before_version_3(),
+        _ => *from == TIMESTAMP_MICROS && *to == EVENT_TIME,
+    };
+    let (from, to) = (type_name(from), type_name(to));
     match is_rounded && sink.options.get("key").is_some_and(is_key) {
         true => Err(format!(
-            "key column `{name}` has type TIMESTAMP, but the query returns TIMESTAMP(6), so distinct keys could \
-             merge; declare the column as TIMESTAMP(6)"
+            "key column `{name}` has type {to}, but the query returns {from}, so distinct keys could merge; declare \
+             the column as {from}"
         )),
         false => Ok(()),
     }

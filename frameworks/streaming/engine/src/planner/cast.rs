@@ -6,8 +6,12 @@ use sqlparser::ast::{CharacterLength, DataType as SqlType};
 use crate::expr::{CallError, Comparison, Expr, Function, Unit, Value};
 
 /// Applies the length, precision or range of `target_type` to a value that is already cast to the matching Arrow type.
-pub(super) fn apply_type_modifiers(value: Expr, target_type: &SqlType) -> Result<Expr, CallError> {
+pub(super) fn apply_type_modifiers(value: Expr, target_type: &SqlType, is_try: bool) -> Result<Expr, CallError> {
+    // These forms count an overflow.
+    let is_counted = !is_try && !crate::expr::compat::is_before_version_3();
     match target_type {
+        SqlType::TinyInt(_) if is_counted => Ok(value.into_small_integer(8)),
+        SqlType::SmallInt(_) if is_counted => Ok(value.into_small_integer(16)),
         SqlType::Varchar(length) | SqlType::Char(length) | SqlType::CharacterVarying(length) => match length {
             Some(CharacterLength::IntegerLength { length, .. }) => truncate_text(value, *length),
             Some(CharacterLength::Max) | None => Ok(value),

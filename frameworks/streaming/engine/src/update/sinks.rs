@@ -3,7 +3,7 @@
 use super::analysis::{Analysis, Class, Fate, Side, changed_option};
 use super::meaning::Id;
 use crate::capabilities::{self, ChangelogMode};
-use crate::expr::common_type;
+use crate::expr::is_widening;
 use crate::key;
 use crate::plan::{Kind, SinkSpec, UpdateMode};
 
@@ -186,8 +186,7 @@ impl Analysis<'_> {
         let old_column = |column: &usize| {
             let field = spec.schema.field(*column);
             let (position, old) = before.schema.column_with_name(field.name())?;
-            let is_widened =
-                is_table && common_type(old.data_type(), field.data_type()).as_ref() == Some(field.data_type());
+            let is_widened = is_table && is_widening(old.data_type(), field.data_type());
             (key::can_be_key(field.data_type()) && (old.data_type() == field.data_type() || is_widened))
                 .then_some(position)
         };

@@ -1,19 +1,24 @@
 //! Type checking of arithmetic and rounding.
 
+use super::numeric::{Numeric, with_typed_literals};
 use super::{CallError, constant_integer, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::expr::function::Function;
-use crate::expr::types::{DIGITS_MAX, common_type, decimal_result, is_integer, is_number};
+use crate::expr::types::{DIGITS_MAX, common_type, decimal, decimal_result, is_integer, is_number};
 use crate::expr::value::{INTERVAL, Value, type_name};
 use crate::expr::{Expr, compat};
 use crate::timestamp::is_timestamp;
+
+/// No DOUBLE has a digit this far from the point.
+const DOUBLE_PLACES_MAX: i64 = 400;
 
 impl Expr {
     /// Binds `+`, `-`, `*`, `/` or `%`. Two integer constants are folded, to the smallest type that holds the result.
     ///
     /// # Errors
     /// The types are incompatible, or a constant result overflows or divides by zero.
-    pub fn arithmetic(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
+    pub fn arithmetic(function: Function, mut left: Expr, mut right: Expr) -> Result<Expr, CallError> {
+        with_typed_literals(&mut [&mut left, &mut right])?;
         let is_constant = |side: &Expr| side.as_literal().is_some_and(|value| *value != Value::Null);
         if !is_constant(&left) || !is_constant(&right) {
             return Expr::bind_arithmetic(function, left, right);
@@ -26,7 +31,7 @@ impl Expr {
         let result = Expr::bind_arithmetic(function.clone(), widened(&left), widened(&right))?;
         match result.as_literal() {
             Some(Value::BigInt(value)) if are_ints => Ok(Expr::literal(integer_value(*value))),
-            Some(Value::Null) if !compat::is_stored_v1_job() => {
+            Some(Value::Null) | None if !compat::is_stored_v1_job() => {
                 let operation = format!("{left} {} {right}", function.sql_name());
                 let message = format!("numeric overflow or division by zero in {operation}");
                 Err(CallError::new(message))
@@ -136,7 +141,9 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
     let places = places.map_or(Ok(0), |places| {
         constant_integer(&places, 1, "the number of decimal places")
     })?;
-    let places = i32::try_from(places.clamp(-38, 38)).unwrap_or(0);
+    let is_before_version_3 = compat::is_before_version_3();
+    let places_max = if is_before_version_3 { 38 } else { DOUBLE_PLACES_MAX };
+    let places = places.clamp(-places_max, places_max) as i32;
     let number = match number.data_type {
         DataType::Null => Expr::null(DataType::Float64),
         _ => number,
@@ -145,24 +152,28 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
         let message = format!("{name} expects a number, found {}", type_name(&number.data_type));
         return Err(CallError::at(0, message));
     }
-    // Rounding up may add a digit.
-    let with_carry = |places: i32| match number.data_type {
-        DataType::Decimal128(precision, scale) if i32::from(scale) > places => {
-            DataType::Decimal128((precision + 1).min(DIGITS_MAX), scale)
-        }
+    // Rounding up may add a digit, the `carry`.
+    let rounded = |places: i32, carry: u8| match number.data_type {
+        DataType::Decimal128(precision, scale) if i32::from(scale) > places => match is_before_version_3 {
+            true => DataType::Decimal128((precision + carry).min(DIGITS_MAX), scale),
+            false => decimal((i16::from(precision + carry) - i16::from(scale), places.max(0) as i16)),
+        },
         ref other => other.clone(),
     };
+    let uses_digits = number.data_type == DataType::Float64 && places != 0 && !is_before_version_3;
     let (function, data_type) = match name {
         "ABS" => (Function::Abs, number.data_type.clone()),
         "SIGN" => (Function::Sign, DataType::Int32),
-        "ROUND" => (Function::Round(places), with_carry(places)),
-        "TRUNCATE" => (Function::Truncate(places), number.data_type.clone()),
-        "FLOOR" => (Function::Floor, with_carry(0)),
-        _ => (Function::Ceil, with_carry(0)),
+        "ROUND" if uses_digits => return Ok(Numeric::Round(places).apply(vec![number], DataType::Float64)),
+        "TRUNCATE" if uses_digits => return Ok(Numeric::Truncate(places).apply(vec![number], DataType::Float64)),
+        "ROUND" => (Function::Round(places), rounded(places, 1)),
+        "TRUNCATE" => (Function::Truncate(places), rounded(places, 0)),
+        "FLOOR" => (Function::Floor, rounded(0, 1)),
+        _ => (Function::Ceil, rounded(0, 1)),
     };
     Ok(function.apply(vec![number], data_type))
 }
 
-pub(crate) fn integer_value(value: i64) -> Value {
+fn integer_value(value: i64) -> Value {
     i32::try_from(value).map_or(Value::BigInt(value), Value::Int)
 }

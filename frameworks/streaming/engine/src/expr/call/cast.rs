@@ -48,6 +48,13 @@ impl Expr {
         if self.as_literal() == Some(&Value::Null) {
             return Expr::null(data_type.clone());
         }
+        let is_from_digits = matches!(
+            (&self.data_type, data_type),
+            (DataType::Float64, DataType::Decimal128(..))
+        );
+        if is_from_digits && !compat::is_before_version_3() {
+            return crate::expr::Numeric::Cast.apply(vec![self], data_type.clone());
+        }
         let is_widening = matches!(
             (&self.data_type, data_type),
             (DataType::Int32, DataType::Int64 | DataType::Float64) | (DataType::Int64, DataType::Float64)

@@ -6,12 +6,13 @@ use super::json_path;
 use super::nested::{element_type, list_of};
 use super::signature::ArgumentType;
 use super::{CallError, constant_text};
-use crate::batch::{DataType, RecordBatch};
-use crate::expr::function::{Function, Step};
+use crate::batch::{DataType, EVENT_TIME, RecordBatch};
+use crate::expr::Numeric;
+use crate::expr::function::{Function, Step, Unit};
 use crate::expr::matcher::Matcher;
 use crate::expr::value::INTERVAL;
 use crate::expr::zone::Zone;
-use crate::expr::{Expr, ScalarFunction, Value};
+use crate::expr::{Expr, ScalarFunction, Value, compat};
 
 /// A function for JSON, maps, URLs, base64 or time zones.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,8 +58,27 @@ pub enum Library {
     ToLocalTime,
     /// Converts a local time to a UTC timestamp. The second argument is the name of the time zone.
     FromLocalTime,
+    /// A numeric function.
+    Numeric(Numeric),
     /// Calls a user-defined function, or the ONNX model of a `PREDICT`.
     Scalar(Arc<ScalarFunction>),
+    /// The value at a JSON path: a string without its quotes, and anything else but `null` as it is written.
+    JsonText(Vec<Step>),
+    /// `LIKE` or `ILIKE`. The second argument is the pattern.
+    Like {
+        /// The escape character.
+        escape: Option<char>,
+        /// True for `ILIKE`.
+        ignore_case: bool,
+    },
+    /// `value = ANY(array)`, with the array as the first argument.
+    EqualsAny,
+    /// Truncates a timestamp to a unit of local time. The second argument is the name of the time zone.
+    TruncateInZone(Unit),
+    /// The start of the calendar window that contains a timestamp. The second argument is the name of the time zone.
+    WindowStart(Unit),
+    /// The end of the calendar window that contains a timestamp. The second argument is the name of the time zone.
+    WindowEnd(Unit),
 }
 
 /// A part of `protocol://userinfo@host:port/path?query#ref`.
@@ -213,6 +233,56 @@ impl Expr {
         library(function, texts, DataType::Utf8)
     }
 
+    /// Binds `self -> path`, or `self ->> path` if `is_text` is true. Both return any value as text.
+    pub(crate) fn json_member(self, path: Expr, is_text: bool) -> Result<Expr, CallError> {
+        // Stored state has the keys and the column names of these calls.
+        if compat::is_before_version_3() {
+            let call = |name: &str| Expr::call(name, vec![self.clone(), path.clone()]);
+            return match is_text {
+                true => call("JSON_VALUE"),
+                false => Expr::call("COALESCE", vec![call("JSON_QUERY")?, call("JSON_VALUE")?]),
+            };
+        }
+        let name = if is_text { "->>" } else { "->" };
+        let function = Library::JsonText(json_path::parse_argument(&path, name)?);
+        let json = ArgumentType::Text.coerce(self, 0, name)?;
+        Ok(library(function, vec![json], DataType::Utf8))
+    }
+
+    /// Binds `value = ANY(list)`. Unlike ARRAY_CONTAINS, it treats NULLs as IN does.
+    pub(crate) fn equals_any(list: Expr, value: Expr) -> Result<Expr, CallError> {
+        let contains = Expr::call("ARRAY_CONTAINS", vec![list.clone(), value.clone()])?;
+        if compat::is_before_version_3() {
+            return Ok(contains);
+        }
+        let value = value.cast_to(&element_type(&list, "ANY")?);
+        Ok(library(Library::EqualsAny, vec![list, value], DataType::Boolean))
+    }
+
+    /// Binds `DATE_TRUNC(unit, self, zone)`.
+    pub(super) fn truncate_in_zone(self, unit: Unit, zone: &Expr) -> Result<Expr, CallError> {
+        // Stored state has the keys and the column names of a round trip through local time.
+        if compat::is_before_version_3() || constant_zone(zone, 2)?.is_some_and(|zone| zone.is_utc()) {
+            return self.local_time(zone, 2)?.truncate_to(unit)?.utc_time(zone, 2);
+        }
+        let time = ArgumentType::Time.coerce(self, 1, "DATE_TRUNC")?;
+        let zone = ArgumentType::Text.coerce(zone.clone(), 2, "DATE_TRUNC")?;
+        Ok(library(Library::TruncateInZone(unit), vec![time, zone], EVENT_TIME))
+    }
+
+    /// Returns the start and the end of the calendar window that contains this TIMESTAMP.
+    pub(crate) fn calendar_window(self, unit: Unit, zone: Zone) -> Result<[Expr; 2], CallError> {
+        // The open windows of a stored job keep their bounds, so that its later rows and retractions find them.
+        if compat::is_before_version_3() || zone.is_utc() {
+            let start = self.into_local_time(zone.clone())?.truncate_to(unit)?;
+            let end = start.clone().plus(Expr::literal(Value::BigInt(1)), unit)?;
+            return Ok([start.into_utc(zone.clone()), end.into_utc(zone)]);
+        }
+        let arguments = vec![self, Expr::literal(Value::Text(zone.name().to_owned()))];
+        let bounds = [Library::WindowStart(unit), Library::WindowEnd(unit)];
+        Ok(bounds.map(|bound| library(bound, arguments.clone(), EVENT_TIME)))
+    }
+
     /// Converts a UTC timestamp to local time in `zone`. `index` is the zone's argument position, for errors.
     pub(crate) fn local_time(self, zone: &Expr, index: usize) -> Result<Expr, CallError> {
         match constant_zone(zone, index)? {
@@ -270,6 +340,7 @@ impl Library {
     pub(in crate::expr) fn sql_name(&self) -> &str {
         match self {
             Library::Scalar(function) => &function.name,
+            Library::Numeric(function) => function.sql_name(),
             Library::Assert(_) => "ASSERT",
             Library::JsonObject { .. } => "JSON_OBJECT",
             Library::JsonArray { .. } => "JSON_ARRAY",
@@ -287,6 +358,13 @@ impl Library {
             Library::FromBase64 => "FROM_BASE64",
             Library::ToLocalTime => "TO_LOCAL_TIME",
             Library::FromLocalTime => "FROM_LOCAL_TIME",
+            Library::JsonText(_) => "JSON_TEXT",
+            Library::Like { ignore_case: false, .. } => "LIKE",
+            Library::Like { ignore_case: true, .. } => "ILIKE",
+            Library::EqualsAny => "EQUALS_ANY",
+            Library::TruncateInZone(_) => "DATE_TRUNC",
+            Library::WindowStart(_) => "WINDOW_START",
+            Library::WindowEnd(_) => "WINDOW_END",
         }
     }
 

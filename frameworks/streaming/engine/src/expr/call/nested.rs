@@ -8,7 +8,7 @@ use super::CallError;
 use crate::batch::{DataType, Field};
 use crate::encoding::json_nested::is_nested;
 use crate::expr::function::Function;
-use crate::expr::types::{common_type, is_integer, is_number};
+use crate::expr::types::{common_type, is_integer, is_number, is_widening};
 use crate::expr::value::type_name;
 use crate::expr::{Expr, Value};
 
@@ -97,7 +97,7 @@ fn bind(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             check_count(2, "ARRAY, value")?;
             let (list, value) = (next(), next());
             let element = element_type(&list, name)?;
-            if is_nested(&element) || common_type(&element, &value.data_type).as_ref() != Some(&element) {
+            if is_nested(&element) || !is_widening(&value.data_type, &element) {
                 let message = format!(
                     "cannot search an array of {} for a value of type {}",
                     type_name(&element),

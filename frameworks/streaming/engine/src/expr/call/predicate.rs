@@ -1,8 +1,9 @@
-//! Type checking of comparisons, Boolean operators, IN and CASE.
+//! Type checking of comparisons, Boolean operators, IN, CASE and the functions that choose one of their arguments.
 
 use std::sync::Arc;
 
 use super::CallError;
+use super::numeric::{Numeric, with_typed_literals};
 use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
 use crate::encoding::json_nested::is_nested;
 use crate::expr::function::{Comparison, Function, Keys, Set};
@@ -85,7 +86,8 @@ impl Expr {
     }
 
     /// `self IN (list)`.
-    pub fn in_list(self, list: Vec<Expr>) -> Result<Expr, CallError> {
+    pub fn in_list(mut self, mut list: Vec<Expr>) -> Result<Expr, CallError> {
+        with_typed_literals(&mut Vec::from_iter([&mut self].into_iter().chain(&mut list)))?;
         let mut common = self.data_type.clone();
         for (index, item) in list.iter().enumerate() {
             let text = item.data_type == DataType::Utf8 && example_literal(&self.data_type).is_some();
@@ -99,11 +101,14 @@ impl Expr {
                 None => return Err(CallError::at(index + 1, incomparable(&self.data_type, &item.data_type))),
             };
         }
-        if list.iter().all(|item| item.as_literal().is_some()) {
+        if list
+            .iter()
+            .all(|item| item.as_literal().is_some() && !item.may_overflow(&common))
+        {
             let list = list.into_iter().map(|item| item.cast_to(&common));
             let values: Vec<Value> = list.filter_map(|item| item.as_literal().cloned()).collect();
             if let Some(set) = Set::new(values) {
-                return Ok(Function::In(set).apply(vec![self.cast_to(&common)], DataType::Boolean));
+                return Ok(Function::In(set).apply(vec![self.saturating_cast(&common)], DataType::Boolean));
             }
             return Ok(Expr::null(DataType::Boolean));
         }
@@ -115,20 +120,46 @@ impl Expr {
     }
 
     /// `CASE WHEN condition THEN result ... ELSE otherwise END`.
-    pub fn case(branches: Vec<(Expr, Expr)>, otherwise: Option<Expr>) -> Result<Expr, CallError> {
-        let otherwise = otherwise.unwrap_or_else(|| Expr::literal(Value::Null));
+    pub fn case(mut branches: Vec<(Expr, Expr)>, otherwise: Option<Expr>) -> Result<Expr, CallError> {
+        let mut otherwise = otherwise.unwrap_or_else(|| Expr::literal(Value::Null));
+        let results = branches.iter_mut().map(|(_, result)| result).chain([&mut otherwise]);
+        with_typed_literals(&mut Vec::from_iter(results)).map_err(|error| CallError::new(error.message))?;
         let results = branches.iter().map(|(_, result)| result).chain([&otherwise]);
         let common = common(results, "the results of CASE")?;
         let mut arguments = Vec::with_capacity(branches.len() * 2 + 1);
-        let mut nullable = otherwise.nullable;
+        let mut nullable = otherwise.nullable || otherwise.may_overflow(&common);
         for (condition, result) in branches {
-            nullable |= result.nullable;
+            nullable |= result.nullable || result.may_overflow(&common);
             arguments.push(condition.condition(arguments.len(), &Function::Case)?);
             arguments.push(result.cast_to(&common));
         }
         arguments.push(otherwise.cast_to(&common));
         Ok(Expr::new_call(Function::Case, arguments, common, nullable))
     }
+}
+
+/// Binds COALESCE, IFNULL, GREATEST or LEAST.
+pub(super) fn choice(name: &str, mut values: Vec<Expr>) -> Result<Expr, CallError> {
+    with_typed_literals(&mut Vec::from_iter(&mut values))?;
+    let common = common(values.iter(), &format!("the arguments of {name}"))?;
+    let function = match name {
+        "GREATEST" => Function::Greatest(true),
+        "LEAST" => Function::Greatest(false),
+        _ => Function::Coalesce,
+    };
+    if is_nested(&common) && function != Function::Coalesce {
+        let message = format!("{name} expects comparable values, found {}", type_name(&common));
+        return Err(CallError::new(message));
+    }
+    let nullable = values.iter().all(Expr::nullable);
+    // A value that does not fit must not become NULL before the choice, or another would take its place.
+    let may_overflow = values.iter().any(|value| value.may_overflow(&common));
+    let values = values.into_iter().map(|value| value.saturating_cast(&common)).collect();
+    let chosen = Expr::new_call(function, values, common.clone(), nullable);
+    Ok(match may_overflow {
+        true => Numeric::Cast.apply(vec![chosen], common),
+        false => chosen,
+    })
 }
 
 /// Returns the operands of a difference of timestamps, if one of them has microseconds.
@@ -235,9 +266,9 @@ fn example_literal(data_type: &DataType) -> Option<&'static str> {
     }
 }
 
-/// Coerces two expressions to a common type. A string literal next to a TIMESTAMP, DATE, TIME or BYTES is cast to that
-/// type.
-pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallError> {
+/// Coerces two expressions to a common type, in which they compare exactly. A string literal takes the other's type.
+pub(super) fn comparable(mut left: Expr, mut right: Expr) -> Result<(Expr, Expr), CallError> {
+    with_typed_literals(&mut [&mut left, &mut right])?;
     for (text, typed, index) in [(&left, &right, 0), (&right, &left, 1)] {
         if typed.data_type == EVENT_TIME && text.has_microsecond_text() {
             let micros = |side: &Expr| side.clone().cast_to(&TIMESTAMP_MICROS);
@@ -271,16 +302,13 @@ pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallEr
             );
             Err(CallError::new(message))
         }
-        Some(common) => Ok((left.cast_to(&common), right.cast_to(&common))),
+        Some(common) => Ok((left.saturating_cast(&common), right.saturating_cast(&common))),
         None => Err(CallError::new(incomparable(&left.data_type, &right.data_type))),
     }
 }
 
 /// Returns the common type of expressions. `description` names them in the error.
-pub(super) fn common<'a>(
-    exprs: impl Iterator<Item = &'a Expr> + Clone,
-    description: &str,
-) -> Result<DataType, CallError> {
+fn common<'a>(exprs: impl Iterator<Item = &'a Expr> + Clone, description: &str) -> Result<DataType, CallError> {
     let mut common = DataType::Null;
     let has_dates = exprs.clone().any(|expr| expr.data_type == DataType::Date32);
     for expr in exprs {

@@ -1,11 +1,10 @@
-//! Kernels for [`Library`] functions: base64, arrays and time zones. The JSON and URL kernels have their own files.
+//! Kernels for [`Library`] functions: base64 and arrays. The JSON, URL and time zone kernels have their own files.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, ArrayRef, BinaryArray, ListArray, TimestampMillisecondArray, UInt32Array, new_null_array};
+use arrow_array::{Array, ArrayRef, BinaryArray, ListArray, UInt32Array, new_null_array};
 use arrow_buffer::OffsetBuffer;
 use arrow_row::{RowConverter, SortField};
 use arrow_schema::ArrowError;
@@ -13,18 +12,21 @@ use arrow_select::take::take;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::text::texts;
-use super::{Operand, json, url};
+use super::text::{booleans, texts};
+use super::{Operand, json, nested, url, zoned};
 use crate::batch::DataType;
-use crate::encoding::json_path;
+use crate::encoding::json_path::{self, Accept};
 use crate::encoding::text::parse_base64;
 use crate::expr::call::library::Library;
+use crate::expr::call::nested::Nested;
+use crate::expr::matcher::like_once;
 use crate::expr::zone::Zone;
 
 pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
     let text = |index: usize, row: usize| operands[index].texts().get(row);
     match function {
         Library::Scalar(_) => unreachable!("user functions and models are called by `Expr`, not by a kernel"),
+        Library::Numeric(function) => super::numeric::call(*function, operands, rows, data_type),
         Library::Assert(_) => operands[0].to_array(rows),
         Library::JsonObject { keeps_nulls } => json::objects(operands, *keeps_nulls, rows),
         Library::JsonArray { keeps_nulls } => json::arrays(operands, *keeps_nulls, rows),
@@ -63,22 +65,36 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
             let decoded = (0..rows).map(|row| parse_base64(text(0, row)?.as_bytes()));
             Arc::new(decoded.collect::<BinaryArray>())
         }
-        Library::ToLocalTime => convert_time_zone(operands, rows, Zone::to_local),
-        Library::FromLocalTime => convert_time_zone(operands, rows, Zone::to_utc),
+        Library::JsonText(steps) => texts(rows, |row, out| {
+            json_path::json_value(text(0, row)?, steps, Accept::Any, out)
+        }),
+        Library::Like { escape, ignore_case } => booleans(rows, |row| {
+            like_once(text(0, row)?, text(1, row)?, *escape, *ignore_case)
+        }),
+        Library::EqualsAny => equals_any(operands, rows),
+        Library::ToLocalTime => zoned::map(operands, rows, Zone::to_local),
+        Library::FromLocalTime => zoned::map(operands, rows, Zone::to_utc),
+        Library::TruncateInZone(unit) => zoned::map(operands, rows, |zone, time| zoned::truncate(zone, *unit, time)),
+        Library::WindowStart(unit) => zoned::map(operands, rows, |zone, time| zoned::window_start(zone, *unit, time)),
+        Library::WindowEnd(unit) => zoned::map(operands, rows, |zone, time| zoned::window_end(zone, *unit, time)),
     }
 }
 
-/// Converts timestamps by the zones that the second operand names. An unknown zone yields NULL.
-fn convert_time_zone(operands: &[Operand], rows: usize, convert: fn(&Zone, i64) -> Option<i64>) -> ArrayRef {
-    let (times, names) = (operands[0].values::<TimestampMillisecondType>(), operands[1].texts());
-    let mut zones: HashMap<&str, Option<Zone>> = HashMap::new();
-    let converted = (0..rows).map(|row| {
-        let zone = zones
-            .entry(names.get(row)?)
-            .or_insert_with_key(|name| Zone::new(name).ok());
-        convert(zone.as_ref()?, times.get(row)?)
-    });
-    Arc::new(converted.collect::<TimestampMillisecondArray>())
+fn equals_any(operands: &[Operand], rows: usize) -> ArrayRef {
+    let (contains, lists) = (
+        nested::call(Nested::Contains, operands, rows, &DataType::Boolean),
+        operands[0].to_array(rows),
+    );
+    let (contains, lists) = (contains.as_boolean(), lists.as_list::<i32>());
+    booleans(rows, |row| {
+        let offsets = lists.is_valid(row).then(|| &lists.value_offsets()[row..])?;
+        let mut elements = offsets[0] as usize..offsets[1] as usize;
+        match contains.is_valid(row).then(|| contains.value(row)) {
+            _ if elements.is_empty() => Some(false),
+            Some(false) if elements.any(|index| lists.values().is_null(index)) => None,
+            found => found,
+        }
+    })
 }
 
 fn distinct(lists: &ListArray) -> Result<ArrayRef, ArrowError> {

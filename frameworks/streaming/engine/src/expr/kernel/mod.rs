@@ -9,11 +9,14 @@ mod logic;
 mod micros;
 mod nested;
 mod number;
+mod numeric;
 mod text;
 mod three_valued;
 pub(super) mod time;
 mod time_of_day;
+mod time_text;
 mod url;
+mod zoned;
 
 use std::sync::Arc;
 
@@ -133,7 +136,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
             | Function::Concat
             | Function::ConcatWith
             | Function::Nested(Nested::Array | Nested::Row)
-            | Function::Library(Library::JsonObject { .. } | Library::JsonArray { .. })
+            | Function::Library(Library::JsonObject { .. } | Library::JsonArray { .. } | Library::EqualsAny)
     );
     if strict && operands.iter().any(Operand::is_null) {
         return new_null_array(data_type, rows);
@@ -209,7 +212,7 @@ fn random(function: &Function, rows: usize) -> ArrayRef {
 }
 
 /// Builds a TIMESTAMP column from a function of the row index.
-fn timestamps(rows: usize, value_at: impl Fn(usize) -> Option<i64>) -> ArrayRef {
+fn timestamps(rows: usize, value_at: impl FnMut(usize) -> Option<i64>) -> ArrayRef {
     let values: PrimitiveArray<TimestampMillisecondType> = (0..rows).map(value_at).collect();
     Arc::new(values)
 }

@@ -7,10 +7,11 @@ use arrow_array::builder::{ListBuilder, StringBuilder};
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Decimal128Type, Float64Type, Int64Type, TimestampMillisecondType};
 use arrow_array::{
-    Array, ArrayRef, ArrowPrimitiveType, BooleanArray, Decimal128Array, Float64Array, Int32Array, Int64Array,
-    ListArray, StructArray, TimestampMillisecondArray, UInt32Array, new_null_array,
+    Array, ArrayRef, ArrowPrimitiveType, BooleanArray, Float64Array, Int32Array, ListArray, StructArray,
+    TimestampMillisecondArray, UInt32Array, new_null_array,
 };
 use arrow_buffer::OffsetBuffer;
+use arrow_buffer::i256;
 use arrow_cast::cast;
 use arrow_schema::ArrowError;
 use arrow_select::interleave::interleave;
@@ -19,6 +20,7 @@ use arrow_select::take::take;
 use super::{Operand, timestamps};
 use crate::batch::{DataType, EVENT_TIME, Field};
 use crate::expr::call::nested::Nested;
+use crate::expr::overflow;
 
 /// Limit on the parts of a split string.
 const PARTS_MAX: usize = 1 << 20;
@@ -206,16 +208,21 @@ fn sums(
             let sums = arrays.map(|range| sum::<Float64Type, f64>(values, range?, |sum, value| sum + value));
             Arc::new(sums.collect::<Float64Array>())
         }
-        DataType::Decimal128(precision, scale) => {
-            let sums = arrays.map(|range| sum::<Decimal128Type, i128>(values, range?, i128::wrapping_add));
-            let sums = sums.collect::<Decimal128Array>();
-            Arc::new(sums.with_precision_and_scale(*precision, *scale)?)
+        DataType::Decimal128(..) => {
+            let add = |sum: i256, value: i128| sum.wrapping_add(value.into());
+            let sums = arrays.map(|range| sum::<Decimal128Type, i256>(values, range?, add));
+            overflow::exact_sums(
+                data_type,
+                sums.map(|sum| Some(sum?.to_i128().unwrap_or(overflow::OVERFLOWED))),
+            )
         }
         _ => {
             let values = cast(values, &DataType::Int64)?;
             let add = |sum: i128, value: i64| sum + i128::from(value);
-            let sums = arrays.map(|range| i64::try_from(sum::<Int64Type, i128>(&values, range?, add)?).ok());
-            Arc::new(sums.collect::<Int64Array>())
+            overflow::exact_sums(
+                data_type,
+                arrays.map(|range| sum::<Int64Type, i128>(&values, range?, add)),
+            )
         }
     })
 }

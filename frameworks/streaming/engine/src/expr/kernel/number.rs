@@ -237,8 +237,24 @@ impl Unscaled {
     }
 }
 
-fn pow10(power: u32) -> i256 {
-    i256::from_i128(10).wrapping_pow(power)
+/// The powers of ten up to 10^38, the largest that has 128 bits.
+const POWERS_OF_TEN: [i128; 39] = {
+    let (mut powers, mut index) = ([1; 39], 1);
+    while index < powers.len() {
+        powers[index] = powers[index - 1] * 10;
+        index += 1;
+    }
+    powers
+};
+
+/// `value * 10^power`, for a value of 128 bits and a power of at most 76.
+fn shifted(value: i256, power: u32) -> Option<i256> {
+    let factor = |power: u32| i256::from_i128(POWERS_OF_TEN[power as usize]);
+    match power {
+        0 => Some(value),
+        1..=38 => Some(value.wrapping_mul(factor(power))),
+        _ => value.wrapping_mul(factor(38)).checked_mul(factor(power - 38)),
+    }
 }
 
 /// The fast path for a BIGINT column times a DECIMAL constant that fits 64 bits, as in currency conversion.
@@ -282,11 +298,13 @@ fn decimals(function: &Function, operands: &[Operand], precision: u8, scale: i8)
         let op = |x: i128, y: i128| x.wrapping_mul(factor).wrapping_add(y.wrapping_mul(right_factor));
         PrimitiveArray::<Decimal128Type>::new(zip_with(left.side(), right.side(), op).into(), nulls)
     } else {
-        let max = pow10(u32::from(precision));
+        let max = POWERS_OF_TEN[usize::from(precision)].unsigned_abs();
         let op = |x: i128, y: i128| {
             let result = wide_arithmetic(function, (x, left.scale), (y, right.scale), target_scale);
-            let fits = result.filter(|value| *value < max && *value > max.wrapping_neg());
-            match fits.and_then(i256::to_i128) {
+            match result
+                .and_then(i256::to_i128)
+                .filter(|value| value.unsigned_abs() < max)
+            {
                 Some(value) => (value, false),
                 None => (0, true),
             }
@@ -303,37 +321,35 @@ fn decimals(function: &Function, operands: &[Operand], precision: u8, scale: i8)
 fn wide_arithmetic(function: &Function, left: (i128, u32), right: (i128, u32), target_scale: u32) -> Option<i256> {
     let ((x, x_scale), (y, y_scale)) = (left, right);
     let (x, y) = (i256::from_i128(x), i256::from_i128(y));
-    match function {
-        Function::Multiply => rescaled(x.checked_mul(y)?, x_scale + y_scale, target_scale),
+    // The exact result is `numerator / denominator` at `scale`.
+    let (numerator, denominator, scale) = match function {
+        Function::Multiply => (x.wrapping_mul(y), i256::ONE, x_scale + y_scale),
         Function::Divide => {
-            // One extra digit, for rounding.
-            let extra_digits = (target_scale + 1 + y_scale).saturating_sub(x_scale);
-            let dropped = (x_scale).saturating_sub(target_scale + 1 + y_scale);
-            let x = x.checked_mul(pow10(extra_digits))?;
-            rescaled(x.checked_div(y)?, target_scale + 1 + dropped, target_scale)
+            let scale = x_scale.max(target_scale + y_scale);
+            (shifted(x, scale - x_scale)?, y, scale - y_scale)
         }
         _ => {
             let scale = x_scale.max(y_scale);
-            let x = x.checked_mul(pow10(scale - x_scale))?;
-            let y = y.checked_mul(pow10(scale - y_scale))?;
+            let (x, y) = (shifted(x, scale - x_scale)?, shifted(y, scale - y_scale)?);
             let result = match function {
                 Function::Add => x.checked_add(y),
                 Function::Subtract => x.checked_sub(y),
                 _ => x.checked_rem(y),
             };
-            rescaled(result?, scale, target_scale)
+            (result?, i256::ONE, scale)
         }
+    };
+    let denominator = shifted(denominator, scale.checked_sub(target_scale)?)?;
+    if denominator == i256::ONE {
+        return Some(numerator);
     }
-}
-
-fn rescaled(value: i256, scale: u32, target_scale: u32) -> Option<i256> {
-    if target_scale >= scale {
-        return value.checked_mul(pow10(target_scale - scale));
-    }
-    let factor = pow10(scale - target_scale);
-    let half = factor.wrapping_div(i256::from_i128(2));
-    let rounding = if value < i256::ZERO { half.wrapping_neg() } else { half };
-    value.checked_add(rounding)?.checked_div(factor)
+    let half = denominator.wrapping_abs() >> 1_u8;
+    let rounding = if numerator.is_negative() {
+        half.wrapping_neg()
+    } else {
+        half
+    };
+    numerator.checked_add(rounding)?.checked_div(denominator)
 }
 
 /// Arithmetic on timestamps and intervals.
@@ -379,14 +395,15 @@ fn math_function(math: Math, operands: &[Operand]) -> ArrayRef {
             Math::Degrees => x.to_degrees(),
             Math::Radians => x.to_radians(),
         };
-        // A finite argument with a non-finite result is outside the function's domain or range.
-        (result, !result.is_finite() && x.is_finite())
+        let is_outside_domain = result.is_nan() && !x.is_nan() && !y.is_nan();
+        let is_outside_range = result.is_infinite() && x.is_finite() && y.is_finite();
+        (result, is_outside_domain || is_outside_range)
     };
     let results = zip_with(x, y, op);
     Arc::new(with_failures_as_null::<Float64Type>(results, nulls(operands)))
 }
 
-/// Evaluates a unary function. The result has the argument's type, except for SIGN.
+/// Evaluates a unary function. The result has the argument's kind of type, except for SIGN.
 fn unary(function: &Function, operand: &Operand, rows: usize, data_type: &DataType) -> ArrayRef {
     let nulls = nulls(std::slice::from_ref(operand));
     match operand.array.data_type() {
@@ -412,7 +429,9 @@ fn unary(function: &Function, operand: &Operand, rows: usize, data_type: &DataTy
                 DataType::Int64 => with_nulls::<Int64Type>(results.map(|x| i64::try_from(x?).ok()).collect(), nulls),
                 DataType::Decimal128(precision, scale) => {
                     let max = 10_i128.pow(u32::from(*precision)) - 1;
-                    let results = results.map(|x| x.filter(|x| (-max..=max).contains(x)));
+                    // The result type may lack places, which are zeros by now.
+                    let removed = POWERS_OF_TEN[unscaled.scale as usize - scale.unsigned_abs() as usize];
+                    let results = results.map(|x| Some(x? / removed).filter(|x| (-max..=max).contains(x)));
                     let array = results.collect::<PrimitiveArray<Decimal128Type>>();
                     match array.with_precision_and_scale(*precision, *scale) {
                         Ok(array) => with_nulls(array, nulls),
@@ -431,6 +450,7 @@ fn with_nulls<P: ArrowPrimitiveType>(array: PrimitiveArray<P>, nulls: Option<Nul
     Arc::new(PrimitiveArray::<P>::new(values, nulls).with_data_type(data_type))
 }
 
+/// Since planner version 3, ROUND and TRUNCATE with places use [`super::numeric`].
 fn unary_float(function: &Function, value: f64) -> f64 {
     let at_places = |places: i32, op: fn(f64) -> f64| {
         let factor = 10_f64.powi(places);

@@ -17,6 +17,7 @@ use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::{ExactMoments, Moments};
 use crate::batch::DataType;
+use crate::expr::overflow;
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::{Reader, put_bytes};
 use crate::timestamp;
@@ -36,11 +37,16 @@ pub(crate) trait Accumulator: Any + fmt::Debug {
     fn finish(&self, slots: &[u32]) -> ArrayRef;
     /// Serializes the state of a group.
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>);
+    /// Writes a group to a snapshot: its whole state for a base, and otherwise at least its changes since the last call.
+    fn snapshot(&mut self, slot: usize, is_base: bool, bytes: &mut Vec<u8>) {
+        let _ = is_base;
+        self.serialize(slot, bytes);
+    }
     /// Deserializes the state of a group. Returns `None` if it is malformed.
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()>;
     /// The approximate memory size.
     fn bytes(&self) -> usize;
-    /// The number of values stored for all groups, for an accumulator that stores distinct values. Otherwise 0.
+    /// The number of values stored for all groups, for an accumulator that stores a collection. Otherwise 0.
     fn stored_values(&self) -> u64 {
         0
     }
@@ -292,8 +298,7 @@ impl Accumulator for IntegerSum {
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let sum = |&slot: &u32| self.sums[slot as usize].and_then(|sum| i64::try_from(sum).ok());
-        Arc::new(slots.iter().map(sum).collect::<Int64Array>())
+        overflow::exact_sums(&DataType::Int64, slots.iter().map(|&slot| self.sums[slot as usize]))
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {

@@ -7,6 +7,7 @@ use arrow_buffer::OffsetBuffer;
 use std::sync::Arc;
 
 use super::accumulator::{Accumulator, AccumulatorInput, downcast};
+use super::change_log::ChangeLogs;
 use crate::batch::DataType;
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::plan::Order;
@@ -21,6 +22,7 @@ pub(super) struct Collect {
     data_type: DataType,
     format: RowFormat,
     values: Vec<Vec<Box<[u8]>>>,
+    changes: ChangeLogs,
 }
 
 impl Collect {
@@ -40,7 +42,13 @@ impl Collect {
                     .map(|(index, field)| (field, order.is_descending(index))),
             ),
             values: Vec::new(),
+            changes: ChangeLogs::default(),
         }
+    }
+
+    fn push(&mut self, slot: usize, value: &[u8]) {
+        self.changes.record(slot, |bytes| put_bytes(bytes, value));
+        self.values[slot].push(value.into());
     }
 
     fn result(&self, slot: usize) -> Vec<&[u8]> {
@@ -58,20 +66,20 @@ impl Collect {
 impl Accumulator for Collect {
     fn resize(&mut self, groups: usize) {
         self.values.resize_with(groups, Vec::new);
+        self.changes.truncate(groups);
     }
 
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let columns: Vec<ArrayRef> = argument.as_struct().columns().iter().map(canonical_doubles).collect();
         let values = self.format.rows(&columns);
-        rows.for_each(slots, |row, slot| {
-            self.values[slot].push(values.row(row).as_ref().into())
-        });
+        rows.for_each(slots, |row, slot| self.push(slot, values.row(row).data()));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let added = downcast::<Collect>(accumulator).values[from].iter().cloned();
-        self.values[slot].extend(added);
+        for value in &downcast::<Collect>(accumulator).values[from] {
+            self.push(slot, value);
+        }
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -92,16 +100,27 @@ impl Accumulator for Collect {
         self.values[slot].iter().for_each(|value| put_bytes(bytes, value));
     }
 
+    fn snapshot(&mut self, slot: usize, is_base: bool, bytes: &mut Vec<u8>) {
+        if !self.changes.snapshot(slot, self.values[slot].len(), is_base, bytes) {
+            self.serialize(slot, bytes);
+        }
+    }
+
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let count = reader.u32()?;
-        let values = (0..count).map(|_| reader.bytes().map(Into::into));
-        self.values[slot] = values.collect::<Option<_>>()?;
+        for _ in 0..self.changes.restore(slot, reader, || self.values[slot] = Vec::new())? {
+            self.push(slot, reader.bytes()?);
+        }
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        let values = self.values.iter().flatten();
-        self.values.capacity() * 24 + values.map(|value| 16 + value.len()).sum::<usize>()
+        let lists = self.values.iter().map(|values| values.capacity() * 16);
+        let values = self.values.iter().flatten().map(|value| value.len());
+        self.values.capacity() * 24 + lists.chain(values).sum::<usize>() + self.changes.bytes()
+    }
+
+    fn stored_values(&self) -> u64 {
+        self.values.iter().map(|values| values.len() as u64).sum()
     }
 }
 

@@ -1,18 +1,14 @@
 //! The accumulator for exact SUM, MIN and MAX of DECIMALs. A *slot* is the index of one GROUP BY group.
 
-use std::sync::Arc;
-
+use arrow_array::ArrayRef;
 use arrow_array::cast::AsArray;
 use arrow_array::types::Decimal128Type;
-use arrow_array::{ArrayRef, Decimal128Array, new_null_array};
 
 use super::accumulator::{Accumulator, AccumulatorInput, downcast};
 use crate::batch::DataType;
+use crate::expr::overflow::{self, OVERFLOWED};
 use crate::plan::Function;
 use crate::state::codec::Reader;
-
-/// Marks a sum that has overflowed. Its result stays NULL.
-const OVERFLOWED: i128 = i128::MAX;
 
 /// SUM, MIN or MAX over the unscaled values, which all have the same scale.
 #[derive(Debug)]
@@ -44,22 +40,6 @@ impl Decimals {
     }
 }
 
-/// Builds a DECIMAL column from unscaled values. A value that exceeds the precision becomes NULL.
-pub(super) fn decimal_column(data_type: &DataType, values: impl Iterator<Item = Option<i128>>) -> ArrayRef {
-    let DataType::Decimal128(precision, scale) = *data_type else {
-        return new_null_array(data_type, values.count());
-    };
-    let limit = 10_u128.pow(precision.into());
-    let array: Decimal128Array = values
-        .map(|value| value.filter(|value| value.unsigned_abs() < limit))
-        .collect();
-    let rows = array.len();
-    match array.with_precision_and_scale(precision, scale) {
-        Ok(array) => Arc::new(array),
-        Err(_) => new_null_array(data_type, rows),
-    }
-}
-
 impl Accumulator for Decimals {
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
@@ -79,7 +59,7 @@ impl Accumulator for Decimals {
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
         let values = slots.iter().map(|&slot| self.values[slot as usize]);
-        decimal_column(&self.data_type, values)
+        overflow::exact_sums(&self.data_type, values)
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {

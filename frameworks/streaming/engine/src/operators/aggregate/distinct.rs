@@ -1,8 +1,8 @@
 //! COUNT(DISTINCT) over append-only input.
 //!
 //! Each group of the GROUP BY has a hash set of its values, in Arrow's row format. The set's table stores one `u64`, a
-//! *word*, per value: the value itself if it is short, or otherwise a reference to it. A snapshot stores the number of
-//! values of each group, and then the values.
+//! *word*, per value: the value itself if it is short, or otherwise a reference to it. A snapshot has an entry for each
+//! value: see [`ChangeLogs`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Int64Array};
 
 use super::accumulator::{Accumulator, AccumulatorInput, downcast};
+use super::change_log::ChangeLogs;
 use crate::batch::DataType;
 use crate::key::{hash_bytes, hash_number};
 use crate::operators::groups::{RowFormat, canonical_doubles};
@@ -91,11 +92,6 @@ trait DistinctSet: Default + fmt::Debug + 'static {
     fn for_each(&self, visit: impl FnMut(&[u8]));
     fn len(&self) -> usize;
     fn bytes(&self) -> usize;
-
-    fn add(&mut self, value: &[u8]) -> Option<()> {
-        self.insert(Self::word(value)?, value);
-        Some(())
-    }
 }
 
 /// In the row format, the first byte of a fixed-width value that is not NULL.
@@ -209,6 +205,7 @@ impl DistinctSet for VariableWidthSet {
 struct CountDistinct<S> {
     format: RowFormat,
     sets: Vec<S>,
+    changes: ChangeLogs,
 }
 
 impl<S: DistinctSet> CountDistinct<S> {
@@ -216,6 +213,17 @@ impl<S: DistinctSet> CountDistinct<S> {
         CountDistinct {
             format,
             sets: Vec::new(),
+            changes: ChangeLogs::default(),
+        }
+    }
+
+    #[inline]
+    fn insert(&mut self, slot: usize, word: u64, value: &[u8]) {
+        let set = &mut self.sets[slot];
+        let len = set.len();
+        set.insert(word, value);
+        if set.len() > len {
+            self.changes.record(slot, |bytes| put_bytes(bytes, value));
         }
     }
 }
@@ -226,6 +234,7 @@ const TYPE_INVARIANT: &str = "the values have the planned type";
 impl<S: DistinctSet> Accumulator for CountDistinct<S> {
     fn resize(&mut self, groups: usize) {
         self.sets.resize_with(groups, S::default);
+        self.changes.truncate(groups);
     }
 
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
@@ -241,14 +250,14 @@ impl<S: DistinctSet> Accumulator for CountDistinct<S> {
             let prefetched = words.iter().map(|&(slot, word, _)| self.sets[slot].prefetch(word));
             std::hint::black_box(prefetched.fold(0, u64::wrapping_add));
             for &(slot, word, value) in words {
-                self.sets[slot].insert(word, value);
+                self.insert(slot, word, value);
             }
         }
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let set = &mut self.sets[slot];
-        downcast::<Self>(accumulator).sets[from].for_each(|value| set.add(value).expect(TYPE_INVARIANT));
+        let other = &downcast::<Self>(accumulator).sets[from];
+        other.for_each(|value| self.insert(slot, S::word(value).expect(TYPE_INVARIANT), value));
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -261,14 +270,22 @@ impl<S: DistinctSet> Accumulator for CountDistinct<S> {
         self.sets[slot].for_each(|value| put_bytes(bytes, value));
     }
 
+    fn snapshot(&mut self, slot: usize, is_base: bool, bytes: &mut Vec<u8>) {
+        if !self.changes.snapshot(slot, self.sets[slot].len(), is_base, bytes) {
+            self.serialize(slot, bytes);
+        }
+    }
+
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let set = &mut self.sets[slot];
-        *set = S::default();
-        (0..reader.u32()?).try_for_each(|_| set.add(reader.bytes()?))
+        for _ in 0..self.changes.restore(slot, reader, || self.sets[slot] = S::default())? {
+            let value = reader.bytes()?;
+            self.insert(slot, S::word(value)?, value);
+        }
+        Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.sets.capacity() * size_of::<S>() + self.sets.iter().map(S::bytes).sum::<usize>()
+        self.sets.capacity() * size_of::<S>() + self.sets.iter().map(S::bytes).sum::<usize>() + self.changes.bytes()
     }
 
     fn stored_values(&self) -> u64 {

@@ -10,13 +10,16 @@
 
 pub(super) mod accumulator;
 mod average;
+mod change_log;
 mod collect;
 mod combine;
 mod decimal;
 mod distinct;
+mod exact_float;
 mod first_last;
 #[cfg(test)]
 mod fixture_tests;
+mod float_moments;
 mod multiset;
 pub(super) mod pane;
 pub(crate) mod restored_watermarks;
@@ -31,6 +34,7 @@ pub mod updating;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
@@ -83,6 +87,8 @@ pub struct WindowAggregate {
     next_deadline: EventTime,
     now: i64,
     restored_watermarks: RestoredWatermarks,
+    /// The highest of them, shared with the combiner. It must not combine late rows, which are counted one by one.
+    restored_watermark: Arc<AtomicI64>,
     hashes: Vec<u64>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_scalar: bool,
@@ -140,6 +146,7 @@ impl WindowAggregate {
             next_deadline: END,
             now: 0,
             restored_watermarks: RestoredWatermarks::default(),
+            restored_watermark: Arc::new(BEGINNING.into()),
             hashes: Vec::new(),
         }
     }
@@ -458,7 +465,7 @@ impl Operator for WindowAggregate {
             Slicing::Unwindowed if !self.spec.aggregates.is_empty() => None,
             Slicing::ProcessingTime { .. } | Slicing::Unwindowed => return None,
         };
-        (self.lateness_ms == 0).then(|| Combine::combiner(&self.spec, slicing))?
+        (self.lateness_ms == 0).then(|| Combine::combiner(&self.spec, slicing, Arc::clone(&self.restored_watermark)))?
     }
 
     fn is_stateful(&self) -> bool {
@@ -468,9 +475,10 @@ impl Operator for WindowAggregate {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.restored_watermarks.snapshot(self.watermark, writer);
         for (slice, pane) in &mut self.panes {
-            let slots = pane.take_changed(writer.is_base());
+            let is_base = writer.is_base();
+            let slots = pane.take_changed(is_base);
             write_blocks(writer, &slots, &slice.to_le_bytes(), |slot, bytes| {
-                pane.serialize(slot, bytes)
+                pane.snapshot(slot, is_base, bytes)
             });
         }
         Ok(())
@@ -478,6 +486,8 @@ impl Operator for WindowAggregate {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.restored_watermarks.restore(part)?;
+        self.restored_watermark
+            .store(self.restored_watermarks.highest(), Ordering::Relaxed);
         restore::blocks(part, |reader| {
             let pane = self.panes.entry(reader.i64()?);
             let pane = pane.or_insert_with(|| Pane::new(&self.spec));
@@ -487,7 +497,15 @@ impl Operator for WindowAggregate {
         Ok(())
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        matches!(self.slicing, Slicing::Unwindowed)
+    }
+
     fn state_bytes(&self) -> usize {
         self.panes.values().map(Pane::bytes).sum()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.panes.values().map(Pane::entries).sum()
     }
 }

@@ -10,6 +10,7 @@ use arrow_array::{Array, ArrayRef, Float64Array, Int64Array};
 use arrow_buffer::i256;
 
 use super::accumulator::{self, Accumulator, AccumulatorInput, digits, downcast};
+use super::change_log::ChangeLogs;
 use super::first_last::times_and_values;
 use super::statistic::{ratio, scale_factor};
 use crate::batch::DataType;
@@ -40,13 +41,18 @@ pub(super) enum MultisetFunction {
     Recomputed(Aggregate),
 }
 
-/// The stored state of a group is the number of values (u32), then each value in the row format with its count (i64).
+/// The stored state of a group has an entry for each value: the value in the row format, and its count (i64). See
+/// [`ChangeLogs`].
 #[derive(Debug)]
 pub(super) struct Multiset {
     function: MultisetFunction,
     format: RowFormat,
     values: Vec<BTreeMap<Box<[u8]>, i64>>,
+    /// The total length of the values.
     size: usize,
+    /// The number of values that were retracted more often than inserted.
+    negatives: usize,
+    changes: ChangeLogs,
 }
 
 impl Multiset {
@@ -63,6 +69,8 @@ impl Multiset {
             format: RowFormat::new(types.into_iter().map(|data_type| (data_type, descending))),
             values: Vec::new(),
             size: 0,
+            negatives: 0,
+            changes: ChangeLogs::default(),
         }
     }
 
@@ -142,27 +150,37 @@ impl Multiset {
     }
 
     fn accumulate(&mut self, slot: usize, value: &[u8], delta: i64) {
+        self.changes.record(slot, |bytes| put_entry(bytes, value, delta));
         let values = &mut self.values[slot];
-        match values.get_mut(value) {
-            Some(count) => {
-                *count += delta;
-                if *count == 0 {
-                    values.remove(value);
-                    self.size -= value.len();
-                }
-            }
-            None if delta == 0 => {}
+        let before = match values.get_mut(value) {
+            Some(count) => std::mem::replace(count, *count + delta),
             None => {
                 self.size += value.len();
                 values.insert(value.into(), delta);
+                0
             }
+        };
+        if before + delta == 0 {
+            values.remove(value);
+            self.size -= value.len();
         }
+        self.negatives = self.negatives + usize::from(before + delta < 0) - usize::from(before < 0);
     }
+}
+
+fn put_entry(bytes: &mut Vec<u8>, value: &[u8], count: i64) {
+    put_bytes(bytes, value);
+    bytes.extend_from_slice(&count.to_le_bytes());
 }
 
 impl Accumulator for Multiset {
     fn resize(&mut self, groups: usize) {
+        for (value, count) in self.values.iter().skip(groups).flatten() {
+            self.size -= value.len();
+            self.negatives -= usize::from(*count < 0);
+        }
         self.values.resize_with(groups, BTreeMap::new);
+        self.changes.truncate(groups);
     }
 
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
@@ -195,8 +213,11 @@ impl Accumulator for Multiset {
     fn finish(&self, slots: &[u32]) -> ArrayRef {
         match &self.function {
             MultisetFunction::Count => {
-                let counts = slots.iter().map(|&slot| self.entries(slot).count() as i64);
-                Arc::new(Int64Array::from_iter_values(counts))
+                let count = |&slot: &u32| match self.negatives {
+                    0 => self.values[slot as usize].len() as i64,
+                    _ => self.entries(slot).count() as i64,
+                };
+                Arc::new(Int64Array::from_iter_values(slots.iter().map(count)))
             }
             MultisetFunction::Least | MultisetFunction::Any | MultisetFunction::ByTime { last: false } => {
                 self.column(slots.iter().map(|&slot| Some(self.entries(slot).next()?.0)))
@@ -213,15 +234,24 @@ impl Accumulator for Multiset {
         let values = &self.values[slot];
         bytes.extend_from_slice(&(values.len() as u32).to_le_bytes());
         for (value, count) in values {
-            put_bytes(bytes, value);
-            bytes.extend_from_slice(&count.to_le_bytes());
+            put_entry(bytes, value, *count);
+        }
+    }
+
+    fn snapshot(&mut self, slot: usize, is_base: bool, bytes: &mut Vec<u8>) {
+        if !self.changes.snapshot(slot, self.values[slot].len(), is_base, bytes) {
+            self.serialize(slot, bytes);
         }
     }
 
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let previous = std::mem::take(&mut self.values[slot]);
-        self.size -= previous.keys().map(|value| value.len()).sum::<usize>();
-        for _ in 0..reader.u32()? {
+        let clear = || {
+            for (value, count) in std::mem::take(&mut self.values[slot]) {
+                self.size -= value.len();
+                self.negatives -= usize::from(count < 0);
+            }
+        };
+        for _ in 0..self.changes.restore(slot, reader, clear)? {
             let (value, count) = (reader.bytes()?, reader.i64()?);
             self.accumulate(slot, value, count);
         }
@@ -229,7 +259,13 @@ impl Accumulator for Multiset {
     }
 
     fn bytes(&self) -> usize {
-        let count: usize = self.values.iter().map(BTreeMap::len).sum();
-        self.values.capacity() * 24 + count * 32 + self.size
+        // A tree's first node takes 280 bytes. Further nodes are about two thirds full.
+        let trees = self.values.iter().filter(|values| !values.is_empty());
+        let trees: usize = trees.map(|values| (values.len() * 40).max(280)).sum();
+        self.values.capacity() * 24 + trees + self.size + self.changes.bytes()
+    }
+
+    fn stored_values(&self) -> u64 {
+        self.values.iter().map(|values| values.len() as u64).sum()
     }
 }

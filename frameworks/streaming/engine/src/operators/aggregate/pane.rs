@@ -208,6 +208,10 @@ impl Pane {
         new
     }
 
+    pub(super) fn is_changed(&self, slot: u32) -> bool {
+        self.changed[slot as usize]
+    }
+
     pub(super) fn mark_changed(&mut self, slots: &[u32]) {
         for &slot in slots {
             let changed = std::mem::replace(&mut self.changed[slot as usize], true);
@@ -253,7 +257,7 @@ impl Pane {
     }
 
     /// The result columns for `slots`.
-    pub(super) fn results(&self, slots: &[u32]) -> impl Iterator<Item = ArrayRef> {
+    pub(super) fn results(&self, slots: &[u32]) -> impl DoubleEndedIterator<Item = ArrayRef> {
         self.accumulators.iter().map(|accumulator| accumulator.finish(slots))
     }
 
@@ -265,19 +269,20 @@ impl Pane {
         slots
     }
 
-    pub(super) fn serialize(&self, slot: u32, bytes: &mut Vec<u8>) {
+    /// Writes a group to a base or delta snapshot.
+    pub(super) fn snapshot(&mut self, slot: u32, is_base: bool, bytes: &mut Vec<u8>) {
         self.groups.serialize(slot as usize, bytes);
-        self.serialize_accumulators(slot, bytes);
+        self.snapshot_accumulators(slot, is_base, bytes);
     }
 
-    /// Serializes the accumulators of a group, without its key.
-    pub(super) fn serialize_accumulators(&self, slot: u32, bytes: &mut Vec<u8>) {
-        for accumulator in &self.accumulators {
-            accumulator.serialize(slot as usize, bytes);
+    /// Like [`Pane::snapshot`], without the key.
+    pub(super) fn snapshot_accumulators(&mut self, slot: u32, is_base: bool, bytes: &mut Vec<u8>) {
+        for accumulator in &mut self.accumulators {
+            accumulator.snapshot(slot as usize, is_base, bytes);
         }
     }
 
-    /// Deserializes a group, replacing its current state.
+    /// Restores a group from a snapshot.
     pub(super) fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let slot = self.deserialize_key(reader)?;
         self.deserialize_accumulators(slot as usize, reader)
@@ -298,8 +303,14 @@ impl Pane {
         Some(())
     }
 
+    /// The number of groups and of the values that they store.
+    pub(super) fn entries(&self) -> usize {
+        let values = self.accumulators.iter().map(|accumulator| accumulator.stored_values());
+        self.groups.len() + values.sum::<u64>() as usize
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let accumulators = self.accumulators.iter().map(|accumulator| accumulator.bytes());
-        self.groups.bytes() + self.changed.capacity() + accumulators.sum::<usize>()
+        self.groups.bytes() + self.changed.capacity() + self.slots.capacity() * 4 + accumulators.sum::<usize>()
     }
 }

@@ -4,17 +4,16 @@
 //! Within an epoch (the interval between two snapshots), a retraction may arrive before its insertion. So counts can be
 //! negative until the epoch ends.
 
-use std::sync::Arc;
+use arrow_array::ArrayRef;
 
-use arrow_array::{ArrayRef, Float64Array, Int64Array};
-
-use super::accumulator::{Accumulator, AccumulatorInput, Count, digits, downcast, floats};
-use super::decimal::decimal_column;
+use super::accumulator::{Accumulator, AccumulatorInput, Count, digits, downcast};
+use super::float_moments::FloatMoments;
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::ExactMoments;
 use crate::batch::DataType;
-use crate::plan::{Aggregate, Function, Statistic};
+use crate::expr::overflow::{self, OVERFLOWED};
+use crate::plan::{Aggregate, Function};
 use crate::state::codec::Reader;
 
 pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
@@ -48,10 +47,7 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
             | Function::StddevPopulation
             | Function::Statistic(_),
             _,
-        ) => Box::new(Moments {
-            statistic: aggregate.function.statistic(),
-            values: Vec::new(),
-        }),
+        ) => Box::new(FloatMoments::new(aggregate.function.statistic())),
         (Function::FirstValue | Function::LastValue | Function::NthValue(_), _) => {
             unreachable!("the planner rejects {} over retractions", aggregate.function.name())
         }
@@ -59,215 +55,95 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
 }
 
 /// Exact SUM of integers or DECIMALs. The result is NULL for an empty group and on overflow.
+///
+/// The stored state of a group is the count (i64) and the low part (i128). If the high part is not zero, [`WIDE`] and
+/// the high part (i64) precede them.
 #[derive(Debug)]
 struct ExactSum {
     data_type: DataType,
-    /// The count and the sum of each group. The sum uses wrapping arithmetic, so a later retraction undoes an overflow.
-    sums: Vec<(i64, i128)>,
+    sums: Vec<WideSum>,
 }
 
-impl ExactSum {
-    fn accumulate(&mut self, slot: usize, sign: i64, value: i128) {
-        let (count, sum) = &mut self.sums[slot];
-        *count += sign;
-        *sum = sum.wrapping_add(value.wrapping_mul(i128::from(sign)));
+const WIDE: i64 = i64::MIN;
+
+/// The sum `high * 2^128 + low` of `count` values. It cannot overflow, so any retraction restores an earlier sum.
+#[derive(Debug, Clone, Copy, Default)]
+struct WideSum {
+    count: i64,
+    high: i64,
+    low: i128,
+}
+
+impl WideSum {
+    #[inline]
+    fn add(&mut self, count: i64, value: i128) {
+        let (low, has_wrapped) = self.low.overflowing_add(value);
+        self.count += count;
+        self.low = low;
+        if has_wrapped {
+            self.high += value.signum() as i64;
+        }
     }
 }
 
 impl Accumulator for ExactSum {
     fn resize(&mut self, groups: usize) {
-        self.sums.resize(groups, (0, 0));
+        self.sums.resize(groups, WideSum::default());
     }
 
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = digits(argument);
-        rows.for_each(slots, |row, slot| self.accumulate(slot, rows.sign(row), values(row)));
-    }
-
-    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let (added_count, added) = downcast::<ExactSum>(accumulator).sums[from];
-        let (count, sum) = &mut self.sums[slot];
-        *count += added_count;
-        *sum = sum.wrapping_add(added);
-    }
-
-    fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let sum = |slot: u32| Some(self.sums[slot as usize]).filter(|(count, _)| *count != 0);
-        let sums = slots.iter().map(|&slot| sum(slot).map(|(_, sum)| sum));
-        if matches!(self.data_type, DataType::Decimal128(..)) {
-            return decimal_column(&self.data_type, sums);
-        }
-        Arc::new(sums.map(|sum| i64::try_from(sum?).ok()).collect::<Int64Array>())
-    }
-
-    fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let (count, sum) = self.sums[slot];
-        bytes.extend_from_slice(&count.to_le_bytes());
-        bytes.extend_from_slice(&sum.to_le_bytes());
-    }
-
-    fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        self.sums[slot] = (reader.i64()?, reader.i128()?);
-        Some(())
-    }
-
-    fn bytes(&self) -> usize {
-        self.sums.capacity() * size_of::<(i64, i128)>()
-    }
-}
-
-/// Running statistics of a group's DOUBLEs. NaN and infinities are counted separately, because they could not be
-/// subtracted from a sum.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct FloatStats {
-    count: i64,
-    /// The sum and its compensation term (Neumaier).
-    sum: f64,
-    compensation: f64,
-    /// The mean and the squared deviations from it (Welford).
-    mean: f64,
-    squares: f64,
-    /// The numbers of NaN, positive infinity and negative infinity.
-    non_finite: [i64; 3],
-}
-
-impl FloatStats {
-    fn add(&mut self, value: f64) {
-        let sum = self.sum + value;
-        self.compensation += match self.sum.abs() >= value.abs() {
-            true => (self.sum - sum) + value,
-            false => (value - sum) + self.sum,
-        };
-        self.sum = sum;
-    }
-
-    fn accumulate(&mut self, sign: i64, value: f64) {
-        if !value.is_finite() {
-            let kind = if value.is_nan() {
-                0
-            } else {
-                1 + usize::from(value < 0.0)
-            };
-            self.non_finite[kind] += sign;
-            return;
-        }
-        self.add(value * sign as f64);
-        let deviation = value - self.mean;
-        self.count += sign;
-        if self.count == 0 {
-            // Discard the accumulated rounding error with the last value.
-            (self.sum, self.compensation, self.mean, self.squares) = (0.0, 0.0, 0.0, 0.0);
-            return;
-        }
-        self.mean += sign as f64 * deviation / self.count as f64;
-        self.squares += sign as f64 * deviation * (value - self.mean);
-    }
-
-    /// Computes `statistic`, or the sum if it is `None`.
-    fn result(&self, statistic: Option<Statistic>) -> Option<f64> {
-        let [nans, infinite, negative_infinite] = self.non_finite;
-        let total = self.count + nans + infinite + negative_infinite;
-        let divisor = statistic.map_or(total, |statistic| statistic.divisor(total));
-        if divisor <= 0 {
-            return None;
-        }
-        let is_spread = !matches!(statistic, None | Some(Statistic::Mean));
-        if nans != 0 || (infinite != 0 && negative_infinite != 0) || (is_spread && total != self.count) {
-            return Some(f64::NAN);
-        }
-        let sum = match (infinite, negative_infinite) {
-            (0, 0) => self.sum + self.compensation,
-            (0, _) => f64::NEG_INFINITY,
-            _ => f64::INFINITY,
-        };
-        Some(match statistic {
-            None => sum,
-            Some(Statistic::Mean) => sum / total as f64,
-            Some(spread) => spread.of_variance(self.squares.max(0.0) / divisor as f64),
-        })
-    }
-}
-
-/// SUM or a statistic of DOUBLEs.
-#[derive(Debug)]
-struct Moments {
-    statistic: Option<Statistic>,
-    values: Vec<FloatStats>,
-}
-
-impl Accumulator for Moments {
-    fn resize(&mut self, groups: usize) {
-        self.values.resize(groups, FloatStats::default());
-    }
-
-    fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
-        let Some(argument) = rows.argument else { return };
-        let values = floats(argument);
         rows.for_each(slots, |row, slot| {
-            self.values[slot].accumulate(rows.sign(row), values(row))
+            let sign = rows.sign(row);
+            self.sums[slot].add(sign, values(row).wrapping_mul(sign.into()));
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let other = downcast::<Moments>(accumulator).values[from];
-        let stats = &mut self.values[slot];
-        for (count, other) in stats.non_finite.iter_mut().zip(other.non_finite) {
-            *count += other;
-        }
-        let total = stats.count + other.count;
-        if other.count == 0 || total == 0 {
-            return;
-        }
-        stats.add(other.sum);
-        stats.compensation += other.compensation;
-        let mean_difference = other.mean - stats.mean;
-        stats.squares += other.squares
-            + mean_difference * mean_difference * (stats.count as f64 * other.count as f64 / total as f64);
-        stats.mean += mean_difference * (other.count as f64 / total as f64);
-        stats.count = total;
+        let other = downcast::<ExactSum>(accumulator).sums[from];
+        self.sums[slot].add(other.count, other.low);
+        self.sums[slot].high += other.high;
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let results = slots
-            .iter()
-            .map(|&slot| self.values[slot as usize].result(self.statistic));
-        Arc::new(results.collect::<Float64Array>())
+        let sum = |&slot: &u32| {
+            let WideSum { count, high, low } = self.sums[slot as usize];
+            (count != 0).then_some(if high == 0 { low } else { OVERFLOWED })
+        };
+        overflow::exact_sums(&self.data_type, slots.iter().map(sum))
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let stats = &self.values[slot];
-        bytes.extend_from_slice(&stats.count.to_le_bytes());
-        for number in [stats.sum, stats.compensation, stats.mean, stats.squares] {
-            bytes.extend_from_slice(&number.to_bits().to_le_bytes());
+        let WideSum { count, high, low } = self.sums[slot];
+        if high != 0 {
+            bytes.extend_from_slice(&WIDE.to_le_bytes());
+            bytes.extend_from_slice(&high.to_le_bytes());
         }
-        for count in stats.non_finite {
-            bytes.extend_from_slice(&count.to_le_bytes());
-        }
+        bytes.extend_from_slice(&count.to_le_bytes());
+        bytes.extend_from_slice(&low.to_le_bytes());
     }
 
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let count = reader.i64()?;
-        let mut number = || reader.u64().map(f64::from_bits);
-        let (sum, compensation, mean, squares) = (number()?, number()?, number()?, number()?);
-        self.values[slot] = FloatStats {
-            count,
-            sum,
-            compensation,
-            mean,
-            squares,
-            non_finite: [reader.i64()?, reader.i64()?, reader.i64()?],
+        let (high, count) = match reader.i64()? {
+            WIDE => (reader.i64()?, reader.i64()?),
+            count => (0, count),
         };
+        let low = reader.i128()?;
+        self.sums[slot] = WideSum { count, high, low };
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.values.capacity() * size_of::<FloatStats>()
+        self.sums.capacity() * size_of::<WideSum>()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::Float64Array;
     use arrow_array::cast::AsArray;
     use arrow_array::types::Float64Type;
 

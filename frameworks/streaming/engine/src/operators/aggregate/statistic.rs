@@ -175,7 +175,8 @@ impl Accumulator for Moments {
             *count += 1;
             let deviation = value - *mean;
             *mean += deviation / *count as f64;
-            *squares += deviation * (value - *mean);
+            // The product is negative only if it overflows.
+            *squares += (deviation * (value - *mean)).abs();
         });
     }
 
@@ -184,6 +185,10 @@ impl Accumulator for Moments {
         let (count, mean, squares) = &mut self.values[slot];
         let total = *count + added_count;
         if added_count == 0 {
+            return;
+        }
+        if *count == 0 {
+            (*count, *mean, *squares) = (added_count, other_mean, other_squares);
             return;
         }
         let mean_difference = other_mean - *mean;

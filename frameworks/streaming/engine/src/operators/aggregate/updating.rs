@@ -4,13 +4,14 @@
 //! A snapshot has one block that is common to all keys, and blocks for each key group:
 //!
 //! ```text
-//! common block:    format version u8 (1)
+//! common block:    format version u8 (1; 2 over a changelog, where sums may have a longer encoding)
 //!                  (any other length: an older format, from when results were emitted only at the end)
 //! key group block: for each group, key · update time u32 · accumulators
 //!                  (a deleted group has the update time 0 and no accumulators)
 //! ```
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Int8Type, Int64Type};
@@ -20,9 +21,10 @@ use arrow_select::interleave::interleave;
 use super::PARTIALS_PORT;
 use super::combine::Combine;
 use super::pane::{AggregateSpec, Input, Pane};
-use crate::batch::{DataType, ROWS_MAX, SchemaRef};
+use crate::batch::{BEGINNING, DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::compare::distinct;
+use crate::expr::overflow;
 use crate::key;
 use crate::operators::batches::columns_of;
 use crate::operators::restore::{check_version, corrupt_state};
@@ -32,12 +34,11 @@ use crate::plan::{Aggregate, Function};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// The version of the state format.
+/// The versions of the state format, for append-only input and for a changelog. Each can read both.
 const FORMAT_VERSION: u8 = 1;
+const CHANGELOG_FORMAT_VERSION: u8 = 2;
 /// The number of groups to emit before yielding to other operators.
 const GROUPS_PER_CALL: usize = 16 * ROWS_MAX;
-/// The minimum number of deleted groups for a compaction.
-const COMPACTION_MIN: usize = 4 * ROWS_MAX;
 
 /// Groups that changed in this epoch, with their previous results. `before` is `None` for new groups.
 #[derive(Debug)]
@@ -64,8 +65,9 @@ pub struct UpdatingAggregate {
     /// True if the restored groups were never emitted, because an older version emitted only at the end of the input.
     has_unemitted: bool,
     expiry: Option<Expiry>,
-    /// The last update time of each group, if the state has a TTL.
+    /// The last update time of each group, if the state has a TTL, or had one when a restored group expired.
     updated_at: Vec<u32>,
+    /// An upper bound on the number of deleted groups.
     deleted_count: usize,
     hashes: Vec<u64>,
 }
@@ -120,10 +122,13 @@ impl UpdatingAggregate {
             (*slot as usize) < old_group_count && !is_deleted
         };
         let (before, new): (Vec<u32>, Vec<u32>) = changed.iter().partition(|slot| existed(slot));
-        if let Some(expiry) = &self.expiry {
+        if self.has_update_times() {
             self.updated_at.resize(self.pane.groups.len(), DELETED);
-            let now = expiry.now();
-            changed.iter().for_each(|&slot| self.updated_at[slot as usize] = now);
+            let now = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
+            self.pane
+                .slots
+                .iter()
+                .for_each(|&slot| self.updated_at[slot as usize] = now);
         }
         self.save_results(before);
         if !new.is_empty() {
@@ -134,10 +139,14 @@ impl UpdatingAggregate {
         }
     }
 
+    fn has_update_times(&self) -> bool {
+        self.expiry.is_some() || !self.updated_at.is_empty()
+    }
+
     /// Saves the current results of `slots`, before they change.
     fn save_results(&mut self, slots: Vec<u32>) {
         if !slots.is_empty() {
-            let before = Some(self.pane.results(&slots).collect());
+            let before = Some(overflow::uncounted(|| self.pane.results(&slots).collect()));
             self.previous_results.push(ChangedGroups { slots, before });
         }
     }
@@ -145,7 +154,15 @@ impl UpdatingAggregate {
     /// Deletes the groups whose TTL has passed.
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        for slots in expiry.take_expired(&mut self.updated_at).chunks(ROWS_MAX) {
+        // In an epoch that is longer than the TTL, a group must first emit its result.
+        let (changed, expired): (Vec<u32>, Vec<u32>) = expiry
+            .take_expired(&mut self.updated_at)
+            .into_iter()
+            .partition(|slot| self.pane.is_changed(*slot));
+        changed
+            .iter()
+            .for_each(|&slot| self.updated_at[slot as usize] = expiry.now());
+        for slots in expired.chunks(ROWS_MAX) {
             self.save_results(slots.to_vec());
             self.pane.mark_changed(slots);
             for &slot in slots {
@@ -181,9 +198,10 @@ impl UpdatingAggregate {
         };
         let mut deleted = Vec::new();
         match &previous_results.before {
-            None => (0..slots.len())
-                .filter(|row| exists(*row))
-                .for_each(|row| add(0, row, INSERT)),
+            None => (0..slots.len()).for_each(|row| match exists(row) {
+                true => add(0, row, INSERT),
+                false => deleted.push(slots[row]),
+            }),
             Some(before) => {
                 let existed_before = self.non_empty(before, slots.len());
                 let differs = rows_differ(&before[..visible], &after[..visible], slots.len())?;
@@ -219,7 +237,7 @@ impl UpdatingAggregate {
         }
         self.deleted_count += deleted.len();
         if self.operation.is_some() {
-            // Discard accumulated rounding errors.
+            // Release their memory.
             deleted
                 .iter()
                 .for_each(|&slot| self.pane.reset(slot, &self.empty_state));
@@ -229,7 +247,8 @@ impl UpdatingAggregate {
 
     /// Drops the keys of deleted groups once they are the majority. Call only directly after a snapshot.
     fn compact(&mut self) {
-        if self.deleted_count < COMPACTION_MIN || self.deleted_count * 2 < self.pane.groups.len() {
+        // A compaction copies the values of all groups, and the next change of a group writes them again.
+        if self.deleted_count * 2 <= self.pane.groups.len() || self.deleted_count * 4 <= self.pane.entries() {
             return;
         }
         let all: Vec<u32> = (0..self.pane.groups.len() as u32).collect();
@@ -240,9 +259,10 @@ impl UpdatingAggregate {
         }
         let mut pane = Pane::new(&self.spec);
         pane.merge(&self.pane, live.iter().map(|(slot, _)| **slot as usize));
-        if self.expiry.is_some() {
-            self.updated_at = live.iter().map(|(_, updated_at)| *updated_at).collect();
-        }
+        self.updated_at = match self.expiry {
+            Some(_) => live.iter().map(|(_, updated_at)| *updated_at).collect(),
+            None => Vec::new(),
+        };
         self.pane = pane;
         self.deleted_count = 0;
     }
@@ -250,7 +270,7 @@ impl UpdatingAggregate {
     /// The update times to store for `slots`; [`DELETED`] for deleted groups.
     fn update_times(&self, slots: &[u32]) -> Vec<u32> {
         let results: Vec<ArrayRef> = match self.operation {
-            Some(_) => self.pane.results(slots).collect(),
+            Some(_) => self.pane.results(slots).next_back().into_iter().collect(),
             None => Vec::new(),
         };
         let mask = self.non_empty(&results, slots.len());
@@ -270,8 +290,9 @@ impl UpdatingAggregate {
         while !reader.is_empty() {
             let slot = self.pane.deserialize_key(&mut reader)?;
             let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
-            if self.expiry.is_some() {
-                self.updated_at.resize(self.pane.groups.len(), DELETED);
+            self.deleted_count += usize::from(updated_at == DELETED);
+            if self.has_update_times() || updated_at == DELETED && self.operation.is_none() {
+                self.updated_at.resize(self.pane.groups.len(), UNKNOWN);
                 self.updated_at[slot as usize] = updated_at;
             }
             match updated_at {
@@ -365,7 +386,7 @@ impl Operator for UpdatingAggregate {
     fn combiner(&self) -> Option<Combiner> {
         match self.operation {
             Some(_) => None,
-            None => Combine::combiner(&self.spec, None),
+            None => Combine::combiner(&self.spec, None, Arc::new(BEGINNING.into())),
         }
     }
 
@@ -378,16 +399,21 @@ impl Operator for UpdatingAggregate {
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        let is_base = writer.is_base();
+        let version = self.operation.map_or(FORMAT_VERSION, |_| CHANGELOG_FORMAT_VERSION);
+        writer.common_for_owners(|bytes| bytes.push(version));
         for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
             let group_slots: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
             let updated_at = self.update_times(&group_slots);
             writer.block(slots[0].0, |bytes| {
                 for (slot, updated_at) in group_slots.into_iter().zip(updated_at) {
+                    if is_base && updated_at == DELETED {
+                        continue;
+                    }
                     self.pane.groups.serialize(slot as usize, bytes);
                     bytes.extend_from_slice(&updated_at.to_le_bytes());
                     if updated_at != DELETED {
-                        self.pane.serialize_accumulators(slot, bytes);
+                        self.pane.snapshot_accumulators(slot, is_base, bytes);
                     }
                 }
             });
@@ -397,7 +423,8 @@ impl Operator for UpdatingAggregate {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        let is_old_format = check_version(part, FORMAT_VERSION)?;
+        let is_old_format =
+            check_version(part, FORMAT_VERSION).or_else(|_| check_version(part, CHANGELOG_FORMAT_VERSION))?;
         self.has_unemitted |= is_old_format;
         for (_, block) in &part.blocks {
             self.deserialize(block, is_old_format).ok_or_else(corrupt_state)?;
@@ -405,7 +432,15 @@ impl Operator for UpdatingAggregate {
         Ok(())
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        !self.has_unemitted && (self.expiry.is_none() || !self.updated_at.contains(&UNKNOWN))
+    }
+
     fn state_bytes(&self) -> usize {
         self.pane.bytes() + self.updated_at.capacity() * 4
+    }
+
+    fn state_entries(&self) -> usize {
+        self.pane.entries()
     }
 }
