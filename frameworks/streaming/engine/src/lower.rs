@@ -26,12 +26,15 @@ use crate::operators::join::stream::{StreamJoin, TimeBounds};
 use crate::operators::join::temporal::TemporalJoin;
 use crate::operators::join::window::{WindowJoin, route};
 use crate::operators::over::Over;
+use crate::operators::over::updating::UpdatingOver;
 use crate::operators::session::SessionAggregate;
 use crate::operators::stateless::{Assign, Compute, Filter, Project, Union};
 use crate::operators::top::TopN;
 use crate::operators::unnest::Unnest;
 use crate::operators::upsert::UpsertMaterializer;
-use crate::plan::{JoinKind, Kind, LowerError, Node, Plan, SinkSpec, SourceSpec, Window, any_join};
+use crate::plan::{
+    JoinKind, Kind, LowerError, Node, OverSettings, OverTrigger, Plan, SinkSpec, SourceSpec, Window, any_join,
+};
 
 /// The output port of a source or sink for its dead letters.
 const REJECTED_PORT: usize = 1;
@@ -69,6 +72,7 @@ impl Plan {
         }
         let mut graph = Graph::new();
         graph.triggers = self.triggers();
+        graph.ignoring_watermark = self.nodes_without_trigger();
         for vertex in lowering.vertices {
             graph.add(vertex);
         }
@@ -130,8 +134,17 @@ impl Lowering<'_> {
                 due,
                 calls,
             } => {
-                let over = Over::new(input_schema(0), schema, partition, order, *due, calls);
-                self.keyed(index, node, partition, Box::new(over));
+                let (input, settings) = (input_schema(0), OverSettings::of(node));
+                let over: Box<dyn Operator> = if node.emits_changelog() {
+                    Box::new(UpdatingOver::new(input, schema, partition, order, calls, settings))
+                } else {
+                    let over = Over::new(input, schema, partition, order, *due, calls);
+                    Box::new(
+                        over.with_ttl(settings.ttl_ms)
+                            .after_windows(self.follows_windows(index)),
+                    )
+                };
+                self.keyed(index, node, partition, over);
             }
             Kind::Unnest {
                 column,
@@ -204,6 +217,23 @@ impl Lowering<'_> {
             Kind::Latest { keys } => self.keyed(index, node, keys, Box::new(UpsertMaterializer::new(schema, keys))),
         }
         Ok(())
+    }
+
+    /// Returns true if a node upstream of `index` emits its rows at the ends of windows.
+    fn follows_windows(&self, index: usize) -> bool {
+        let mut follows: Vec<bool> = Vec::with_capacity(index + 1);
+        for node in &self.plan.nodes[..=index] {
+            let is_windowed = node.kind.windowed_inputs() > 0
+                || matches!(
+                    node.kind,
+                    Kind::Over {
+                        due: OverTrigger::Window(_),
+                        ..
+                    }
+                );
+            follows.push(is_windowed || node.inputs.iter().any(|input| follows.get(*input) == Some(&true)));
+        }
+        follows[index]
     }
 
     /// Counts the consumers of a node's main output.

@@ -10,16 +10,20 @@ mod explain;
 mod over;
 mod pattern;
 mod properties;
+mod state_growth;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::aggregate::{Aggregate, Function, Order, Statistic};
-pub(crate) use self::automaton::{Automaton, Quantifier, Regex, Target, VARIABLES_MAX, Variables};
+pub(crate) use self::automaton::{Automaton, Quantifier, Regex, State, VARIABLES_MAX, Variables};
 pub use self::changing::{ChangelogNode, Step};
 pub use self::endless::BlockingNode;
 pub use self::over::{Bound, Frame, OverCall, OverFunction, OverTrigger};
+pub(crate) use self::over::{OverSettings, RankLimit, keeps_partitions, lookbehind};
 pub use self::pattern::Pattern;
-pub(crate) use self::pattern::{Access, Condition, Rules, Skip, Term, Variable};
+pub(crate) use self::pattern::{
+    Access, Condition, Index, Operand, Progress, RowsPerMatch, Rules, Skip, Term, Variable,
+};
 pub(crate) use self::properties::{Properties, UpdateMode, UpsertHandling, projected};
 use crate::batch::SchemaRef;
 use crate::capabilities;
@@ -230,6 +234,9 @@ pub enum Kind {
         number: bool,
     },
     /// Computes window functions (OVER). Output: the input's columns, then one for each call.
+    ///
+    /// If the node's schema ends with the operation column, it emits the changes of its results after each epoch, and
+    /// its input may be a changelog.
     Over {
         /// The columns of the partition.
         partition: Vec<usize>,

@@ -1,7 +1,17 @@
 //! Window functions (OVER) and their frames in a plan.
 
-use super::Function;
-use crate::batch::DataType;
+use std::fmt;
+use std::sync::Arc;
+
+use super::explain::{NodeDescription, duration, list};
+use super::{Descending, Function, Node};
+use crate::batch::{DataType, Schema, SchemaRef};
+use crate::changes;
+
+/// The metadata key of [`OverSettings::ttl_ms`].
+const TTL_KEY: &str = "proffer.state_ttl_ms";
+/// The prefix of the metadata key of [`OverSettings::limit`]. The name of the function follows.
+const LIMIT_KEY: &str = "proffer.limit.";
 
 /// The time at which an OVER node sorts and emits the rows of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -191,6 +201,117 @@ impl OverTrigger {
         match self {
             OverTrigger::Time(column) | OverTrigger::Window(column) => Some(column),
             OverTrigger::End | OverTrigger::Arrival => None,
+        }
+    }
+}
+
+/// The settings of an OVER node for which the released [`super::Kind::Over`] has no fields. They are stored in the
+/// metadata of the node's schema by changelog planning, after which no node is rewritten.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub(crate) struct OverSettings {
+    pub(crate) ttl_ms: Option<i64>,
+    /// Set only if the node emits a changelog.
+    pub(crate) limit: Option<RankLimit>,
+}
+
+/// A bound on the rows of a partition that are read downstream. The node omits the other rows.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct RankLimit {
+    /// ROW_NUMBER, RANK or DENSE_RANK.
+    pub(crate) function: OverFunction,
+    /// Its greatest value. Positive.
+    pub(crate) rank: i64,
+}
+
+impl OverSettings {
+    pub(crate) fn of(node: &Node) -> OverSettings {
+        let number = |key: &str| node.schema.metadata().get(key)?.parse().ok();
+        let limit = |function: OverFunction| {
+            let rank = number(&format!("{LIMIT_KEY}{}", function.name()))?;
+            Some(RankLimit { function, rank })
+        };
+        let functions = [OverFunction::Number, OverFunction::Rank, OverFunction::DenseRank];
+        OverSettings {
+            ttl_ms: number(TTL_KEY),
+            limit: functions.into_iter().find_map(limit),
+        }
+    }
+
+    /// Returns `schema` with these settings.
+    pub(crate) fn attach(self, schema: &Schema) -> SchemaRef {
+        let ttl = self.ttl_ms.map(|ms| (TTL_KEY.to_owned(), ms.to_string()));
+        let limit = |limit: RankLimit| (format!("{LIMIT_KEY}{}", limit.function.name()), limit.rank.to_string());
+        let metadata: std::collections::HashMap<_, _> = ttl.into_iter().chain(self.limit.map(limit)).collect();
+        Arc::new(Schema::new_with_metadata(schema.fields().clone(), metadata))
+    }
+}
+
+/// How far before a row its frames can start, in the smallest unit of the event time. `None` if a row of any age can
+/// affect the result, or if the rows are not emitted in event time or in arrival order.
+pub(crate) fn lookbehind(due: OverTrigger, calls: &[OverCall]) -> Option<i64> {
+    let distance = |function: OverFunction| match (function.aggregate().map(|(_, frame)| frame.bounds().0), due) {
+        (_, OverTrigger::Window(_) | OverTrigger::End) => None,
+        (Some(Bound::Range(distance)), OverTrigger::Time(_)) => Some(distance.saturating_neg()),
+        (Some(Bound::Rows(0..) | Bound::Groups(0..)), _) => Some(0),
+        _ => matches!(function, OverFunction::Shift(..=0)).then_some(0),
+    };
+    calls
+        .iter()
+        .try_fold(0, |most, call| Some(distance(call.function)?.max(most)))
+}
+
+/// Returns true if an append-only OVER node stores something for each partition until a TTL removes it.
+pub(crate) fn keeps_partitions(due: OverTrigger, calls: &[OverCall]) -> bool {
+    let waits_for_rows = |call: &OverCall| !matches!(call.function.lookahead(), None | Some(Bound::Range(_)));
+    matches!(due, OverTrigger::Time(_) | OverTrigger::Arrival)
+        && (lookbehind(due, calls).is_none() || calls.iter().any(waits_for_rows))
+}
+
+/// Returns true if a function stores all values from the start of its partition.
+pub(super) fn stores_all_values(function: OverFunction) -> bool {
+    function.aggregate().is_some_and(|(aggregate, frame)| {
+        let stores_values = matches!(function, OverFunction::Distinct(..))
+            || matches!(aggregate, Function::Collect(_) | Function::Percentile(_));
+        stores_values && frame.bounds().0 == Bound::Unbounded
+    })
+}
+
+impl NodeDescription<'_> {
+    pub(super) fn over(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        partition: &[usize],
+        order: &[(usize, Descending)],
+        due: OverTrigger,
+        calls: &[OverCall],
+    ) -> fmt::Result {
+        let schema = changes::without(&self.node.schema);
+        let fields = &schema.fields()[schema.fields().len().saturating_sub(calls.len())..];
+        let described = calls.iter().zip(fields).map(|(call, field)| {
+            let argument = self.columns(0, call.argument.as_slice());
+            format!("{}({argument}) AS {}", call.function.name(), field.name())
+        });
+        write!(f, "over {}", list(described))?;
+        self.clause(f, "per", partition)?;
+        let sort_keys: Vec<usize> = order.iter().map(|(column, _)| *column).collect();
+        self.clause(f, "by", &sort_keys)?;
+        let OverSettings { ttl_ms, limit } = OverSettings::of(self.node);
+        if let Some(RankLimit { function, rank }) = limit {
+            write!(f, ", up to {} {rank}", function.name())?;
+        }
+        let mut notes = Vec::new();
+        match due {
+            _ if self.node.emits_changelog() => notes.push("emits updates".to_owned()),
+            OverTrigger::End => notes.push("emitted at the end of the input".to_owned()),
+            OverTrigger::Window(_) => f.write_str(", in each window")?,
+            OverTrigger::Arrival => f.write_str(", in arrival order")?,
+            OverTrigger::Time(_) => {}
+        }
+        notes.extend(self.growth.note().map(str::to_owned));
+        notes.extend(ttl_ms.map(|ttl_ms| format!("state TTL {}", duration(ttl_ms))));
+        match notes.is_empty() {
+            true => Ok(()),
+            false => write!(f, " ({})", list(notes.iter())),
         }
     }
 }

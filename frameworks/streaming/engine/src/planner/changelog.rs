@@ -7,6 +7,7 @@
 //! change.
 
 mod lookups;
+mod over;
 mod upserts;
 mod windows;
 
@@ -75,6 +76,7 @@ pub(super) fn apply(
         old_properties: Properties::derive_all(&plan.nodes),
         feeds_changelog_sink: feeds_changelog_sink(plan),
         plan,
+        roots,
         settings,
         nodes: Vec::new(),
         properties: Vec::new(),
@@ -147,6 +149,7 @@ fn feeds_changelog_sink(plan: &Plan) -> Vec<bool> {
 
 struct ChangelogPlanner<'a> {
     plan: &'a Plan,
+    roots: &'a [usize],
     settings: &'a ChangelogSettings,
     /// The properties of the nodes of the old plan.
     old_properties: Vec<Properties>,
@@ -199,6 +202,15 @@ impl<'a> ChangelogPlanner<'a> {
             .filter(|_| emits_updates && is_unbounded);
         match &node.kind {
             Kind::Sink(_) => self.sink(index),
+            Kind::Changing(ChangelogNode {
+                step: step @ Step::Pattern(pattern),
+                ..
+            }) if pattern.keeps_idle_keys() && !compat::is_before_version_3() => {
+                let step = step.clone();
+                let kind = Kind::Changing(ChangelogNode { step, ttl_ms });
+                let node = self.append_only(Node { kind, ..node })?;
+                Ok(self.add(node))
+            }
             Kind::Filter(condition) if changes => {
                 self.check_deterministic(index, std::slice::from_ref(condition))?;
                 Ok(self.add_passthrough(node, inputs))
@@ -218,6 +230,7 @@ impl<'a> ChangelogPlanner<'a> {
                 self.group(index, &node, inputs, (keys, aggregates), *window == Window::All, ttl_ms)
             }
             Kind::TopN { window: None, .. } if emits_updates => Ok(self.top_n(&node, inputs, ttl_ms)),
+            Kind::Over { .. } if emits_updates && is_unbounded => self.over(index, node.clone(), ttl_ms),
             Kind::Latest { keys } => Ok(self.add_latest_rows(node.clone(), keys.clone(), emits_updates)),
             Kind::Join { .. } if let Some(step) = self.bounded_join(&node, emits_updates) => {
                 let kind = Kind::Changing(ChangelogNode { step, ttl_ms: None });
@@ -616,7 +629,12 @@ impl<'a> ChangelogPlanner<'a> {
         let mut node = &self.nodes[index];
         while matches!(
             node.kind,
-            Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union
+            Kind::Filter(_)
+                | Kind::Project(_)
+                | Kind::Assign(_)
+                | Kind::Unnest { .. }
+                | Kind::Union
+                | Kind::Over { .. }
         ) {
             let mut inputs = node.inputs.iter().map(|input| &self.nodes[*input]);
             match inputs.find(|input| input.emits_changelog()) {
@@ -629,6 +647,11 @@ impl<'a> ChangelogPlanner<'a> {
             _ => None,
         };
         let (operation, hint) = match step {
+            None if matches!(node.kind, Kind::Over { .. }) => (
+                "OVER".to_owned(),
+                "order by the event time without reading to the end of the partition, or partition by \
+                 window_start, window_end",
+            ),
             None => (
                 "a window with lateness".to_owned(),
                 "remove the lateness to make window results final",
@@ -659,13 +682,20 @@ impl<'a> ChangelogPlanner<'a> {
                 "group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
             ),
         };
+        let message = format!(
+            "{consumer} requires append-only input, but {operation} over the unbounded source {source} produces \
+             updates; {hint}"
+        );
+        let is_consumer = |node: &Node| matches!(&node.kind, Kind::Sink(spec) if spec.name == consumer);
+        if !self.plan.nodes.iter().any(is_consumer) {
+            return message;
+        }
         let schema = &self.nodes[index].schema;
         let key = self.properties[index].keys.iter().find(|key| !key.is_empty());
         let key = key.map_or_else(|| "id".to_owned(), |key| column_names(schema, key));
         format!(
-            "{consumer} requires append-only input, but {operation} over the unbounded source {source} produces \
-             updates; {hint}; or write to a sink that accepts updates: one with operation = 'op', which adds a \
-             column with the kind of change, or kafka or postgres with key = '{key}'"
+            "{message}; or write to a sink that accepts updates: one with operation = 'op', which adds a column with \
+             the kind of change, or kafka or postgres with key = '{key}'"
         )
     }
 

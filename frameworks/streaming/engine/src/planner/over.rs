@@ -14,7 +14,7 @@ use super::aggregate_function::{self, AggregateCall};
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::{AtPosition, PlanError};
-use super::relation::{self, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Ranking, Relation, Windows};
+use super::relation::{self, FIRST_OVER_COLUMN, ROW_NUMBER_COLUMN, Ranking, Relation, WindowShape, Windows};
 use crate::batch::{DataType, Field};
 use crate::expr::{Expr, Value, common_type, compat};
 use crate::plan::{Bound, Descending, Frame, Function, Kind, OverCall, OverFunction, OverTrigger};
@@ -277,12 +277,14 @@ fn lookahead(call: &BoundOver) -> Option<Bound> {
         .filter(|_| !(is_whole_partition && compat::is_version_1()))
 }
 
-/// Decides when a node sorts and emits its rows, from its order and its window end column.
+/// Decides when a node sorts and emits its rows, from its order and its window end column. `follows_time` is true if
+/// the first sort key is the event time minus a constant.
 fn over_trigger(
     calls: &[&BoundOver],
     order: &[(usize, Descending)],
     window: Option<usize>,
     event_time: Option<usize>,
+    follows_time: bool,
 ) -> Result<OverTrigger, PlanError> {
     let reads_to_end = calls.iter().find(|call| lookahead(call) == Some(Bound::Unbounded));
     let by = &calls[0].order;
@@ -302,10 +304,12 @@ fn over_trigger(
         };
         return Err(PlanError::new(call.span, message));
     }
-    Ok(match (window, order.first()) {
-        (Some(end), _) => OverTrigger::Window(end),
-        (None, Some((column, Descending(false)))) if event_time == Some(*column) && reads_to_end.is_none() => {
-            OverTrigger::Time(*column)
+    Ok(match (window, order.first(), event_time) {
+        (Some(end), ..) => OverTrigger::Window(end),
+        (None, Some((key, Descending(false))), Some(time))
+            if (time == *key || follows_time) && reads_to_end.is_none() =>
+        {
+            OverTrigger::Time(time)
         }
         _ => OverTrigger::End,
     })
@@ -341,7 +345,8 @@ impl Planner {
                 ..
             }
         );
-        if has_lookahead && !self.is_bounded(relation.node) {
+        let emits_updates = self.settings.changelog_enabled && !compat::is_before_version_3();
+        if has_lookahead && !emits_updates && !self.is_bounded(relation.node) {
             return plan_err!(
                 span,
                 "ROW_NUMBER over an unbounded input requires a limit in the outer query, such as WHERE n <= 10"
@@ -377,6 +382,20 @@ impl Planner {
         Ok(columns.iter().map(|column| Expr::column(&schema, *column)).collect())
     }
 
+    /// Returns true if the rows are the results of windows, and `key` sorts them as the ends of their windows do: it is
+    /// `window_time`, or the start of windows of a fixed size.
+    fn follows_window_end(&self, relation: &Relation, key: &Expr) -> bool {
+        let end = self.nodes[relation.node].event_time;
+        let end = end.filter(|_| self.window_ends.contains(&relation.node) && !compat::is_before_version_3());
+        end.is_some_and(|end| match &relation.windows {
+            _ if relation::is_last_millisecond(key, end) => true,
+            Windows::Columns(bounds) => {
+                bounds.end == end && bounds.shape != WindowShape::Irregular && bounds.is_start(key)
+            }
+            _ => false,
+        })
+    }
+
     /// Adds one node for calls with the same partition and order. Returns the column of the first call, which the
     /// others follow.
     fn add_over_node(
@@ -401,7 +420,11 @@ impl Planner {
             Windows::Columns(bounds) if partition.contains(&bounds.end) => Some(bounds.end),
             _ => None,
         };
-        let due = over_trigger(group, &order, window, event_time)?;
+        let follows_time = first
+            .order
+            .first()
+            .is_some_and(|(by, _)| self.follows_window_end(relation, by));
+        let due = over_trigger(group, &order, window, event_time, follows_time)?;
         let (mut calls, mut fields, mut rest) = (Vec::new(), Vec::new(), rest.iter().copied());
         for bound in group {
             let mut function = bound.function;
@@ -435,7 +458,9 @@ impl Planner {
         let schema = relation::append_fields(&self.schema(node), fields);
         relation.node = self.push(&format!("{scope}.over"), vec![node], schema, event_time, kind)?;
         relation.primary_key.clear();
-        if !matches!(due, OverTrigger::Window(_)) {
+        // Rows that keep their event time are emitted before the watermark passes the end of their window.
+        let keeps_windows = event_time.is_some() && !compat::is_before_version_3();
+        if !matches!(due, OverTrigger::Window(_)) && !keeps_windows {
             relation.windows = Windows::None;
         }
         Ok(self.width(node))

@@ -107,6 +107,7 @@ impl<'a> Side<'a> {
             };
             let follows_inputs = match &node.kind {
                 Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union => true,
+                Kind::Over { .. } => node.emits_changelog(),
                 Kind::Changing(changing) => matches!(
                     changing.step,
                     Step::Group { .. } | Step::Top { .. } | Step::Join { .. } | Step::Deliver { .. }

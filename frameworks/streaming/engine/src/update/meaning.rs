@@ -155,7 +155,8 @@ impl Terms {
                 step @ (Step::Top { .. } | Step::Settle | Step::Pattern(_)) => self.computed((step, input)),
             },
             // Ties are broken by all columns, so these nodes depend on the positions too.
-            Kind::TopN { .. } | Kind::Over { .. } => self.computed((&node.kind, input)),
+            Kind::TopN { .. } => self.computed((&node.kind, input)),
+            Kind::Over { .. } => self.computed((&node.kind, crate::plan::OverSettings::of(node).limit, input)),
             Kind::Sink(_) | Kind::Late | Kind::Rejected => self.computed(&node.name),
         }
     }

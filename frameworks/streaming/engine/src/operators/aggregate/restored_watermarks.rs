@@ -79,6 +79,17 @@ impl RestoredWatermarks {
             .ok_or_else(corrupt_state)
     }
 
+    /// Like [`RestoredWatermarks::restore`], for a part that may also have its format version in a common block of one
+    /// byte. Returns true if it has. Releases that do not know the version reject that block as watermarks.
+    pub(crate) fn restore_with_version(&mut self, part: &Part<'_>, version: u8) -> Result<bool, OperatorError> {
+        crate::operators::restore::check_version(part, version)?;
+        let mut watermarks = part.common.iter().filter(|block| block.len() != 1);
+        watermarks
+            .try_for_each(|block| self.deserialize(block))
+            .ok_or_else(corrupt_state)?;
+        Ok(part.common.iter().any(|block| block.len() == 1))
+    }
+
     /// Reads the block that one worker wrote with [`RestoredWatermarks::serialize`].
     pub(crate) fn deserialize(&mut self, block: &[u8]) -> Option<()> {
         self.0.resize(KEY_GROUPS, BEGINNING);

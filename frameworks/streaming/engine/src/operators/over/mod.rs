@@ -5,35 +5,41 @@
 //! emitted once, when all rows of its frames have arrived. A row is late if the rows for its time are already sorted;
 //! it goes to output 1. Rows without an event time are processed at once, in arrival order.
 //!
-//! A pane holds the partitions of one time window, or all partitions if the query has no time window.
+//! A pane holds the partitions of one time window, or all partitions if the query has no time window. A partition
+//! is removed when the watermark has passed the frames that can contain its rows, or when its TTL has passed.
 
+mod evaluator;
 mod frame;
 mod functions;
 mod pane;
 #[cfg(test)]
 mod tests;
+pub(crate) mod updating;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow_array::{Array, RecordBatch, UInt32Array};
+use arrow_array::{Array, RecordBatch};
 use arrow_schema::ArrowError;
 
-use self::frame::{Frames, PartitionRows, SortedRows};
-use self::functions::{WindowFunction, ranks};
+use self::evaluator::{Evaluator, encoded_row};
+use self::frame::{PartitionRows, SortedRows};
+use self::functions::WindowFunction;
 use self::pane::Pane;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::batches::{columns_of, split_by, take_columns, take_rows, types_of};
-use crate::operators::groups::{RowFormat, canonical_doubles, in_schema_order};
+use crate::operators::batches::{columns_of, split_by, take_rows, types_of};
 use crate::operators::restore;
-use crate::operators::snapshot::write_blocks;
+use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::operators::{Operator, OperatorError, Output};
-use crate::plan::{Descending, OverCall, OverTrigger};
+use crate::plan::{Descending, OverCall, OverTrigger, lookbehind};
 use crate::state::{Part, Writer};
 use crate::timestamp;
+
+/// The version of the state format, which is described in `pane.rs`.
+const FORMAT_VERSION: u8 = 2;
 
 /// Computes window functions over partitions.
 #[derive(Debug)]
@@ -42,12 +48,12 @@ pub struct Over {
     partition: Vec<usize>,
     key_types: Vec<DataType>,
     due: OverTrigger,
-    calls: Vec<WindowFunction>,
-    /// The column order of `format`: the sort columns, then the others.
-    columns: Vec<usize>,
-    format: RowFormat,
-    order: Vec<(usize, Descending)>,
-    order_format: RowFormat,
+    evaluator: Evaluator,
+    /// How long a row can be in the frames of later rows, in event time. `None` if there is no limit.
+    lookbehind_ms: Option<i64>,
+    expiry: Option<Expiry>,
+    /// The delay of the output watermark, if no call reads ahead.
+    delay_ms: i64,
     panes: BTreeMap<EventTime, Pane>,
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
@@ -66,18 +72,18 @@ impl Over {
         due: OverTrigger,
         calls: &[OverCall],
     ) -> Over {
-        let data_type = |column: usize| input.field(column).data_type().clone();
-        let (format, columns) = RowFormat::sorted(input, order, input.fields().len());
+        let per_ms = order.first().map_or(1, |(column, _)| {
+            timestamp::counts_per_ms(input.field(*column).data_type())
+        });
         Over {
             schema,
             partition: partition.to_vec(),
             key_types: types_of(input, partition),
             due,
-            calls: calls.iter().map(|call| WindowFunction::new(call, input)).collect(),
-            format,
-            columns,
-            order: order.to_vec(),
-            order_format: RowFormat::new(order.iter().map(|(column, _)| (data_type(*column), false))),
+            evaluator: Evaluator::new(input, order, calls),
+            lookbehind_ms: lookbehind(due, calls).map(|counts| counts.saturating_add(per_ms - 1) / per_ms),
+            expiry: None,
+            delay_ms: 0,
             panes: BTreeMap::new(),
             watermark: BEGINNING,
             restored_watermarks: RestoredWatermarks::default(),
@@ -86,27 +92,37 @@ impl Over {
         }
     }
 
+    /// Makes a partition expire `ttl_ms` after its last row.
+    pub(crate) fn with_ttl(mut self, ttl_ms: Option<i64>) -> Over {
+        self.expiry = ttl_ms.map(Expiry::new);
+        self
+    }
+
+    /// Declares that the event time may be the end of a window. Such a row belongs to the millisecond before, which the
+    /// output watermark must not pass while the row waits.
+    pub(crate) fn after_windows(mut self, is_after_windows: bool) -> Over {
+        self.delay_ms = (is_after_windows && matches!(self.due, OverTrigger::Time(_))).into();
+        self
+    }
+
     fn pane(&self) -> Pane {
-        Pane::new(
-            &self.key_types,
-            self.calls.iter().map(WindowFunction::running).collect(),
-        )
+        Pane::new(&self.key_types, &self.evaluator)
     }
 
     /// Buffers rows in the pane with the given `key`. `times` has, for each row, the watermark at which the row can be
     /// sorted.
     fn buffer_rows(&mut self, key: EventTime, batch: &RecordBatch, times: &[EventTime]) {
         key::hashes(batch, &self.partition, &mut self.hashes);
-        let (keys, columns) = (columns_of(batch, &self.partition), columns_of(batch, &self.columns));
+        let keys = columns_of(batch, &self.partition);
         let mut pane = self.panes.remove(&key).unwrap_or_else(|| self.pane());
         pane.groups.slots(&keys, &self.hashes, &mut self.slots);
         pane.grow();
-        let rows = self.format.rows(&columns);
-        let mut rows = rows.iter();
-        for (&slot, &time) in self.slots.iter().zip(times) {
-            // The input of `COUNT(*) OVER ()` has no columns, and so no encoded rows.
-            let row = rows.next().map(|row| row.as_ref().into());
-            pane.buffer_row(slot, time, row.unwrap_or_default());
+        let (rows, now) = (
+            self.evaluator.encode(batch),
+            self.expiry.as_ref().map_or(UNKNOWN, Expiry::now),
+        );
+        for (index, (&slot, &time)) in self.slots.iter().zip(times).enumerate() {
+            pane.buffer_row(slot, time, encoded_row(&rows, index).into(), now);
         }
         self.panes.insert(key, pane);
     }
@@ -170,15 +186,17 @@ impl Over {
         Ok(())
     }
 
-    fn sorted(&self, pane: &Pane, partitions: &[PartitionRows]) -> SortedRows {
-        let rows = partitions
-            .iter()
-            .flat_map(|partition| pane.partition_states[partition.slot as usize].rows.iter());
-        let decoded = self.format.columns(rows.map(AsRef::as_ref));
-        let all = in_schema_order(&self.columns, decoded);
-        let order = self.order.iter().map(|(column, _)| canonical_doubles(&all[*column]));
-        let order = (!self.order.is_empty()).then(|| self.order_format.rows(&order.collect::<Vec<_>>()));
-        SortedRows::new(all, order, partitions, self.due != OverTrigger::Arrival)
+    /// The constant by which the event time exceeds the first sort key, as the end of a window exceeds its start.
+    fn time_offset_ms(&self, sorted: &SortedRows) -> i64 {
+        let first_time = |column: usize| timestamp::event_times(&sorted.columns[column].slice(0, 1)).value(0);
+        match (self.due, self.evaluator.order.first()) {
+            (OverTrigger::Time(time), Some(&(key, _)))
+                if time != key && timestamp::is_timestamp(sorted.columns[key].data_type()) =>
+            {
+                first_time(time).saturating_sub(first_time(key))
+            }
+            _ => 0,
+        }
     }
 
     /// Emits the sorted rows whose frames are complete at `watermark`, or all of them if it is `None`.
@@ -189,12 +207,14 @@ impl Over {
         watermark: Option<EventTime>,
         output: &mut Output,
     ) -> Result<(), ArrowError> {
-        let sorted = self.sorted(pane, &partitions);
-        let frames = self
-            .calls
+        let rows = partitions
             .iter()
-            .map(|call| Frames::new(call.frame(), &sorted, &self.order));
-        let frames: Vec<Frames<'_>> = frames.collect();
+            .flat_map(|partition| &pane.partition_states[partition.slot as usize].rows);
+        let has_peers = self.due != OverTrigger::Arrival;
+        let sorted = self.evaluator.decode(rows.map(AsRef::as_ref), &partitions, has_peers);
+        let frames = self.evaluator.frames(&sorted);
+        let offset_ms = self.time_offset_ms(&sorted);
+        let watermark = watermark.map(|watermark| watermark.saturating_sub(offset_ms));
         for partition in &mut partitions {
             let state = &mut pane.partition_states[partition.slot as usize];
             let is_open = |position: &usize| {
@@ -207,7 +227,8 @@ impl Over {
             if let Some(first) = partition.to_emit.clone().find(is_open) {
                 partition.to_emit.end = first;
                 let times = frames.iter().filter_map(|frames| frames.completes_at(first));
-                state.frames_complete_at = times.max().filter(|time| Some(*time) > watermark);
+                let time = times.max().filter(|time| Some(*time) > watermark);
+                state.frames_complete_at = time.map(|time| time.saturating_add(offset_ms));
             }
             state.unemitted_count -= partition.to_emit.len();
             state.changed |= !partition.to_emit.is_empty();
@@ -216,30 +237,21 @@ impl Over {
         if partitions.is_empty() {
             return Ok(());
         }
-        let positions = partitions.iter().flat_map(|partition| partition.to_emit.clone());
-        let positions = UInt32Array::from_iter_values(positions.map(|position| position as u32));
-        let mut columns = take_columns(&sorted.columns, &positions)?;
-        let ranks = match self.calls.iter().any(WindowFunction::is_rank) {
-            true => ranks(&mut pane.partition_states, &partitions, &sorted),
-            false => Vec::new(),
-        };
-        for ((call, frames), running) in self.calls.iter().zip(&frames).zip(&mut pane.running) {
-            columns.push(call.results(&sorted, frames, &partitions, &ranks, running.as_mut())?);
-        }
+        let (states, running) = (&mut pane.partition_states, &mut pane.running);
+        let columns = self.evaluator.results(&sorted, &frames, &partitions, states, running)?;
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
-        for start in (0..positions.len()).step_by(ROWS_MAX) {
-            output.emit(batch.slice(start, ROWS_MAX.min(positions.len() - start)));
+        for start in (0..batch.num_rows()).step_by(ROWS_MAX) {
+            output.emit(batch.slice(start, ROWS_MAX.min(batch.num_rows() - start)));
         }
         for partition in &partitions {
             let needed = self
+                .evaluator
                 .calls
                 .iter()
                 .zip(&frames)
                 .map(|(call, frames)| call.first_needed(frames, partition));
             let first = needed.fold(partition.to_emit.end, usize::min);
-            pane.partition_states[partition.slot as usize]
-                .rows
-                .drain(..first - partition.all.start);
+            pane.partition_states[partition.slot as usize].drop_first(first - partition.all.start);
         }
         Ok(())
     }
@@ -252,8 +264,14 @@ impl Over {
                     && *entry.key() <= watermark
                 {
                     let (last, mut pane) = entry.remove_entry();
-                    let all: Vec<u32> = (0..pane.partition_states.len() as u32).collect();
-                    self.release(&mut pane, &all, last, true, output)?;
+                    // A snapshot may still have the partitions of a window that was emitted before the restore.
+                    let is_due = |slot: &u32| {
+                        !self
+                            .restored_watermarks
+                            .has_passed(pane.groups.hash(*slot as usize), last)
+                    };
+                    let due: Vec<u32> = (0..pane.partition_states.len() as u32).filter(is_due).collect();
+                    self.release(&mut pane, &due, last, true, output)?;
                 }
             }
             _ => {
@@ -309,14 +327,31 @@ impl Operator for Over {
         Ok(())
     }
 
+    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, OperatorError> {
+        Ok(self.expiry.as_mut().map(|expiry| expiry.clock(now_ms)))
+    }
+
+    /// An expired partition has ended, so its rows that wait for following ones are emitted.
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
+        if let Some(expiry) = &mut self.expiry
+            && let Some(cutoff) = expiry.cutoff()
+            && let Some(mut pane) = self.panes.remove(&END)
+        {
+            let expired = pane.expired(cutoff, expiry.now());
+            self.release(&mut pane, &expired, self.watermark, true, output)?;
+            expired.iter().for_each(|slot| pane.remove(*slot as usize));
+            self.panes.insert(END, pane);
+        }
+        Ok(())
+    }
+
     /// A row that waits for following rows can be emitted arbitrarily far behind the watermark.
     fn watermark_delay_ms(&self) -> i64 {
+        let reads_ahead = self.evaluator.calls.iter().any(WindowFunction::reads_ahead);
         match self.due {
             OverTrigger::End => i64::MAX,
-            OverTrigger::Time(_) | OverTrigger::Arrival if self.calls.iter().any(WindowFunction::reads_ahead) => {
-                i64::MAX
-            }
-            _ => 0,
+            OverTrigger::Time(_) | OverTrigger::Arrival if reads_ahead => i64::MAX,
+            _ => self.delay_ms,
         }
     }
 
@@ -326,33 +361,40 @@ impl Operator for Over {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.restored_watermarks.snapshot(self.watermark, writer);
-        let all = writer.is_base();
-        for (last, pane) in &self.panes {
-            let changed = (0..)
-                .zip(&pane.partition_states)
-                .filter(|(_, state)| all || state.changed);
-            let slots = pane.groups.by_key_group(changed.map(|(slot, _)| slot));
-            write_blocks(writer, &slots, &last.to_le_bytes(), |slot, bytes| {
-                pane.serialize(slot as usize, bytes)
-            });
+        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        for (last, pane) in &mut self.panes {
+            if let Some(lookbehind_ms) = self.lookbehind_ms {
+                let watermark = |hash| self.restored_watermarks.effective(self.watermark, hash);
+                pane.remove_passed(|hash| watermark(hash).checked_sub(lookbehind_ms));
+            }
+            pane.snapshot(&last.to_le_bytes(), writer);
+            pane.compact(&self.evaluator);
         }
-        let partition_states = self.panes.values_mut().flat_map(|pane| &mut pane.partition_states);
-        partition_states.for_each(|state| state.changed = false);
         Ok(())
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
-        self.restored_watermarks.restore(part)?;
+        let is_legacy = !self.restored_watermarks.restore_with_version(part, FORMAT_VERSION)?;
         restore::blocks(part, |reader| {
             let last = reader.i64()?;
             let mut pane = self.panes.remove(&last).unwrap_or_else(|| self.pane());
-            restore::entries(reader, |reader| pane.deserialize(reader))?;
+            restore::entries(reader, |reader| {
+                pane.deserialize(reader, is_legacy.then_some(&self.restored_watermarks))
+            })?;
             self.panes.insert(last, pane);
             Some(())
         })
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        true
+    }
+
     fn state_bytes(&self) -> usize {
         self.panes.values().map(Pane::bytes).sum()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.panes.values().map(Pane::entries).sum()
     }
 }

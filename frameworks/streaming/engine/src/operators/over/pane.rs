@@ -1,13 +1,34 @@
 //! The state of the partitions of an OVER operator. A partition is identified by its slot, the dense number that
 //! [`Groups`] assigns to its key. A row is due when the watermark has made its position in the sort order final.
+//!
+//! A snapshot has these entries for the partitions of a pane:
+//!
+//! ```text
+//! removed: key · 0 u8
+//! whole:   key · 1 u8 · last time i64 · update time u32 · body
+//! changed: key · 2 u8 · last time i64 · update time u32 · number of stored sorted rows that remain u32 · body
+//! body:    counters 4 × i64 · last sort key · sorted rows · unsorted rows with their times · accumulators
+//! ```
+//!
+//! The body of a changed partition has only its new rows. Its stored unsorted rows remain if they are after the last
+//! time. In the legacy format, which has no version, each entry is a key and a whole body.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
+use super::evaluator::Evaluator;
 use crate::batch::{BEGINNING, DataType, EventTime};
 use crate::operators::aggregate::accumulator::Accumulator;
-use crate::operators::groups::Groups;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::groups::{Groups, NO_SLOT};
+use crate::operators::snapshot::write_blocks;
+use crate::operators::ttl::UNKNOWN;
+use crate::state::Writer;
 use crate::state::codec::{Reader, put_bytes};
+
+const REMOVED: u8 = 0;
+const WHOLE: u8 = 1;
+const CHANGED: u8 = 2;
 
 /// The partitions of one time window (such as TUMBLE), or of the whole stream if the input is not windowed.
 #[derive(Debug)]
@@ -16,18 +37,28 @@ pub(super) struct Pane {
     pub(super) partition_states: Vec<Partition>,
     /// For each window function, its accumulator if it is a running aggregate.
     pub(super) running: Vec<Option<Box<dyn Accumulator>>>,
+    /// The serialized state of `running` for a partition without rows.
+    empty_state: Vec<u8>,
     /// A min-heap of the earliest buffered time of each partition.
     due_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
-    /// The rows that are not sorted yet, each with the watermark at which it is due.
+    /// False if the partition was removed, and has had no row since.
+    is_live: bool,
+    /// The rows that are not sorted yet, in arrival order, each with the watermark at which it is due.
     unsorted_rows: Vec<(EventTime, Box<[u8]>)>,
+    /// The earliest time in `unsorted_rows`.
+    due_at: Option<EventTime>,
     /// The sorted rows. The last `unemitted_count` rows wait for their frames to be complete. The earlier rows were
     /// emitted, but are still in the frames of later rows.
     pub(super) rows: VecDeque<Box<[u8]>>,
     pub(super) unemitted_count: usize,
+    /// No row that was sorted has a later time.
+    last_time: EventTime,
+    /// The processing time of the last row, for the TTL.
+    updated_at: u32,
     /// The counters for ROW_NUMBER, RANK and DENSE_RANK.
     pub(super) row_number: i64,
     pub(super) rank: i64,
@@ -38,14 +69,22 @@ pub(super) struct Partition {
     /// row that has not arrived.
     pub(super) frames_complete_at: Option<EventTime>,
     pub(super) changed: bool,
+    /// The numbers of leading sorted and unsorted rows that snapshots have, if they have the partition.
+    stored: Option<(usize, usize)>,
 }
 
 impl Pane {
-    pub(super) fn new(key_types: &[DataType], running: Vec<Option<Box<dyn Accumulator>>>) -> Pane {
+    pub(super) fn new(key_types: &[DataType], evaluator: &Evaluator) -> Pane {
+        let mut empty_state = Vec::new();
+        for mut running in evaluator.running().into_iter().flatten() {
+            running.resize(1);
+            running.serialize(0, &mut empty_state);
+        }
         Pane {
             groups: Groups::new(key_types),
             partition_states: Vec::new(),
-            running,
+            running: evaluator.running(),
+            empty_state,
             due_queue: BinaryHeap::new(),
         }
     }
@@ -59,15 +98,16 @@ impl Pane {
             .for_each(|running| running.resize(count));
     }
 
-    pub(super) fn buffer_row(&mut self, slot: u32, time: EventTime, row: Box<[u8]>) {
+    /// `now` is the processing time for the TTL.
+    pub(super) fn buffer_row(&mut self, slot: u32, time: EventTime, row: Box<[u8]>, now: u32) {
         let partition = &mut self.partition_states[slot as usize];
-        partition.changed = true;
-        let is_first = partition.unsorted_rows.first().is_none_or(|(first, _)| time < *first);
+        if !std::mem::replace(&mut partition.is_live, true) {
+            partition.last_time = BEGINNING;
+        }
+        (partition.changed, partition.updated_at) = (true, now);
         partition.unsorted_rows.push((time, row));
-        if is_first {
-            // Keep the earliest row first.
-            let last = partition.unsorted_rows.len() - 1;
-            partition.unsorted_rows.swap(0, last);
+        if partition.due_at.is_none_or(|first| time < first) {
+            partition.due_at = Some(time);
             self.due_queue.push(Reverse((time, slot)));
         }
     }
@@ -88,22 +128,95 @@ impl Pane {
 
     /// Schedules a partition for its earliest buffered row.
     pub(super) fn schedule(&mut self, slot: u32) {
-        let Partition {
-            unsorted_rows,
-            frames_complete_at,
-            ..
-        } = &mut self.partition_states[slot as usize];
-        self.due_queue
-            .extend(frames_complete_at.map(|time| Reverse((time, slot))));
-        if let Some(earliest) = (0..unsorted_rows.len()).min_by_key(|index| unsorted_rows[*index].0) {
-            unsorted_rows.swap(0, earliest);
-            self.due_queue.push(Reverse((unsorted_rows[0].0, slot)));
+        let partition = &self.partition_states[slot as usize];
+        let times = partition.frames_complete_at.into_iter().chain(partition.due_at);
+        self.due_queue.extend(times.map(|time| Reverse((time, slot))));
+    }
+
+    /// Returns the partitions that have had no row since `cutoff`, and in which no row waits for the watermark.
+    pub(super) fn expired(&mut self, cutoff: u32, now: u32) -> Vec<u32> {
+        let mut slots = Vec::new();
+        for (slot, partition) in (0..).zip(&mut self.partition_states) {
+            let waits = partition.due_at.is_some() || partition.frames_complete_at.is_some();
+            if partition.is_live && partition.updated_at == UNKNOWN {
+                (partition.changed, partition.updated_at) = (true, now);
+            } else if partition.is_live && partition.updated_at <= cutoff && !waits {
+                slots.push(slot);
+            }
+        }
+        slots
+    }
+
+    /// Removes the partitions whose rows are all emitted, and are too old for the frame of any later row. `horizon`
+    /// returns the latest time that is too old for the key with a hash.
+    pub(super) fn remove_passed(&mut self, horizon: impl Fn(u64) -> Option<EventTime>) {
+        for slot in 0..self.partition_states.len() {
+            let partition = &self.partition_states[slot];
+            let is_emitted = partition.is_live && partition.due_at.is_none() && partition.unemitted_count == 0;
+            if is_emitted && Some(partition.last_time) <= horizon(self.groups.hash(slot)) {
+                self.remove(slot);
+            }
         }
     }
 
-    pub(super) fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let partition = &self.partition_states[slot];
+    pub(super) fn remove(&mut self, slot: usize) {
+        self.partition_states[slot] = Partition {
+            changed: true,
+            ..Partition::default()
+        };
+        let mut empty_state = Reader(&self.empty_state);
+        for running in self.running.iter_mut().flatten() {
+            let read = running.deserialize(slot, &mut empty_state);
+            debug_assert!(read.is_some(), "the state of an empty partition is well-formed");
+        }
+    }
+
+    /// Releases the slots of removed partitions, if there are many. Their removal must be in a snapshot.
+    pub(super) fn compact(&mut self, evaluator: &Evaluator) {
+        let count = self.partition_states.len() as u32;
+        let Some(compaction) = self.groups.compact(|slot| self.partition_states[slot].is_live) else {
+            return;
+        };
+        compaction.apply(&mut self.partition_states);
+        let old = std::mem::replace(&mut self.running, evaluator.running());
+        self.grow();
+        let mut bytes = Vec::new();
+        for (old, new) in old.iter().flatten().zip(self.running.iter_mut().flatten()) {
+            for slot in (0..count).filter(|slot| compaction.slot(*slot) != NO_SLOT) {
+                bytes.clear();
+                old.serialize(slot as usize, &mut bytes);
+                let read = new.deserialize(compaction.slot(slot) as usize, &mut Reader(&bytes));
+                debug_assert!(read.is_some(), "an accumulator reads what it wrote");
+            }
+        }
+        self.due_queue = BinaryHeap::new();
+        (0..self.partition_states.len() as u32).for_each(|slot| self.schedule(slot));
+    }
+
+    /// Writes the partitions, or their changes. Each block starts with `header`.
+    pub(super) fn snapshot(&mut self, header: &[u8], writer: &mut Writer) {
+        let is_base = writer.is_base();
+        let is_written = |(_, state): &(u32, &Partition)| if is_base { state.is_live } else { state.changed };
+        let slots = (0..).zip(&self.partition_states).filter(is_written);
+        let slots = self.groups.by_key_group(slots.map(|(slot, _)| slot));
+        write_blocks(writer, &slots, header, |slot, bytes| {
+            self.serialize(slot as usize, is_base, bytes);
+        });
+        self.partition_states.iter_mut().for_each(|state| state.changed = false);
+    }
+
+    fn serialize(&mut self, slot: usize, is_base: bool, bytes: &mut Vec<u8>) {
+        let partition = &mut self.partition_states[slot];
         self.groups.serialize(slot, bytes);
+        if !partition.is_live {
+            return bytes.push(REMOVED);
+        }
+        let counts = (partition.rows.len(), partition.unsorted_rows.len());
+        let stored = partition.stored.replace(counts).filter(|_| !is_base);
+        bytes.push(if stored.is_some() { CHANGED } else { WHOLE });
+        bytes.extend_from_slice(&partition.last_time.to_le_bytes());
+        bytes.extend_from_slice(&partition.updated_at.to_le_bytes());
+        bytes.extend(stored.iter().flat_map(|(sorted, _)| (*sorted as u32).to_le_bytes()));
         for number in [
             partition.row_number,
             partition.rank,
@@ -113,24 +226,46 @@ impl Pane {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
         put_bytes(bytes, &partition.last_sort_key);
-        bytes.extend_from_slice(&(partition.rows.len() as u32).to_le_bytes());
-        partition.rows.iter().for_each(|row| put_bytes(bytes, row));
-        bytes.extend_from_slice(&(partition.unsorted_rows.len() as u32).to_le_bytes());
-        for (time, row) in &partition.unsorted_rows {
+        let (sorted, unsorted) = stored.unwrap_or_default();
+        bytes.extend_from_slice(&((counts.0 - sorted) as u32).to_le_bytes());
+        partition.rows.range(sorted..).for_each(|row| put_bytes(bytes, row));
+        bytes.extend_from_slice(&((counts.1 - unsorted) as u32).to_le_bytes());
+        for (time, row) in &partition.unsorted_rows[unsorted..] {
             bytes.extend_from_slice(&time.to_le_bytes());
             put_bytes(bytes, row);
         }
-        self.running
-            .iter()
-            .flatten()
-            .for_each(|running| running.serialize(slot, bytes));
+        for running in self.running.iter_mut().flatten() {
+            running.snapshot(slot, stored.is_none(), bytes);
+        }
     }
 
-    /// Deserializes a partition, replacing its current state.
-    pub(super) fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+    /// Applies an entry of a snapshot. `legacy` is set for the legacy format, whose watermarks replace the last times.
+    pub(super) fn deserialize(&mut self, reader: &mut Reader<'_>, legacy: Option<&RestoredWatermarks>) -> Option<()> {
         let slot = self.groups.deserialize(reader)? as usize;
         self.grow();
+        let (kind, last_time, updated_at) = match legacy {
+            Some(watermarks) => (WHOLE, watermarks.for_hash(self.groups.hash(slot)), UNKNOWN),
+            None => match reader.u8()? {
+                REMOVED => {
+                    self.remove(slot);
+                    return Some(());
+                }
+                kind => (kind, reader.i64()?, reader.u32()?),
+            },
+        };
+        let old = std::mem::take(&mut self.partition_states[slot]);
+        let (mut rows, mut unsorted_rows) = (VecDeque::new(), Vec::new());
+        if kind == CHANGED {
+            (rows, unsorted_rows) = (old.rows, old.unsorted_rows);
+            rows.drain(..rows.len().checked_sub(reader.u32()? as usize)?);
+            unsorted_rows.retain(|(time, _)| *time > last_time);
+        }
         let mut partition = Partition {
+            is_live: true,
+            rows,
+            unsorted_rows,
+            last_time,
+            updated_at,
             row_number: reader.i64()?,
             rank: reader.i64()?,
             dense_rank: reader.i64()?,
@@ -147,6 +282,7 @@ impl Pane {
         for running in self.running.iter_mut().flatten() {
             running.deserialize(slot, reader)?;
         }
+        partition.due_at = partition.unsorted_rows.iter().map(|(time, _)| *time).min();
         // The next watermark recomputes when the unemitted rows are due.
         partition.frames_complete_at = (partition.unemitted_count > 0).then_some(BEGINNING);
         self.partition_states[slot] = partition;
@@ -156,22 +292,36 @@ impl Pane {
 
     pub(super) fn bytes(&self) -> usize {
         let partition_bytes = |partition: &Partition| {
-            let rows = partition
-                .rows
-                .iter()
-                .chain(partition.unsorted_rows.iter().map(|(_, row)| row));
-            size_of::<Partition>() + rows.map(|row| 24 + row.len()).sum::<usize>()
+            let unsorted = partition.unsorted_rows.iter().map(|(_, row)| row);
+            let rows = partition.rows.iter().chain(unsorted).chain([&partition.last_sort_key]);
+            let rows: usize = rows.map(|row| row.len().next_multiple_of(16)).sum();
+            rows + partition.rows.capacity() * 16 + partition.unsorted_rows.capacity() * 24
         };
         let running = self.running.iter().flatten().map(|running| running.bytes());
-        self.groups.bytes() + running.sum::<usize>() + self.partition_states.iter().map(partition_bytes).sum::<usize>()
+        let tables = self.partition_states.capacity() * size_of::<Partition>() + self.due_queue.capacity() * 16;
+        let partitions = self.partition_states.iter().map(partition_bytes);
+        self.groups.bytes() + tables + running.chain(partitions).sum::<usize>()
+    }
+
+    pub(super) fn entries(&self) -> usize {
+        let entries = |partition: &Partition| 1 + partition.rows.len() + partition.unsorted_rows.len();
+        let running = self.running.iter().flatten();
+        let values = running.map(|running| running.stored_values() as usize);
+        self.partition_states.iter().map(entries).chain(values).sum::<usize>() + self.due_queue.len()
     }
 }
 
 impl Partition {
     /// Appends the rows that are due by `until` to the sorted rows.
     pub(super) fn sort_due(&mut self, until: EventTime, sorts: bool) {
+        if let Some((_, stored)) = &mut self.stored {
+            let stored_rows = self.unsorted_rows[..*stored].iter();
+            *stored = stored_rows.filter(|(time, _)| *time > until).count();
+        }
         let unsorted_rows = std::mem::take(&mut self.unsorted_rows);
         let (due, rest): (Vec<_>, Vec<_>) = unsorted_rows.into_iter().partition(|(time, _)| *time <= until);
+        self.due_at = rest.iter().map(|(time, _)| *time).min();
+        self.last_time = due.iter().map(|(time, _)| *time).max().unwrap_or(self.last_time);
         (self.unsorted_rows, self.frames_complete_at) = (rest, None);
         let mut due: Vec<Box<[u8]>> = due.into_iter().map(|(_, row)| row).collect();
         if sorts {
@@ -180,5 +330,13 @@ impl Partition {
         self.unemitted_count += due.len();
         self.changed |= !due.is_empty();
         self.rows.extend(due);
+    }
+
+    /// Drops the first `count` sorted rows.
+    pub(super) fn drop_first(&mut self, count: usize) {
+        self.rows.drain(..count);
+        if let Some((stored, _)) = &mut self.stored {
+            *stored = stored.saturating_sub(count);
+        }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Ties are broken by all remaining columns, so the result does not depend on the arrival order. Rows whose window is
 //! NULL or has fired are late. They are emitted unchanged on a separate output for late rows.
+//!
+//! A snapshot has the rows of each changed partition. If N is large, a delta has only the rows that were added, and a
+//! common block with the format version says so.
 
 mod partitions;
 #[cfg(test)]
@@ -19,7 +22,7 @@ use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::batches::{columns_of, split_by, types_of};
+use crate::operators::batches::{columns_of, split_by, take_rows, types_of};
 use crate::operators::groups::{Groups, RowFormat, in_schema_order};
 use crate::operators::restore;
 use crate::operators::snapshot::write_blocks;
@@ -36,6 +39,11 @@ type Window = (EventTime, EventTime);
 const NO_WINDOW: Window = (END, BEGINNING);
 /// The window of rows with NULL bounds. It counts as already fired.
 const NULL_WINDOW: Window = (BEGINNING, BEGINNING);
+
+/// The largest N for which a delta has all rows of a changed partition.
+const REWRITTEN_ROWS_MAX: usize = 32;
+/// The format version of a delta that has only the added rows.
+const ADDED_ROWS_VERSION: u8 = 2;
 
 /// Keeps the first N rows of each partition.
 #[derive(Debug)]
@@ -67,6 +75,8 @@ struct Pane {
     rows: Vec<Vec<Vec<u8>>>,
     /// The partitions that changed since the last snapshot.
     changed: Vec<bool>,
+    /// The rows that were added since the last snapshot, with their partitions. Used only if N is large.
+    added: Vec<(u32, Vec<u8>)>,
     bytes: usize,
 }
 
@@ -76,6 +86,7 @@ impl Pane {
             groups: Groups::new(key_types),
             rows: Vec::new(),
             changed: Vec::new(),
+            added: Vec::new(),
             bytes: 0,
         }
     }
@@ -86,19 +97,20 @@ impl Pane {
     }
 
     /// Stores a row if it is among the first `n`. Without a limit, rows are sorted only when they are emitted.
-    fn add_row(&mut self, slot: usize, row: &[u8], n: usize) {
+    /// Returns true if the row was stored.
+    fn add_row(&mut self, slot: usize, row: &[u8], n: usize) -> bool {
         let rows = &mut self.rows[slot];
         if n == usize::MAX {
             self.bytes += row.len();
             rows.push(row.to_vec());
             self.changed[slot] = true;
-            return;
+            return true;
         }
         let mut buffer = Vec::new();
         if rows.len() == n {
             match rows.pop_if(|last| &**last > row) {
                 Some(last) => buffer = last,
-                None => return,
+                None => return false,
             }
             self.bytes -= buffer.len();
         }
@@ -108,7 +120,34 @@ impl Pane {
         let index = rows.partition_point(|other| &**other <= row);
         rows.insert(index, buffer);
         self.changed[slot] = true;
+        true
     }
+
+    /// Writes the changed partitions, or all of them for a base. With `only_added`, it omits their earlier rows.
+    fn snapshot(&mut self, header: &[u8], n: usize, only_added: bool, writer: &mut Writer) {
+        let mut added = std::mem::take(&mut self.added);
+        added.retain(|(slot, row)| only_added && (n == usize::MAX || Some(row) <= self.rows[*slot as usize].last()));
+        added.sort_by_key(|(slot, _)| *slot);
+        let slots = self.groups.slots_to_write(&self.changed, writer.is_base());
+        write_blocks(writer, &slots, header, |slot, bytes| {
+            let rows: Vec<&[u8]> = match only_added {
+                true => rows_of_slot(&added, slot).collect(),
+                false => self.rows[slot as usize].iter().map(Vec::as_slice).collect(),
+            };
+            self.groups.serialize(slot as usize, bytes);
+            bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
+            rows.iter().for_each(|row| put_bytes(bytes, row));
+        });
+        self.changed.fill(false);
+    }
+}
+
+/// The rows of one partition in a list that is sorted by partition.
+fn rows_of_slot<R: AsRef<[u8]>>(rows: &[(u32, R)], slot: u32) -> impl Iterator<Item = &[u8]> {
+    let rows = &rows[rows.partition_point(|(other, _)| *other < slot)..];
+    rows.iter()
+        .take_while(move |(other, _)| *other == slot)
+        .map(|(_, row)| row.as_ref())
 }
 
 // `TopN` had these auto traits in earlier releases. Its field `latest` lacks them, so they are implemented explicitly
@@ -164,13 +203,27 @@ impl TopN {
             return;
         }
         key::hashes(batch, &self.partition, &mut self.hashes);
+        let has_fired = |row: &u32| {
+            self.restored_watermarks
+                .has_passed(self.hashes[*row as usize], window.0)
+        };
+        if (0..batch.num_rows() as u32).any(|row| has_fired(&row)) {
+            let (late, rest): (Vec<u32>, Vec<u32>) = (0..batch.num_rows() as u32).partition(has_fired);
+            output.emit_to(LATE, take_rows(batch, late));
+            if !rest.is_empty() {
+                self.process_window(window, &take_rows(batch, rest), output);
+            }
+            return;
+        }
         let (keys, columns) = (columns_of(batch, &self.partition), columns_of(batch, &self.columns));
         let pane = self.panes.entry(window).or_insert_with(|| Pane::new(&self.key_types));
         pane.groups.slots(&keys, &self.hashes, &mut self.slots);
         pane.grow();
         let rows = self.format.rows(&columns);
         for (row, slot) in rows.iter().zip(&self.slots) {
-            pane.add_row(*slot as usize, row.as_ref(), self.n);
+            if pane.add_row(*slot as usize, row.as_ref(), self.n) && self.n > REWRITTEN_ROWS_MAX {
+                pane.added.push((*slot, row.as_ref().to_vec()));
+            }
         }
     }
 
@@ -202,16 +255,17 @@ impl TopN {
         Ok(())
     }
 
-    /// Deserializes a partition, replacing its current state.
-    fn deserialize(&mut self, window: Window, reader: &mut Reader<'_>) -> Option<()> {
+    /// Deserializes a partition. Its rows replace the current ones, unless they are `only_added`.
+    fn deserialize(&mut self, window: Window, only_added: bool, reader: &mut Reader<'_>) -> Option<()> {
         let pane = self.panes.entry(window).or_insert_with(|| Pane::new(&self.key_types));
         let slot = pane.groups.deserialize(reader)? as usize;
         pane.grow();
-        let rows = (0..reader.u32()?).map(|_| reader.bytes().map(<[u8]>::to_vec));
-        let rows = rows.collect::<Option<Vec<_>>>()?;
-        let size = |rows: &[Vec<u8>]| rows.iter().map(Vec::len).sum::<usize>();
-        pane.bytes = pane.bytes + size(&rows) - size(&pane.rows[slot]);
-        pane.rows[slot] = rows;
+        if !only_added {
+            pane.bytes -= pane.rows[slot].drain(..).map(|row| row.len()).sum::<usize>();
+        }
+        for _ in 0..reader.u32()? {
+            pane.add_row(slot, reader.bytes()?, self.n);
+        }
         Some(())
     }
 }
@@ -260,16 +314,13 @@ impl Operator for TopN {
             return latest.snapshot(writer);
         }
         self.restored_watermarks.snapshot(self.watermark, writer);
+        let only_added = self.n > REWRITTEN_ROWS_MAX && !writer.is_base();
+        if only_added {
+            writer.common_for_owners(|bytes| bytes.push(ADDED_ROWS_VERSION));
+        }
         for ((last, start), pane) in &mut self.panes {
-            let slots = pane.groups.slots_to_write(&pane.changed, writer.is_base());
             let header = [last.to_le_bytes(), start.to_le_bytes()];
-            write_blocks(writer, &slots, header.as_flattened(), |slot, bytes| {
-                let rows = &pane.rows[slot as usize];
-                pane.groups.serialize(slot as usize, bytes);
-                bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
-                rows.iter().for_each(|row| put_bytes(bytes, row));
-            });
-            pane.changed.fill(false);
+            pane.snapshot(header.as_flattened(), self.n, only_added, writer);
         }
         Ok(())
     }
@@ -278,11 +329,18 @@ impl Operator for TopN {
         if let Some(latest) = &mut self.latest {
             return latest.restore(part);
         }
-        self.restored_watermarks.restore(part)?;
+        let only_added = self
+            .restored_watermarks
+            .restore_with_version(part, ADDED_ROWS_VERSION)?;
         restore::blocks(part, |reader| {
             let window = (reader.i64()?, reader.i64()?);
-            restore::entries(reader, |reader| self.deserialize(window, reader))
+            restore::entries(reader, |reader| self.deserialize(window, only_added, reader))
         })
+    }
+
+    fn continue_snapshot(&mut self) -> bool {
+        self.panes.values_mut().for_each(|pane| pane.changed.fill(false));
+        self.latest.as_mut().is_none_or(|latest| latest.continue_snapshot())
     }
 
     fn state_bytes(&self) -> usize {
@@ -292,5 +350,11 @@ impl Operator for TopN {
         };
         let latest = self.latest.iter().map(|latest| latest.state_bytes());
         self.panes.values().map(pane).chain(latest).sum()
+    }
+
+    fn state_entries(&self) -> usize {
+        let partitions = self.panes.values().flat_map(|pane| &pane.rows);
+        let latest = self.latest.iter().map(|latest| latest.state_entries());
+        partitions.map(|rows| 1 + rows.len()).chain(latest).sum()
     }
 }

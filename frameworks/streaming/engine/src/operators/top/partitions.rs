@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::operators::groups::Compaction;
+
 /// The rows of each partition, encoded so that their bytes sort in the requested order.
 #[derive(Debug)]
 pub(super) enum SortedPartitions {
@@ -45,6 +47,21 @@ impl SortedPartitions {
         }
     }
 
+    pub(super) fn compact(&mut self, compaction: &Compaction) {
+        match self {
+            SortedPartitions::First { rows, .. } => compaction.apply(rows),
+            SortedPartitions::All { rows, .. } => compaction.apply(rows),
+        }
+    }
+
+    /// The number of stored rows of a partition.
+    pub(super) fn len(&self, slot: usize) -> usize {
+        match self {
+            SortedPartitions::First { rows, .. } => rows[slot].len(),
+            SortedPartitions::All { rows, .. } => rows[slot].len(),
+        }
+    }
+
     /// Returns true if adding `row` may change the first rows of its partition.
     pub(super) fn admits(&self, slot: usize, row: &[u8]) -> bool {
         match self {
@@ -77,6 +94,10 @@ impl SortedPartitions {
                         rows[slot].remove(row);
                         *bytes -= row.len();
                         *count -= 1;
+                        if rows[slot].is_empty() {
+                            // An emptied tree keeps its first node.
+                            rows[slot] = BTreeMap::new();
+                        }
                     }
                 }
                 None => {
@@ -88,14 +109,13 @@ impl SortedPartitions {
         }
     }
 
-    /// Replaces all rows of a partition by `row`.
-    pub(super) fn replace(&mut self, slot: usize, row: Option<&[u8]>) {
+    /// Removes all rows of a partition of append-only input.
+    pub(super) fn clear(&mut self, slot: usize) {
         if let SortedPartitions::First { rows, bytes, .. } = self {
-            let rows = &mut rows[slot];
-            *bytes -= rows.iter().map(|row| row.len()).sum::<usize>();
-            rows.clear();
-            *bytes += row.map_or(0, <[u8]>::len);
-            rows.extend(row.map(Into::into));
+            *bytes -= std::mem::take(&mut rows[slot])
+                .iter()
+                .map(|row| row.len())
+                .sum::<usize>();
         }
     }
 
@@ -147,7 +167,11 @@ impl SortedPartitions {
                 let indices: usize = rows.iter().map(Vec::capacity).sum();
                 rows.capacity() * 24 + indices * 16 + bytes
             }
-            SortedPartitions::All { rows, count, bytes } => rows.capacity() * 24 + count * 32 + bytes,
+            SortedPartitions::All { rows, count, bytes } => {
+                // The first node of a tree has room for 11 rows.
+                let trees = rows.iter().filter(|rows| !rows.is_empty()).count();
+                rows.capacity() * 24 + trees * 200 + count * 44 + bytes
+            }
         }
     }
 }

@@ -7,7 +7,7 @@
 //! common block:    format version u8 (1)
 //!                  (a block that is not 1 byte long is the legacy format, whose rows were not emitted yet)
 //! key group block: with append-only input, for each partition, key · update time u32 · count u32 · rows
-//!                  (a deleted partition has no rows)
+//!                  (a deleted partition has no rows; if N is large, a delta has version 2 and only the added rows)
 //!                  with changelog input, for each row, row · count i32
 //! ```
 
@@ -18,6 +18,7 @@ use arrow_array::types::Int8Type;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 
 use super::partitions::SortedPartitions;
+use super::{ADDED_ROWS_VERSION, REWRITTEN_ROWS_MAX, rows_of_slot};
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 #[allow(deprecated)]
@@ -68,13 +69,15 @@ pub struct UpdatingTop {
     changed: Vec<bool>,
     /// The changed partitions, with their previously emitted rows.
     previous_results: Vec<(u32, Vec<Box<[u8]>>)>,
-    /// The rows whose count changed since the last snapshot. Used only for changelog input, where all rows are stored.
+    /// The rows whose count changed since the last snapshot. Used only for changelog input, and if N is large.
     dirty_rows: Vec<(u32, Box<[u8]>)>,
     /// True if the restored partitions were never emitted, because an older version emitted only at the end of the
     /// input.
     has_unemitted: bool,
     expiry: Option<Expiry>,
     updated_at: Vec<u32>,
+    /// The partitions whose update time changed since the last snapshot.
+    refreshed: Vec<u32>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -126,6 +129,7 @@ impl UpdatingTop {
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
             updated_at: Vec::new(),
+            refreshed: Vec::new(),
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -133,6 +137,22 @@ impl UpdatingTop {
 
     fn keeps_all(&self) -> bool {
         matches!(self.sorted, SortedPartitions::All { .. })
+    }
+
+    /// Returns true if a delta has only the rows that were added to a partition of append-only input.
+    fn writes_added_rows(&self) -> bool {
+        !self.keeps_all() && self.limit > REWRITTEN_ROWS_MAX
+    }
+
+    /// Releases the slots of empty partitions, if there are many. Their deletion must be in a snapshot.
+    fn compact(&mut self) {
+        if self.previous_results.is_empty()
+            && let Some(compaction) = self.groups.compact(|slot| self.sorted.len(slot) > 0)
+        {
+            self.sorted.compact(&compaction);
+            compaction.apply(&mut self.changed);
+            compaction.apply(&mut self.updated_at);
+        }
     }
 
     fn grow(&mut self) {
@@ -170,7 +190,7 @@ impl UpdatingTop {
         let Some(expiry) = &mut self.expiry else { return };
         for slot in expiry.take_expired(&mut self.updated_at) {
             self.save_previous(slot);
-            self.sorted.replace(slot as usize, None);
+            self.sorted.clear(slot as usize);
         }
     }
 
@@ -204,15 +224,17 @@ impl UpdatingTop {
         Ok(slots)
     }
 
-    /// Deserializes a partition, replacing its current state.
-    fn deserialize(&mut self, reader: &mut Reader<'_>, is_old_format: bool) -> Option<()> {
+    /// Deserializes a partition, whose rows replace the current ones unless they are `only_added`.
+    fn deserialize(&mut self, reader: &mut Reader<'_>, is_old_format: bool, only_added: bool) -> Option<()> {
         let slot = self.groups.deserialize(reader)? as usize;
         self.grow();
         let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
         if let Some(stored) = self.updated_at.get_mut(slot) {
             *stored = updated_at;
         }
-        self.sorted.replace(slot, None);
+        if !only_added || updated_at == DELETED {
+            self.sorted.clear(slot);
+        }
         for _ in 0..reader.u32()? {
             let row = reader.bytes()?;
             if self.sorted.admits(slot, row) {
@@ -220,6 +242,22 @@ impl UpdatingTop {
             }
         }
         Some(())
+    }
+
+    fn write_partitions(&mut self, slots: &[(u16, u32)], only_added: bool, writer: &mut Writer) {
+        let mut added = std::mem::take(&mut self.dirty_rows);
+        added.sort_by_key(|(slot, _)| *slot);
+        write_blocks(writer, slots, &[], |slot, bytes| {
+            let rows = match only_added {
+                true => rows_of_slot(&added, slot).collect(),
+                false => self.sorted.first_rows(slot as usize, usize::MAX),
+            };
+            self.groups.serialize(slot as usize, bytes);
+            let updated_at = self.updated_at.get(slot as usize).copied().unwrap_or(UNKNOWN);
+            bytes.extend_from_slice(&updated_at.to_le_bytes());
+            bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
+            rows.into_iter().for_each(|row| put_bytes(bytes, row));
+        });
     }
 
     fn write_all_rows(&mut self, writer: &mut Writer) {
@@ -331,7 +369,8 @@ impl Operator for UpdatingTop {
         }
         if let Some(expiry) = &self.expiry {
             let now = expiry.now();
-            slots.iter().for_each(|&slot| self.updated_at[slot as usize] = now);
+            let is_refreshed = |slot: &&u32| std::mem::replace(&mut self.updated_at[**slot as usize], now) != now;
+            self.refreshed.extend(slots.iter().filter(is_refreshed));
         }
         self.slots = slots;
         Ok(())
@@ -357,6 +396,12 @@ impl Operator for UpdatingTop {
             for (slot, before) in &previous_results {
                 let after = self.sorted.first_rows(*slot as usize, self.limit);
                 diff_results(before, &after, self.with_row_number, &mut rows);
+                if self.writes_added_rows() {
+                    let mut changes = Vec::new();
+                    diff_results(before, &after, false, &mut changes);
+                    let added = changes.into_iter().filter(|(.., operation)| *operation == INSERT);
+                    self.dirty_rows.extend(added.map(|(row, ..)| (*slot, row.into())));
+                }
             }
             emitted += rows.len().max(previous_results.len());
             if !rows.is_empty() {
@@ -378,25 +423,23 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.snapshot(writer);
         }
-        let slots = self.groups.slots_to_write(&self.changed, writer.is_base());
+        for slot in std::mem::take(&mut self.refreshed) {
+            self.changed[slot as usize] = true;
+        }
+        let is_base = writer.is_base();
+        let mut slots = self.groups.slots_to_write(&self.changed, is_base);
+        slots.retain(|(_, slot)| !is_base || self.sorted.len(*slot as usize) > 0);
         self.changed.fill(false);
-        if slots.is_empty() && !writer.is_base() {
-            return Ok(());
+        if is_base || !slots.is_empty() {
+            let only_added = self.writes_added_rows() && !is_base;
+            let version = if only_added { ADDED_ROWS_VERSION } else { FORMAT_VERSION };
+            writer.common_for_owners(|bytes| bytes.push(version));
+            match self.keeps_all() {
+                true => self.write_all_rows(writer),
+                false => self.write_partitions(&slots, only_added, writer),
+            }
         }
-        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
-        if self.keeps_all() {
-            self.write_all_rows(writer);
-            return Ok(());
-        }
-        write_blocks(writer, &slots, &[], |slot, bytes| {
-            let slot = slot as usize;
-            let rows = self.sorted.first_rows(slot, usize::MAX);
-            self.groups.serialize(slot, bytes);
-            let updated_at = self.updated_at.get(slot).copied().unwrap_or(UNKNOWN);
-            bytes.extend_from_slice(&updated_at.to_le_bytes());
-            bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
-            rows.into_iter().for_each(|row| put_bytes(bytes, row));
-        });
+        self.compact();
         Ok(())
     }
 
@@ -404,7 +447,8 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.restore(part);
         }
-        let is_old_format = check_version(part, FORMAT_VERSION)?;
+        let only_added = part.common.iter().any(|block| **block == [ADDED_ROWS_VERSION]);
+        let is_old_format = !only_added && check_version(part, FORMAT_VERSION)?;
         self.has_unemitted |= is_old_format;
         for (_, block) in &part.blocks {
             if self.keeps_all() {
@@ -417,14 +461,27 @@ impl Operator for UpdatingTop {
                 reader.take(16).ok_or_else(corrupt_state)?;
             }
             while !reader.is_empty() {
-                self.deserialize(&mut reader, is_old_format).ok_or_else(corrupt_state)?;
+                self.deserialize(&mut reader, is_old_format, only_added)
+                    .ok_or_else(corrupt_state)?;
             }
         }
         Ok(())
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        !self.has_unemitted && self.upserts.as_mut().is_none_or(|upserts| upserts.continue_snapshot())
+    }
+
     fn state_bytes(&self) -> usize {
         let upserts = self.upserts.as_ref().map_or(0, |upserts| upserts.state_bytes());
         upserts + self.groups.bytes() + self.sorted.bytes() + self.changed.capacity() + self.updated_at.capacity() * 4
+    }
+
+    fn state_entries(&self) -> usize {
+        let upserts = self.upserts.iter().map(|upserts| upserts.state_entries());
+        (0..self.groups.len())
+            .map(|slot| 1 + self.sorted.len(slot))
+            .chain(upserts)
+            .sum()
     }
 }
