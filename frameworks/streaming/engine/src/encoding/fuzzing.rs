@@ -13,7 +13,12 @@ pub fn parse(text: &str) -> Option<Value> {
 /// Returns the scalar or the container at a path, as `JSON_VALUE` and `JSON_QUERY` do.
 pub fn find(text: &str, steps: &[Step], is_container: bool) -> Option<String> {
     let mut found = String::new();
-    json_path::json_value(text, steps, is_container, &mut found).map(|()| found)
+    let wanted = if is_container {
+        json_path::Accept::Container
+    } else {
+        json_path::Accept::Scalar
+    };
+    json_path::json_value(text, steps, wanted, &mut found).map(|()| found)
 }
 
 fn value(node: &Node<'_>) -> Value {

@@ -14,10 +14,9 @@ pub enum Step {
     Index(usize),
 }
 
-/// Appends the scalar at a path or, if `container` is true, the source text of the object or array there. For duplicate
-/// names, the last member wins. Returns `None` if there is no such value, or the text is not JSON.
-pub(crate) fn json_value(text: &str, steps: &[Step], container: bool, output: &mut String) -> Option<()> {
-    let wanted = if container { Accept::Container } else { Accept::Scalar };
+/// Appends the value at a path: a string unescaped, and anything else as it is written. For duplicate names, the last
+/// member wins. Returns `None` if there is no value of the wanted kind, or the text is not JSON.
+pub(crate) fn json_value(text: &str, steps: &[Step], wanted: Accept, output: &mut String) -> Option<()> {
     PathSearch::new(text, wanted, output).find_path(steps).then_some(())
 }
 
@@ -37,7 +36,7 @@ pub(crate) fn json_members(text: &str) -> Option<Vec<(String, Option<String>)>> 
 
 /// The kinds of value that a search accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Accept {
+pub(crate) enum Accept {
     Scalar,
     Container,
     /// Any value but `null`.
@@ -193,7 +192,7 @@ mod tests {
             (vec![], None),
         ] {
             let mut found = "> ".to_owned();
-            let there = json_value(text, &steps, false, &mut found);
+            let there = json_value(text, &steps, Accept::Scalar, &mut found);
             assert_eq!(there.map(|()| &found[2..]), expected, "{steps:?}");
         }
     }
@@ -210,17 +209,17 @@ mod tests {
             r#"{"a": 1, b: 2}"#,
         ] {
             assert_eq!(
-                json_value(text, &[Step::Key("a".to_owned())], false, &mut String::new()),
+                json_value(text, &[Step::Key("a".to_owned())], Accept::Scalar, &mut String::new()),
                 None,
                 "{text}"
             );
         }
         let mut found = String::new();
-        assert_eq!(json_value(" \"x\" ", &[], false, &mut found), Some(()));
+        assert_eq!(json_value(" \"x\" ", &[], Accept::Scalar, &mut found), Some(()));
         assert_eq!(found, "x");
         let deep = "[".repeat(1 << 20);
         assert_eq!(
-            json_value(&deep, &vec![Step::Index(0); 1 << 20], false, &mut found),
+            json_value(&deep, &vec![Step::Index(0); 1 << 20], Accept::Scalar, &mut found),
             None
         );
     }

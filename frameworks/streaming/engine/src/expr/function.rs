@@ -177,7 +177,7 @@ impl Function {
             Function::Matches(matcher) | Function::Extract(matcher, _) | Function::ReplaceMatches(matcher) => {
                 2 * matcher.text.len()
             }
-            Function::Json { steps, .. } | Function::Library(Library::JsonExists(steps)) => {
+            Function::Json { steps, .. } | Function::Library(Library::JsonExists(steps) | Library::JsonText(steps)) => {
                 let bytes = |step: &Step| match step {
                     Step::Key(key) => size_of_val(step) + key.len(),
                     Step::Index(_) => size_of_val(step),

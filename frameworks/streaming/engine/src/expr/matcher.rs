@@ -1,4 +1,4 @@
-//! LIKE patterns and regular expressions, compiled at planning time.
+//! LIKE patterns and regular expressions. Constants are compiled at planning time.
 
 use std::sync::Arc;
 
@@ -8,18 +8,21 @@ use super::budget::{self, MemoryReservation};
 
 /// Limit on the memory of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// Limit on the comparisons of a text with a pattern that is not compiled.
+const COMPARISONS_MAX: usize = 1 << 24;
 
-/// A compiled pattern. Patterns are equal if their operators and source texts are.
+/// A compiled pattern. Patterns are equal if their operators, source texts and escape characters are.
 #[derive(Debug, Clone)]
 pub struct Matcher {
     pub(super) operator: &'static str,
     pub(super) text: String,
+    escape: Option<char>,
     strategy: Strategy,
 }
 
 impl PartialEq for Matcher {
     fn eq(&self, other: &Matcher) -> bool {
-        (self.operator, &self.text) == (other.operator, &other.text)
+        (self.operator, &self.text, self.escape) == (other.operator, &other.text, other.escape)
     }
 }
 
@@ -35,19 +38,7 @@ enum Strategy {
 impl Matcher {
     /// Compiles a LIKE pattern: `%` matches any string and `_` any character, unless they follow the escape character.
     pub(super) fn like(pattern: &str, escape: Option<char>, ignore_case: bool) -> Result<Matcher, String> {
-        let mut tokens: Vec<LikeToken> = Vec::new();
-        let mut characters = pattern.chars();
-        while let Some(character) = characters.next() {
-            tokens.push(match character {
-                _ if Some(character) == escape => match characters.next() {
-                    Some(next) => LikeToken::Character(next),
-                    None => return Err("a LIKE pattern must not end with the escape character".to_owned()),
-                },
-                '%' => LikeToken::Any,
-                '_' => LikeToken::One,
-                character => LikeToken::Character(character),
-            });
-        }
+        let tokens = like_tokens(pattern, escape).ok_or("a LIKE pattern must not end with the escape character")?;
         let strategy = match literal_strategy(&tokens).filter(|_| !ignore_case) {
             Some(strategy) => strategy,
             None => {
@@ -66,6 +57,7 @@ impl Matcher {
         Ok(Matcher {
             operator: if ignore_case { "ILIKE" } else { "LIKE" },
             text: pattern.to_owned(),
+            escape,
             strategy,
         })
     }
@@ -74,6 +66,7 @@ impl Matcher {
         Ok(Matcher {
             operator: "REGEXP",
             text: pattern.to_owned(),
+            escape: None,
             strategy: Strategy::Regex(compile(pattern)?),
         })
     }
@@ -102,6 +95,64 @@ enum LikeToken {
     Character(char),
 }
 
+/// Returns `None` if the pattern ends with the escape character.
+fn like_tokens(pattern: &str, escape: Option<char>) -> Option<Vec<LikeToken>> {
+    let mut tokens = Vec::with_capacity(pattern.len());
+    let mut characters = pattern.chars();
+    while let Some(character) = characters.next() {
+        tokens.push(match character {
+            _ if Some(character) == escape => LikeToken::Character(characters.next()?),
+            '%' => LikeToken::Any,
+            '_' => LikeToken::One,
+            character => LikeToken::Character(character),
+        });
+    }
+    Some(tokens)
+}
+
+/// Matches a LIKE pattern without compiling it. Returns `None` if the pattern is invalid, or needs more than
+/// [`COMPARISONS_MAX`] comparisons.
+pub(super) fn like_once(text: &str, pattern: &str, escape: Option<char>, ignore_case: bool) -> Option<bool> {
+    let tokens = like_tokens(pattern, escape)?;
+    let is_equal = |left: char, right: char| left == right || (ignore_case && folded(left) == folded(right));
+    let (mut tokens, mut text) = (&tokens[..], text.chars());
+    // Only the last `%` ever has to take more characters. These are the tokens and the text after it.
+    let mut retry = None;
+    for _ in 0..COMPARISONS_MAX {
+        if let [LikeToken::Any, rest @ ..] = tokens {
+            if rest.is_empty() {
+                return Some(true);
+            }
+            tokens = rest;
+            retry = Some((rest, text.clone()));
+            continue;
+        }
+        match (tokens, text.next(), &mut retry) {
+            (_, None, _) => return Some(tokens.is_empty()),
+            ([LikeToken::One, rest @ ..], ..) => tokens = rest,
+            ([LikeToken::Character(wanted), rest @ ..], Some(found), _) if is_equal(*wanted, found) => tokens = rest,
+            (.., Some((rest, start))) => {
+                start.next();
+                (tokens, text) = (*rest, start.clone());
+            }
+            (.., None) => return Some(false),
+        }
+    }
+    None
+}
+
+/// Unicode's simple case folding, which compiled patterns use. It keeps the Turkish dotless i apart.
+fn folded(character: char) -> char {
+    fn single(mut mapped: impl ExactSizeIterator<Item = char>) -> Option<char> {
+        (mapped.len() == 1).then(|| mapped.next())?
+    }
+    if character.is_ascii() || character == 'ı' {
+        return character.to_ascii_lowercase();
+    }
+    let upper = single(character.to_uppercase()).unwrap_or(character);
+    single(upper.to_lowercase()).unwrap_or(upper)
+}
+
 /// Returns a plain string comparison if the pattern has no `_`, and has `%` only at its ends.
 fn literal_strategy(tokens: &[LikeToken]) -> Option<Strategy> {
     let (start, rest) = match tokens {
@@ -125,19 +176,25 @@ fn literal_strategy(tokens: &[LikeToken]) -> Option<Strategy> {
     })
 }
 
-fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
+/// Compiles a regular expression to at most `bytes_max`, and charges the planning budget with it.
+pub(crate) fn compile_regex(pattern: &str, bytes_max: usize) -> Result<Regex, regex::Error> {
     // The size limit applies only after parsing, where each Unicode class such as `\w` takes some kilobytes.
     let _parsing = MemoryReservation::new(256 * pattern.len() + (8 << 10) * pattern.matches('\\').count());
     // A `Regex` does not report its size. So charge the planning budget with the smallest size limit at which it
     // compiles.
-    let mut limit = PATTERN_BYTES_MAX / if budget::is_active() { 64 } else { 1 };
+    let mut limit = if budget::is_active() { 16 << 10 } else { bytes_max };
     let regex = loop {
         match RegexBuilder::new(pattern).size_limit(limit).build() {
-            Err(regex::Error::CompiledTooBig(_)) if limit < PATTERN_BYTES_MAX => limit *= 4,
+            Err(regex::Error::CompiledTooBig(_)) if limit < bytes_max => limit = bytes_max.min(4 * limit),
             built => break built,
         }
     };
     budget::retain(limit);
+    regex
+}
+
+fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
+    let regex = compile_regex(pattern, PATTERN_BYTES_MAX);
     regex.map(Arc::new).map_err(|error| match error {
         regex::Error::CompiledTooBig(_) => {
             "the pattern is too large: it compiles to more than 1 MiB; shorten it or use smaller repeat counts"

@@ -3,8 +3,12 @@
 use std::fmt;
 
 use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+
+use crate::calendar::DAY;
+
+/// The Gregorian calendar repeats after 400 years, weekdays included.
+const CYCLE_MS: i64 = 146_097 * DAY;
 
 /// A time zone. Zones are equal if their names are.
 #[derive(Clone)]
@@ -50,17 +54,51 @@ impl Zone {
 
     /// Converts a UTC timestamp to local time.
     pub(crate) fn to_local(&self, timestamp: i64) -> Option<i64> {
-        let at = Timestamp::from_millisecond(timestamp).ok()?;
-        timestamp.checked_add(i64::from(self.zone.to_offset(at).seconds()) * 1_000)
+        timestamp.checked_add(self.offset_at(timestamp))
     }
 
     /// Converts a local time to UTC. An ambiguous time takes its first occurrence. A time in a gap moves forward by the
     /// length of the gap.
     pub(crate) fn to_utc(&self, local: i64) -> Option<i64> {
-        let civil: DateTime = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(local).ok()?);
-        let timestamp = self.zone.to_ambiguous_timestamp(civil).compatible().ok()?;
-        Some(timestamp.as_millisecond())
+        local.checked_sub(self.offsets_around(local).0)
     }
+
+    /// The UTC offset at a timestamp, in milliseconds.
+    pub(super) fn offset_at(&self, timestamp: i64) -> i64 {
+        offset_ms(self.zone.to_offset(equivalent(timestamp).0))
+    }
+
+    /// The offsets before and after the transition that skips or repeats a local time. For any other local time, both
+    /// are its offset.
+    pub(super) fn offsets_around(&self, local: i64) -> (i64, i64) {
+        let civil = Offset::UTC.to_datetime(equivalent(local).0);
+        match self.zone.to_ambiguous_timestamp(civil).offset() {
+            AmbiguousOffset::Unambiguous { offset } => (offset_ms(offset), offset_ms(offset)),
+            AmbiguousOffset::Gap { before, after } | AmbiguousOffset::Fold { before, after } => {
+                (offset_ms(before), offset_ms(after))
+            }
+        }
+    }
+
+    /// The first transition after a timestamp.
+    pub(super) fn next_transition(&self, timestamp: i64) -> Option<i64> {
+        let (at, shift) = equivalent(timestamp);
+        let transition = self.zone.following(at).next()?;
+        transition.timestamp().as_millisecond().checked_add(shift)
+    }
+}
+
+fn offset_ms(offset: Offset) -> i64 {
+    i64::from(offset.seconds()) * 1_000
+}
+
+/// Returns a whole second at which every zone has the same rules as at `timestamp`, and the cycles between the two in
+/// milliseconds. The database ends shortly before the year 10000, but its rules repeat with the calendar.
+fn equivalent(timestamp: i64) -> (Timestamp, i64) {
+    let cycles = timestamp / CYCLE_MS;
+    let shift = (cycles - cycles.clamp(-10, 10)) * CYCLE_MS;
+    let at = Timestamp::from_second((timestamp - shift).div_euclid(1_000));
+    (at.expect("the years -2430 to 6370 are in range"), shift)
 }
 
 /// Parses a fixed UTC offset such as `+02:00`, `-0330` or `UTC+2`.
@@ -87,7 +125,7 @@ fn offset(name: &str) -> Option<TimeZone> {
             .filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
     };
     let seconds = sign * (number(hours)? * 3_600 + number(minutes).filter(|minutes| *minutes < 60)? * 60);
-    Some(TimeZone::fixed(jiff::tz::Offset::from_seconds(seconds).ok()?))
+    Some(TimeZone::fixed(Offset::from_seconds(seconds).ok()?))
 }
 
 #[cfg(test)]

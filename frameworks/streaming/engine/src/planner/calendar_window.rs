@@ -10,7 +10,7 @@ use super::relation::{Bounds, Relation, WindowShape, Windows, append_fields};
 use super::window::{STEPS_MAX, WindowArguments, time_column};
 use crate::batch::{EVENT_TIME, Field};
 use crate::calendar::Length;
-use crate::expr::{CallError, Expr, Unit, Value, Zone};
+use crate::expr::{Expr, Unit, Zone};
 use crate::plan::Kind;
 
 const CUMULATE_USAGE: &str =
@@ -69,7 +69,7 @@ impl Planner {
         let time = self.time_argument(&mut args, relation, CALENDAR_USAGE)?;
         args.next("size");
         args.finish(CALENDAR_USAGE)?;
-        let window_bounds = window(&time, unit, &zone).at(span)?;
+        let window_bounds = time.clone().calendar_window(unit, zone).at(span)?;
         let has_time = time.is_null().logical_not().at(span)?;
         relation.node = self.filter(relation.node, vec![has_time], scope)?;
         let (node, indices) = self.materialize(relation.node, &window_bounds, scope)?;
@@ -137,11 +137,4 @@ fn calendar_unit(args: &WindowArguments<'_>) -> Result<Option<Unit>, PlanError> 
         Some(_) if args.name != "TUMBLE" => Ok(None),
         unit => Ok(unit),
     }
-}
-
-/// Returns the start and the end of the window that contains `time`.
-fn window(time: &Expr, unit: Unit, zone: &Zone) -> Result<[Expr; 2], CallError> {
-    let local_start = time.clone().into_local_time(zone.clone())?.truncate_to(unit)?;
-    let next = local_start.clone().plus(Expr::literal(Value::BigInt(1)), unit)?;
-    Ok([local_start.into_utc(zone.clone()), next.into_utc(zone.clone())])
 }

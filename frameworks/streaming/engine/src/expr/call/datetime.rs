@@ -3,7 +3,7 @@
 use super::signature::ArgumentType;
 use super::{CallError, constant_integer, constant_text, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
-use crate::calendar::{Length, TimePattern};
+use crate::calendar::{DAY, Length, TimePattern};
 use crate::expr::function::{Function, Part, Unit};
 use crate::expr::value::{INTERVAL, Value};
 use crate::expr::zone::Zone;
@@ -27,7 +27,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             let timestamp = next();
             match args.next() {
                 None => timestamp.truncate_to(unit),
-                Some(zone) => timestamp.local_time(&zone, 2)?.truncate_to(unit)?.utc_time(&zone, 2),
+                Some(zone) => timestamp.truncate_in_zone(unit, &zone),
             }
         }
         "CONVERT_TZ" => {
@@ -127,7 +127,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
 }
 
 impl Expr {
-    pub(crate) fn into_local_time(self, zone: Zone) -> Result<Expr, CallError> {
+    pub(super) fn into_local_time(self, zone: Zone) -> Result<Expr, CallError> {
         let timestamp = ArgumentType::Time.coerce(self, 0, "AT TIME ZONE")?;
         if zone.is_utc() {
             return Ok(timestamp);
@@ -136,7 +136,7 @@ impl Expr {
         Ok(Function::Clock(zone).apply(vec![timestamp], data_type))
     }
 
-    pub(crate) fn into_utc(self, zone: Zone) -> Expr {
+    pub(super) fn into_utc(self, zone: Zone) -> Expr {
         if zone.is_utc() {
             return self;
         }
@@ -167,6 +167,9 @@ impl Expr {
         if self.data_type == TIME {
             return time_of_day::part(self, part);
         }
+        if self.data_type == INTERVAL {
+            return interval_part(self, part);
+        }
         let timestamp = ArgumentType::Time.coerce(self, 0, "EXTRACT")?;
         Ok(Function::Part(part).apply(vec![timestamp], DataType::Int64))
     }
@@ -188,6 +191,30 @@ impl Expr {
                 Ok(result.cast_to(if is_date { &DataType::Date32 } else { &data_type }))
             }
         }
+    }
+}
+
+/// `EXTRACT(part FROM interval)`. Every field has the sign of the interval.
+fn interval_part(interval: Expr, part: Part) -> Result<Expr, CallError> {
+    let (length_ms, modulus) = match part {
+        Part::EpochMs => (1, None),
+        Part::Epoch => (1_000, None),
+        Part::Of(Unit::Day) => (DAY, None),
+        Part::Of(Unit::Hour) => (3_600_000, Some(24)),
+        Part::Of(Unit::Minute) => (60_000, Some(60)),
+        Part::Of(Unit::Second) => (1_000, Some(60)),
+        Part::Of(Unit::Millisecond) => (1, Some(1_000)),
+        _ => {
+            let message = "an INTERVAL only has the parts EPOCH, EPOCH_MS, DAY, HOUR, MINUTE, SECOND and MILLISECOND; \
+                           for other units, use TIMESTAMPDIFF(MONTH, earlier, later)";
+            return Err(CallError::at(0, message));
+        }
+    };
+    let number = |number: i64| Expr::literal(Value::BigInt(number));
+    let count = Expr::arithmetic(Function::Divide, interval.cast_to(&DataType::Int64), number(length_ms))?;
+    match modulus {
+        Some(modulus) => Expr::arithmetic(Function::Modulo, count, number(modulus)),
+        None => Ok(count),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::expr::function::Function;
 use crate::expr::matcher::Matcher;
 use crate::expr::replacement::Replacement;
 use crate::expr::value::Value;
-use crate::expr::{Expr, compat};
+use crate::expr::{Expr, Library, compat};
 
 /// Binds a string function. The number of arguments is already checked.
 pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
@@ -62,10 +62,15 @@ impl Expr {
     /// Binds `self LIKE pattern`, or ILIKE if `ignore_case` is true.
     ///
     /// # Errors
-    /// The operand is not a VARCHAR, or the pattern is not a valid string literal.
+    /// An operand is not a VARCHAR, or the pattern is an invalid constant.
     pub fn like(self, pattern: &Expr, escape: Option<char>, ignore_case: bool) -> Result<Expr, CallError> {
-        let pattern = constant_text(pattern, 1, "the pattern of LIKE")?;
-        let matcher = Matcher::like(&pattern, escape, ignore_case).map_err(|message| CallError::at(1, message))?;
+        let Some(Value::Text(pattern)) = pattern.as_literal() else {
+            let function = Function::Library(Library::Like { escape, ignore_case });
+            let text = ArgumentType::Text.coerce(self, 0, function.sql_name())?;
+            let pattern = ArgumentType::Text.coerce(pattern.clone(), 1, function.sql_name())?;
+            return Ok(function.apply(vec![text, pattern], DataType::Boolean));
+        };
+        let matcher = Matcher::like(pattern, escape, ignore_case).map_err(|message| CallError::at(1, message))?;
         matches(self, matcher)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{DurationMillisecondType, Int64Type, Time64MicrosecondType};
-use arrow_array::{Array, ArrayRef, Int64Array, ListArray, StringArray, StructArray};
+use arrow_array::{Array, ArrayRef, Int64Array, StringArray};
 
 use super::Operand;
 use crate::batch::{DataType, EVENT_TIME, TIME, TIMESTAMP_MICROS};
@@ -45,7 +45,7 @@ pub(super) fn call(
             Arc::new(difference.reinterpret_cast::<DurationMillisecondType>())
         }
         Function::Subtract => timestamp::from_counts(&zip(&micros(0), &micros(1), i64::checked_sub), data_type),
-        Function::Part(_) | Function::Floored(_) => with_ms(data_type),
+        Function::Part(_) | Function::Floored(_) | Function::Library(Library::TruncateInZone(_)) => with_ms(data_type),
         Function::AddMonths
         | Function::Clock(_)
         | Function::Moment(_)
@@ -93,32 +93,17 @@ fn formatted(micros: &Int64Array, pattern: &TimePattern) -> ArrayRef {
     Arc::new(micros.iter().map(|micros| micros.map(format)).collect::<StringArray>())
 }
 
-/// Casts from or to TIMESTAMP(6), also in an ARRAY or ROW. Returns `None` where no special rule applies. `cast`
-/// converts any other types.
+/// Casts from or to TIMESTAMP(6). Returns `None` for other types, which `cast` converts.
 pub(super) fn cast(
     array: &ArrayRef,
     from: &DataType,
     to: &DataType,
     cast: fn(&ArrayRef, &DataType) -> ArrayRef,
 ) -> Option<ArrayRef> {
-    if from == to || !(has_micros(from) || has_micros(to)) {
+    if from == to {
         return None;
     }
     Some(match (from, to) {
-        (DataType::List(_), DataType::List(item)) => {
-            let (_, offsets, values, nulls) = array.as_list::<i32>().clone().into_parts();
-            let values = cast(&values, item.data_type());
-            Arc::new(ListArray::try_new(Arc::clone(item), offsets, values, nulls).ok()?)
-        }
-        (DataType::Struct(_), DataType::Struct(fields)) => {
-            // As in Arrow's cast, fields match by name if all do, and otherwise by position.
-            let row = array.as_struct();
-            let named: Option<Vec<_>> = fields.iter().map(|field| row.column_by_name(field.name())).collect();
-            let columns = named.unwrap_or_else(|| row.columns().iter().collect());
-            let columns = columns.into_iter().zip(fields);
-            let columns = columns.map(|(column, field)| cast(column, field.data_type()));
-            Arc::new(StructArray::try_new(fields.clone(), columns.collect(), row.nulls().cloned()).ok()?)
-        }
         (&TIMESTAMP_MICROS, DataType::Utf8) => {
             let pattern = TimePattern::new("yyyy-MM-dd HH:mm:ss.SSSSSS").ok()?;
             formatted(&timestamp::counts(array), &pattern)
@@ -127,7 +112,6 @@ pub(super) fn cast(
             timestamp::counts(array).unary::<_, Time64MicrosecondType>(|micros| micros.rem_euclid(DAY * 1_000)),
         ),
         (&EVENT_TIME, &TIMESTAMP_MICROS) => timestamp::from_counts(&timestamp::micros(array), to),
-        (DataType::Utf8, _) => return None,
         // An integer counts milliseconds in either precision.
         (&TIMESTAMP_MICROS, _) => cast(&timestamp::convert(array, &EVENT_TIME), to),
         (_, &TIMESTAMP_MICROS) => {
@@ -136,12 +120,4 @@ pub(super) fn cast(
         }
         _ => return None,
     })
-}
-
-fn has_micros(data_type: &DataType) -> bool {
-    match data_type {
-        DataType::List(item) => has_micros(item.data_type()),
-        DataType::Struct(fields) => fields.iter().any(|field| has_micros(field.data_type())),
-        other => *other == TIMESTAMP_MICROS,
-    }
 }

@@ -9,7 +9,7 @@ use md5::Digest;
 use regex::Regex;
 
 use super::{Operand, StringOperand};
-use crate::encoding::json_path;
+use crate::encoding::json_path::{self, Accept};
 use crate::encoding::text::hex;
 use crate::expr::function::{Change, Function, TrimSides};
 use crate::expr::replacement::Replacement;
@@ -36,7 +36,7 @@ pub(super) fn texts(rows: usize, mut value_at: impl FnMut(usize, &mut String) ->
     Arc::new(builder.finish())
 }
 
-fn booleans(rows: usize, value_at: impl Fn(usize) -> Option<bool>) -> ArrayRef {
+pub(super) fn booleans(rows: usize, value_at: impl Fn(usize) -> Option<bool>) -> ArrayRef {
     Arc::new((0..rows).map(value_at).collect::<BooleanArray>())
 }
 
@@ -68,17 +68,23 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             let start = operands[1].values::<Int64Type>();
             let length = operands.get(2).map(Operand::values::<Int64Type>);
             texts(rows, |row, out| {
-                let length = length.as_ref().map_or(Some(i64::MAX), |length| length.get(row))?;
-                let part = substring(first.get(row)?, start.get(row)?, length)?;
-                out.push_str(part);
+                let (text, start) = (first.get(row)?, start.get(row)?);
+                out.push_str(match &length {
+                    Some(length) => substring(text, start, length.get(row)?)?,
+                    None => substring(text, start.max(1), i64::MAX)?,
+                });
                 Some(())
             })
         }
-        // The SQL function LEFT if `left` is true, and otherwise RIGHT.
+        // LEFT if `left` is true, and otherwise RIGHT. A negative count is the number of characters to omit.
         Function::Left(left) => {
             let count = operands[1].values::<Int64Type>();
             texts(rows, |row, out| {
-                let (text, count) = (first.get(row)?, count.get(row)?.max(0));
+                let text = first.get(row)?;
+                let count = match count.get(row)? {
+                    count @ 0.. => count,
+                    omitted => (characters(text) as i64 + omitted).max(0),
+                };
                 let skipped = if *left {
                     0
                 } else {
@@ -125,7 +131,8 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             })
         }
         Function::Json { steps, whole } => texts(rows, |row, out| {
-            json_path::json_value(first.get(row)?, steps, *whole, out)
+            let wanted = if *whole { Accept::Container } else { Accept::Scalar };
+            json_path::json_value(first.get(row)?, steps, wanted, out)
         }),
         Function::Pad(left) => {
             let length = operands[1].values::<Int64Type>();
@@ -140,7 +147,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             texts(rows, |row, out| {
                 let (text, times) = (first.get(row)?, usize::try_from(times.get(row)?).unwrap_or(0));
                 let fits = text.len().checked_mul(times).is_some_and(|length| length <= BYTES_MAX);
-                fits.then(|| (0..times).for_each(|_| out.push_str(text)))
+                fits.then(|| out.push_str(&text.repeat(times)))
             })
         }
         other => unreachable!("{other:?} is not a string function"),
@@ -280,7 +287,7 @@ fn replace_matches(regex: &Regex, text: &str, replacement: &Replacement<'_>, out
 fn split_part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) -> Option<&'a str> {
     let number = if from_zero { number.checked_add(1)? } else { number };
     let missing = if from_zero { None } else { Some("") };
-    if separator.is_empty() {
+    if separator.is_empty() && number != 0 {
         return if number == 1 || (number == -1 && !from_zero) {
             Some(text)
         } else {
@@ -293,7 +300,9 @@ fn split_part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) 
         Err(_) if from_zero => None,
         Err(_) => {
             let from_end = usize::try_from(number.unsigned_abs()).ok()?;
-            text.rsplit(separator).nth(from_end - 1).or(missing)
+            // Separators that overlap are found from the left.
+            let index = text.split(separator).count().checked_sub(from_end);
+            index.and_then(|index| text.split(separator).nth(index)).or(missing)
         }
     }
 }

@@ -48,7 +48,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
     }
 }
 
-fn truncate(unit: Unit, timestamp: i64) -> Option<i64> {
+pub(super) fn truncate(unit: Unit, timestamp: i64) -> Option<i64> {
     let day = timestamp.div_euclid(DAY);
     let date = Date::from_days(day);
     let day = match unit.length() {
@@ -60,7 +60,7 @@ fn truncate(unit: Unit, timestamp: i64) -> Option<i64> {
     day.checked_mul(DAY)
 }
 
-fn add_months(timestamp: i64, months: i64) -> Option<i64> {
+pub(super) fn add_months(timestamp: i64, months: i64) -> Option<i64> {
     let date = Date::from_days(timestamp.div_euclid(DAY));
     let months = month_number(date).checked_add(months)?;
     // With more months than this, the timestamp would overflow.

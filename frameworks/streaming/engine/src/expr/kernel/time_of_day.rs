@@ -6,11 +6,12 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Date32Type, DurationMillisecondType, Time64MicrosecondType, TimestampMillisecondType};
 use arrow_array::{ArrayRef, DurationMillisecondArray, StringArray, Time64MicrosecondArray};
 
-use super::{Operand, timestamps};
+use super::{Operand, time_text, timestamps};
 use crate::batch::DataType;
 use crate::calendar::DAY;
 use crate::encoding::text;
 use crate::expr::function::Function;
+use crate::timestamp::NANOS_PER_MS;
 
 /// Computes TIME + DATE, TIME - TIME, or TIME plus or minus an INTERVAL. A result that is a TIME wraps around at
 /// midnight.
@@ -40,8 +41,9 @@ pub(super) fn calculate(function: &Function, operands: &[Operand], rows: usize) 
 /// `CAST(varchar AS TIME)`. The text may also be a timestamp.
 pub(super) fn parsed(array: &ArrayRef) -> ArrayRef {
     let parse = |value: &str| {
-        let value = value.trim().as_bytes();
-        text::parse_time(value).or_else(|| Some(text::parse_timestamp(value)?.rem_euclid(DAY) * 1_000))
+        let of_timestamp =
+            || Some((time_text::parse(value)?.rem_euclid(i128::from(DAY) * NANOS_PER_MS) / 1_000) as i64);
+        text::parse_time(value.trim().as_bytes()).or_else(of_timestamp)
     };
     let times = array.as_string::<i32>().iter().map(|value| parse(value?));
     Arc::new(times.collect::<Time64MicrosecondArray>())
