@@ -3,6 +3,7 @@
 //!
 //! An epoch is the interval between two snapshots, and an attempt is one run of the job.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
@@ -15,8 +16,8 @@ use proffer_errors::with_causes;
 use timely::CommunicationConfig;
 
 use crate::dataflow::{
-    self, DroppedRowCounters, DroppedRows, End, Event, Graph, OpenedSinks, OperatorMetrics, Restore, Settings,
-    WorkerCommand, WrittenEpoch,
+    self, DroppedRowCounters, DroppedRows, End, Event, Graph, OpenedSinks, OperatorMetrics, PAUSE_PREFIX, Restore,
+    Settings, WorkerCommand, WrittenEpoch,
 };
 use crate::key;
 use crate::sql::{self, PlanVersion};
@@ -85,6 +86,8 @@ struct JobStatus {
     metrics: Vec<Vec<(String, OperatorMetrics)>>,
     /// The counts of the rows that each worker has dropped.
     dropped_rows: Vec<Vec<DroppedRows>>,
+    /// The reason for each paused source, by source and worker.
+    paused: BTreeMap<(String, usize), String>,
     committed: u64,
     problems: Vec<(String, Option<String>)>,
     permanent_problem: Option<(String, String)>,
@@ -146,6 +149,15 @@ impl Handle {
         sums.take_changed().unwrap_or_default()
     }
 
+    /// The sources that are paused because they are far ahead in event time, each with what it waits for.
+    pub fn paused_sources(&self) -> BTreeMap<String, String> {
+        let status = self.lock();
+        let paused = status.paused.iter();
+        paused
+            .map(|((source, _), text)| (source.clone(), text.clone()))
+            .collect()
+    }
+
     /// The latest committed epoch, or zero before the first commit.
     pub fn committed(&self) -> u64 {
         self.lock().committed
@@ -205,16 +217,13 @@ impl Local {
     ) -> Result<Outcome, LocalError> {
         let store = self.open_store()?;
         store.iter().try_for_each(|store| store.protect(&self.job))?;
-        let latest = store.as_ref().zip(self.read_marker(CURRENT_MARKER)?);
-        let (snapshot, version) = latest
-            .map(|(store, path)| store.read_versioned(&path))
-            .transpose()?
-            .unzip();
+        let (snapshot, version) = self.latest_snapshot(store.as_ref())?.unzip();
         let (graph, sinks) = (Arc::new(graph), OpenedSinks::default());
         let build_graph = {
             let (graph, sinks) = (Arc::clone(&graph), sinks.clone());
             move |restore: &mut Restore| {
                 let (graph, version) = sql::with_version(version, &*graph).map_err(|error| error.to_string())?;
+                restore.continue_with(version);
                 Ok((sinks.watch(graph.migrate(restore)?), version))
             }
         };
@@ -251,6 +260,21 @@ impl Local {
         Ok(dataflow::clean_up(sinks, &self.job, attempt + 1, snapshot)?)
     }
 
+    /// Returns the planner version of the snapshot that a run would resume from. A script that only this version
+    /// accepts must be planned [with it](sql::with_version).
+    ///
+    /// # Errors
+    /// The snapshot could not be read.
+    pub fn planner_version(&self) -> Result<Option<PlanVersion>, LocalError> {
+        let snapshot = self.latest_snapshot(self.open_store()?.as_ref())?;
+        Ok(snapshot.map(|(_, version)| version))
+    }
+
+    fn latest_snapshot(&self, store: Option<&Store>) -> Result<Option<(Manifest, PlanVersion)>, LocalError> {
+        let latest = store.zip(self.read_marker(CURRENT_MARKER)?);
+        Ok(latest.map(|(store, path)| store.read_versioned(&path)).transpose()?)
+    }
+
     fn open_store(&self) -> Result<Option<Store>, StoreError> {
         let open = |path: &PathBuf| Store::open(&path.to_string_lossy());
         self.store.as_ref().map(open).transpose()
@@ -275,6 +299,7 @@ impl Local {
         let mut worker_inputs = Vec::new();
         let mut status = handle.lock();
         status.workers.clear();
+        status.paused.clear();
         status.epochs_in_flight_max = settings.epochs_in_flight_max;
         status.committed = restores.first().map_or(0, Restore::epoch);
         status.metrics = vec![Vec::new(); self.workers];
@@ -347,6 +372,13 @@ impl Local {
                 Message::Event(worker, Event::Snapshot(written)) => drop(snapshot_sender.send((worker, written))),
                 Message::Event(worker, Event::Measures { measures, .. }) => handle.lock().metrics[worker] = measures,
                 Message::Event(worker, Event::Losses(losses)) => handle.lock().dropped_rows[worker] = losses,
+                Message::Event(worker, Event::Trouble { vertex, trouble, .. }) if vertex.starts_with(PAUSE_PREFIX) => {
+                    let key = (vertex[PAUSE_PREFIX.len()..].to_owned(), worker);
+                    match trouble {
+                        Some(text) => handle.lock().paused.insert(key, text),
+                        None => handle.lock().paused.remove(&key),
+                    };
+                }
                 Message::Event(
                     _,
                     Event::Trouble {

@@ -72,7 +72,12 @@ pub(super) trait SourceFactory {
 
 /// One worker's instance of a source. Methods may block only about as long as disk I/O.
 pub trait Source: fmt::Debug + Send {
-    /// Restore hook, called before all others if the job needs the whole input again. Returns true if the source reads
+    /// Passes the names of the job and of this source, for messages that contain a command. Called first.
+    fn set_names(&mut self, job: &str, source: &str) {
+        let _ = (job, source);
+    }
+
+    /// Restore hook, called before the others if the job needs the whole input again. Returns true if the source reads
     /// it again by itself, although its splits are opened at their stored positions. Otherwise these are discarded.
     ///
     /// The job commits no snapshot until all splits [have caught up](Split::has_caught_up).

@@ -135,6 +135,7 @@ impl AsyncStage {
             .pending
             .pop_front()
             .expect("an asynchronous operator completes only rows of a pending batch");
+        self.shared.count_warnings(&self.name, &self.meter, &mut chain_output);
         for (port, batch) in chain_output.drain() {
             match port {
                 0 => self.meter.update(|metrics| metrics.rows_out += batch.num_rows() as u64),

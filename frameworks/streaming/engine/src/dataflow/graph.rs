@@ -145,6 +145,8 @@ pub struct Graph {
     pub(crate) without_watermark: HashSet<String>,
     /// The names of the vertices whose second input is a lookup table.
     pub(crate) lookup_joins: HashSet<String>,
+    /// The names of the vertices whose state does not depend on the watermark.
+    pub(crate) ignoring_watermark: HashSet<String>,
     /// The triggers downstream of each source's watermark. A source without an entry has [`Trigger::ANY`].
     pub(crate) triggers: HashMap<String, Vec<Trigger>>,
     /// The plan that the graph implements, unless the graph has other vertices too.
@@ -219,6 +221,12 @@ impl Graph {
         self.vertices.iter().map(input_names).collect()
     }
 
+    /// The vertices, for tests that drive the operators themselves.
+    #[doc(hidden)]
+    pub fn into_vertices(self) -> Vec<Vertex> {
+        self.vertices
+    }
+
     /// The names of all vertices.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.vertices.iter().map(|vertex| &*vertex.name)
@@ -237,6 +245,7 @@ pub(super) fn run_chain(
     };
     let mut intermediate = Output::default();
     first.batch(0, batch, &mut intermediate)?;
+    output.warnings.append(&mut intermediate.warnings);
     for (port, batch) in intermediate.drain() {
         if port == 0 {
             run_chain(rest, batch, output)?;

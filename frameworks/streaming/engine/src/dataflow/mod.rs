@@ -21,6 +21,8 @@
 //! For a savepoint, the coordinator uses this bound to pick an epoch that no worker has ended, and commands all workers
 //! to end it.
 
+mod alignment;
+mod alignment_board;
 mod allocator_tuning;
 mod async_stage;
 mod backpressure;
@@ -51,6 +53,7 @@ use std::time::{Duration, Instant};
 
 use timely::worker::Worker;
 
+pub use self::alignment::PAUSE_PREFIX;
 use self::backpressure::Credit;
 pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;
@@ -171,21 +174,25 @@ pub fn run(
     let credit = Rc::new(Credit::new(settings.credit_bytes));
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());
+    let tracker = SnapshotTracker::new(restored, owned, restore.is_chained());
+    let dependencies = source_dependencies::dependencies(&graph);
     let shared = WorkerContext {
         job: crate::job_id::name(&settings.job).into(),
         index: worker.index(),
         peers: worker.peers(),
         acknowledge: build::acknowledgements(worker, Rc::clone(&credit), settings.credit_bytes),
         credit,
-        tracker: Rc::new(RefCell::new(SnapshotTracker::new(restored, owned))),
+        tracker: Rc::new(RefCell::new(tracker)),
         blocked: Rc::default(),
         blocked_epoch: Rc::default(),
         gates: Vec::new(),
         epoch: Rc::new(Cell::new(restored + 1)),
         read_limit: Rc::new(Cell::new(ReadLimit::Unlimited)),
-        restore: Rc::new(restore),
+        restore: Rc::new(RefCell::new(restore)),
+        restored_epoch: restored,
         without_watermark: Rc::new(graph.without_watermark.clone()),
-        source_progress: build::source_progress(worker, source_dependencies::dependencies(&graph)),
+        source_progress: build::source_progress(worker, dependencies.clone()),
+        alignment: build::alignment(worker, dependencies),
         migration: Rc::new(std::mem::take(&mut graph.migration)),
         end_epoch_early: Rc::default(),
         meters: Rc::default(),
@@ -196,6 +203,9 @@ pub fn run(
         report_event: Rc::new(on_event),
     };
     let built = build::build(worker, graph, settings, &shared);
+    // The vertices have their state now, and the snapshot is about as large.
+    drop(shared.restore.take());
+    shared.alignment.attach(&shared.meters.borrow());
     // Sources hold a clone of `shared`, so take them out to avoid a reference cycle.
     let sources = shared.sources.take();
     let activators = match built {
@@ -268,7 +278,7 @@ impl ControlLoop<'_> {
         (
             shared.epoch.get(),
             shared.read_limit.get(),
-            shared.source_progress.changes(),
+            shared.source_progress.changes() + shared.alignment.changes(),
         )
     }
 
@@ -303,6 +313,7 @@ impl ControlLoop<'_> {
             (self.shared.report_event)(Event::Snapshot(written));
         }
         self.commit();
+        self.shared.alignment.exchange();
         if self.metrics_reported_at.elapsed() >= METRICS_INTERVAL {
             self.report_metrics();
             self.report_migration();
@@ -323,7 +334,7 @@ impl ControlLoop<'_> {
     }
 
     fn has_migrated(&self) -> bool {
-        self.committed > self.shared.restore.epoch() && self.to_commit.is_none()
+        self.committed > self.shared.restored_epoch && self.to_commit.is_none()
     }
 
     fn report_migration(&mut self) {

@@ -98,7 +98,7 @@ impl SinkOperator {
             pending.borrow_mut().sink.enable_dead_letters();
         }
         let recovery = (shared.index == 0).then(|| Recovery {
-            handles: restored_handles(&pending.borrow().name, &shared.restore).map(VecDeque::from),
+            handles: restored_handles(&pending.borrow().name, &shared.restore.borrow()).map(VecDeque::from),
             retry_at: Instant::now(),
         });
         SinkOperator {

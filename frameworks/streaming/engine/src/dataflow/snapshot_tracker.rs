@@ -4,14 +4,25 @@
 //!
 //! Each participant delivers its parts in epoch order, at its own pace. An epoch is complete when every participant has
 //! delivered it.
+//!
+//! A base is written once the deltas are half as large as the last one, so its cost is proportional to the changes.
+//! Until then, small deltas are merged into [bundles](chain) of growing size, as in a log-structured merge tree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::state::{LAST, Writer, WrittenEpoch, WrittenPart};
+use crate::state::manifest::PartLocation;
+use crate::state::{LAST, Writer, WrittenEpoch, WrittenPart, chain};
 
-/// The maximum number of deltas between two bases.
-const DELTAS_MAX: u32 = 100;
+/// The maximum number of stored parts after a base.
+const PARTS_MAX: usize = 100;
+/// A base may be followed by one delta for this many of its bytes, which bounds the time of a restore.
+const BASE_BYTES_PER_DELTA: usize = 4_096;
+/// The number of parts of one level that are merged into a bundle of the next.
+const FAN_IN: usize = 8;
+/// The deltas that are kept in memory for bundles are at most this fraction of the base. The bundle that reaches it is
+/// not merged again.
+const TAIL_DIVISOR: usize = 64;
 
 #[derive(Debug, Default)]
 struct Participant {
@@ -20,8 +31,68 @@ struct Participant {
     through_epoch: u64,
     base_bytes: usize,
     delta_bytes: usize,
-    delta_count: u32,
+    delta_count: usize,
     has_base: bool,
+    /// The restored chain, until the first delivery.
+    inheritance: Option<WrittenPart>,
+    /// The number of stored parts between the base and the tail.
+    sealed_parts: usize,
+    tail: Tail,
+}
+
+/// The latest deltas, which may still be merged.
+#[derive(Debug, Default)]
+struct Tail {
+    deltas: Vec<WrittenPart>,
+    bytes: usize,
+    /// The stored parts that have these deltas, oldest first.
+    runs: Vec<Run>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Run {
+    /// The number of times that its deltas were merged.
+    level: u32,
+    /// The index and the epoch of its first delta.
+    start: usize,
+    first_epoch: u64,
+}
+
+impl Participant {
+    fn deltas_max(&self) -> usize {
+        PARTS_MAX.max(self.base_bytes / BASE_BYTES_PER_DELTA)
+    }
+
+    /// Adds a delta to the tail, and returns the part to store: the delta, or a bundle that ends with it.
+    fn merge(&mut self, epoch: u64, delta: WrittenPart) -> WrittenPart {
+        let Tail { deltas, bytes, runs } = &mut self.tail;
+        let mut run = Run {
+            level: 0,
+            start: deltas.len(),
+            first_epoch: epoch,
+        };
+        *bytes += delta.bytes.len();
+        deltas.push(delta);
+        while let Some(first) = runs.len().checked_sub(FAN_IN - 1)
+            && runs[first].level == run.level
+        {
+            run = runs[first];
+            run.level += 1;
+            runs.truncate(first);
+        }
+        runs.push(run);
+        let is_full = *bytes * TAIL_DIVISOR >= self.base_bytes;
+        let run = if is_full { runs[0] } else { run };
+        let part = match &deltas[run.start..] {
+            [delta] => delta.clone(),
+            deltas => chain::bundle(&self.name, run.first_epoch, deltas),
+        };
+        if is_full {
+            self.tail = Tail::default();
+            self.sealed_parts += 1;
+        }
+        part
+    }
 }
 
 #[derive(Debug)]
@@ -32,17 +103,19 @@ pub(super) struct SnapshotTracker {
     restored_epoch: u64,
     key_groups: Range<usize>,
     reported_epoch: u64,
+    may_bundle: bool,
 }
 
 impl SnapshotTracker {
     /// Creates a tracker for a worker that owns `key_groups`, and resumes after `restored_epoch`.
-    pub(super) fn new(restored_epoch: u64, key_groups: Range<usize>) -> SnapshotTracker {
+    pub(super) fn new(restored_epoch: u64, key_groups: Range<usize>, may_bundle: bool) -> SnapshotTracker {
         SnapshotTracker {
             participants: Vec::new(),
             parts: BTreeMap::new(),
             restored_epoch,
             key_groups,
             reported_epoch: restored_epoch,
+            may_bundle,
         }
     }
 
@@ -56,11 +129,24 @@ impl SnapshotTracker {
         self.participants.len() - 1
     }
 
+    /// Lets a participant continue a restored chain, which starts with a base and has `count` bases and deltas.
+    pub(super) fn inherit(&mut self, participant: usize, chain: Vec<PartLocation>, count: usize) {
+        let participant = &mut self.participants[participant];
+        let mut lengths = chain.iter().map(|part| part.length as usize);
+        participant.has_base = true;
+        participant.base_bytes = lengths.next().unwrap_or(0);
+        participant.sealed_parts = lengths.len();
+        participant.delta_bytes = lengths.sum();
+        participant.delta_count = count.saturating_sub(1);
+        participant.inheritance = Some(chain::inheritance(&participant.name, &chain));
+    }
+
     /// Starts a participant's next part, and decides whether it is a base or a delta.
     pub(super) fn writer(&self, participant: usize, epoch: u64) -> Writer {
         let participant = &self.participants[participant];
         let base = !participant.has_base
-            || participant.delta_count >= DELTAS_MAX
+            || participant.sealed_parts + participant.tail.runs.len() >= PARTS_MAX
+            || participant.delta_count >= participant.deltas_max()
             || participant.delta_bytes * 2 > participant.base_bytes;
         Writer::new(base, epoch, self.key_groups.clone())
     }
@@ -72,23 +158,37 @@ impl SnapshotTracker {
         participant.through_epoch = through_epoch;
         let epoch = writer.epoch();
         let base = writer.is_base();
+        if let Some(inheritance) = participant.inheritance.take().filter(|_| !base) {
+            self.parts.entry(epoch).or_default().push(inheritance);
+        }
         if !base && writer.is_empty() {
             return;
         }
-        let (bytes, groups) = writer.finish();
-        participant.has_base = true;
-        if base {
-            (participant.base_bytes, participant.delta_bytes, participant.delta_count) = (bytes.len(), 0, 0);
-        } else {
-            participant.delta_bytes += bytes.len();
-            participant.delta_count += 1;
-        }
-        let part = WrittenPart {
+        let (mut bytes, groups) = writer.finish();
+        bytes.shrink_to_fit();
+        let length = bytes.len();
+        let mut part = WrittenPart {
             participant: participant.name.clone(),
             base,
             groups,
             bytes: bytes.into(),
         };
+        if base {
+            *participant = Participant {
+                name: std::mem::take(&mut participant.name),
+                through_epoch,
+                base_bytes: length,
+                has_base: true,
+                ..Participant::default()
+            };
+        } else {
+            participant.delta_bytes += length;
+            participant.delta_count += 1;
+            match self.may_bundle && participant.deltas_max() > PARTS_MAX {
+                true => part = participant.merge(epoch, part),
+                false => participant.sealed_parts += 1,
+            }
+        }
         self.parts.entry(epoch).or_default().push(part);
     }
 
@@ -131,7 +231,7 @@ mod tests {
 
     #[test]
     fn an_epoch_is_complete_when_the_slowest_participant_has_delivered() {
-        let mut tracker = SnapshotTracker::new(4, 0..1);
+        let mut tracker = SnapshotTracker::new(4, 0..1, true);
         let (one, two) = (tracker.add("one"), tracker.add("two"));
         assert_eq!(tracker.complete(), None);
         deliver(&mut tracker, one, 5, 0);
@@ -165,7 +265,7 @@ mod tests {
 
     #[test]
     fn epochs_that_complete_together_are_reported_one_by_one() {
-        let mut tracker = SnapshotTracker::new(0, 0..1);
+        let mut tracker = SnapshotTracker::new(0, 0..1, true);
         let one = tracker.add("one");
         for epoch in [1, 2, 5] {
             deliver(&mut tracker, one, epoch, 0);
@@ -180,7 +280,7 @@ mod tests {
 
     #[test]
     fn changes_are_written_until_they_are_half_as_large_as_the_base() {
-        let mut tracker = SnapshotTracker::new(0, 0..1);
+        let mut tracker = SnapshotTracker::new(0, 0..1, true);
         let one = tracker.add("one");
         deliver(&mut tracker, one, 1, 0);
         assert!(!tracker.writer(one, 2).is_base());
@@ -192,7 +292,7 @@ mod tests {
 
     #[test]
     fn an_empty_delta_is_not_written() {
-        let mut tracker = SnapshotTracker::new(0, 0..1);
+        let mut tracker = SnapshotTracker::new(0, 0..1, true);
         let one = tracker.add("one");
         deliver(&mut tracker, one, 1, 0);
         tracker.complete();

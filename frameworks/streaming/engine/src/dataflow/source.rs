@@ -10,6 +10,7 @@ use arrow_array::{Array, RecordBatch};
 use proffer_errors::with_causes;
 use timely::dataflow::operators::Capability;
 
+use super::alignment::{Aligner, PAUSE_PREFIX};
 use super::context::{ReadLimit, WorkerContext};
 use super::dropped_rows::DroppedRows;
 use super::graph::{EventTimes, run_chain};
@@ -60,6 +61,8 @@ pub(super) struct SourceVertex {
     epoch: u64,
     source_index: usize,
     dependencies: SourceDependencies,
+    /// `None` if no operator waits for the source's watermark.
+    aligner: Option<Aligner>,
     /// The time since which the source has waited for lookup tables; `None` once it has started to read.
     waiting_since: Option<Instant>,
     /// The epoch in which the source finished reading the data that existed at the start of the job.
@@ -101,8 +104,9 @@ impl SourceVertex {
         tail: Vec<Box<dyn Operator>>,
         shared: WorkerContext,
     ) -> Result<SourceVertex, String> {
+        source.set_names(&shared.job, &name);
         let mut restored: BTreeMap<String, SplitCheckpoint> = BTreeMap::new();
-        for part in shared.restore.parts(&name) {
+        for part in shared.restore.borrow().parts(&name) {
             for block in &part?.common {
                 let mut reader = Reader(block);
                 while !reader.is_empty() {
@@ -156,7 +160,7 @@ impl SourceVertex {
                 .values()
                 .for_each(|checkpoint| watermark.restore(checkpoint.max_event_time));
         }
-        let finished = shared.restore.is_finished();
+        let finished = shared.restore.borrow().is_finished();
         let must_wait = !finished && phase != Phase::Reloading && !dependencies.tables.is_empty();
         let participant = shared.tracker.borrow_mut().add(&name);
         Ok(SourceVertex {
@@ -176,9 +180,10 @@ impl SourceVertex {
             discover_at: Instant::now(),
             epoch: shared.epoch.get(),
             source_index,
+            aligner: (!dependencies.aligned_with.is_empty()).then(|| Aligner::new(source_index, Instant::now())),
             dependencies,
             waiting_since: must_wait.then(Instant::now),
-            caught_up_epoch: was_caught_up.then(|| shared.restore.epoch()),
+            caught_up_epoch: was_caught_up.then_some(shared.restored_epoch),
             last_active: Instant::now(),
             watermark,
             backpressured_since: None,
@@ -214,7 +219,7 @@ impl SourceVertex {
             (Phase::Running, ReadLimit::Drain) => self.drain(),
             (Phase::Running, ReadLimit::Stop) => return Some(IDLE_BACKOFF_MAX),
             (Phase::Paused, _) => {
-                if self.epoch == self.shared.restore.epoch() + 1 {
+                if self.epoch == self.shared.restored_epoch + 1 {
                     self.shared.end_epoch_early.set(true);
                 }
                 return Some(IDLE_BACKOFF_MAX);
@@ -225,6 +230,7 @@ impl SourceVertex {
             self.open_splits(started_at);
             return Some(IDLE_BACKOFF_MAX);
         }
+        self.align();
         let (mut has_records, mut empty_reads) = (false, 0);
         let mut output = Output::default();
         let more = loop {
@@ -245,11 +251,13 @@ impl SourceVertex {
             if read != ReadOutcome::Nothing {
                 self.advance_watermark();
                 self.downgrade(capabilities);
+                self.align();
             }
             if started_at.elapsed() >= TIME_SLICE {
                 break empty_reads < self.splits.len();
             }
         };
+        self.align();
         let activity = self.advance_watermark();
         self.downgrade(capabilities);
         self.publish_progress(activity);
@@ -270,6 +278,32 @@ impl SourceVertex {
         } else {
             self.idle_backoff
         })
+    }
+
+    /// Pauses the splits that are far ahead in event time, and reports a long pause.
+    fn align(&mut self) {
+        let Some(aligner) = &mut self.aligner else { return };
+        // Other sources wait for these to load, and no snapshot is committed during a reload.
+        let may_pause = self.phase == Phase::Running && !self.dependencies.is_awaited;
+        let unfinished = self.splits.iter_mut().filter(|split| !split.is_finished());
+        let (paces, now) = (unfinished.map(|split| &mut split.pace).collect(), Instant::now());
+        aligner.align(paces, may_pause, &self.shared.alignment, now);
+        if aligner.update_report(now) {
+            let awaited = aligner.reported();
+            self.report_pause(awaited);
+        }
+    }
+
+    fn report_pause(&self, awaited: Option<usize>) {
+        let text = awaited.map(|awaited| match awaited == self.source_index {
+            true => "some of its files or partitions wait for the others to catch up in event time".to_owned(),
+            false => {
+                let awaited = self.shared.source_progress.name(awaited);
+                format!("waits for source {awaited} to catch up in event time")
+            }
+        });
+        self.shared
+            .report_problem(&format!("{PAUSE_PREFIX}{}", self.name), text);
     }
 
     /// Returns true once the lookup tables are loaded, and this source's rows would be processed after the tables'
@@ -381,6 +415,9 @@ impl SourceVertex {
     fn finish(&mut self) {
         self.publish_progress(Activity::Idle);
         self.set_stall(None);
+        if self.aligner.as_ref().and_then(Aligner::reported).is_some() {
+            self.report_pause(None);
+        }
         self.snapshot(self.epoch, LAST);
         self.meter.update(|metrics| metrics.watermark_ms = None);
     }
@@ -423,7 +460,7 @@ impl SourceVertex {
 
     /// Notifies the splits of the positions that the snapshot of `epoch` has committed.
     pub(super) fn committed(&mut self, epoch: u64) {
-        if epoch > self.shared.restore.epoch() {
+        if epoch > self.shared.restored_epoch {
             self.phase = Phase::Running;
         }
         for split in &mut self.splits {
@@ -513,6 +550,11 @@ impl SourceVertex {
                 self.handle_error(&error);
             }
         }
+        if self.aligner.is_some() {
+            let split = &mut self.splits[index];
+            let (is_at_end, is_failing) = (split.idle_since.is_some(), split.retry_at.is_some());
+            split.pace.record_read(is_at_end, is_failing, Instant::now());
+        }
         match self.process(index, result, output) {
             false => ReadOutcome::Nothing,
             true if is_waiting => ReadOutcome::All,
@@ -552,6 +594,9 @@ impl SourceVertex {
             }
             if let Some(watermark) = &mut self.event_time {
                 watermark.observe(&mut self.splits[index], &batch);
+                if let Some(aligner) = &mut self.aligner {
+                    aligner.observe(&mut self.splits[index].pace, &batch, watermark.column());
+                }
                 let column = batch.column(watermark.column());
                 if column.null_count() > 0 {
                     let first = || (0..column.len()).find(|row| column.is_null(*row)).unwrap_or(0);
@@ -567,6 +612,8 @@ impl SourceVertex {
                 self.shared.fail(&self.name, error);
             }
         }
+        self.shared.count_warnings(&self.name, &self.meter, &mut head_output);
+        self.shared.count_warnings(&self.name, &self.meter, output);
         if let Some(watermark) = &mut self.event_time {
             watermark.observe_end(&mut self.splits[index]);
         }

@@ -1,5 +1,6 @@
 //! Dependencies between the sources of a job. A stream starts only after the tables of its lookup joins are loaded. An
-//! idle stream adopts the watermark of its *co-inputs*, the streams that feed the same stateful operator.
+//! idle stream adopts the watermark of its *co-inputs*, the streams that feed the same stateful operator. Sources that
+//! feed an operator that waits for the watermark are [aligned](super::alignment).
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,10 @@ pub(super) struct SourceDependencies {
     pub(super) is_awaited: bool,
     /// The indexes of the other sources with event time that feed a stateful operator together with this one.
     pub(super) co_inputs: BTreeSet<usize>,
+    /// The names of the stateful vertices that wait for this source's watermark.
+    pub(super) waiting_vertices: BTreeSet<String>,
+    /// The indexes of all sources with event time that feed those vertices, including this one.
+    pub(super) aligned_with: BTreeSet<usize>,
     /// The watermark advances at which downstream operators emit results. They are used to diagnose a stalled
     /// watermark.
     pub(super) triggers: Vec<Trigger>,
@@ -58,6 +63,15 @@ pub(super) fn dependencies(graph: &Graph) -> Vec<SourceDependencies> {
             for &source in &timed_sources {
                 let others = timed_sources.iter().filter(|other| **other != source);
                 dependencies[source].co_inputs.extend(others);
+            }
+            if !graph.ignoring_watermark.contains(&vertex.name) {
+                // Unlike the co-inputs, these include the table of a temporal join.
+                let inputs = vertex.inputs.iter().flat_map(|edge| sources_of(edge.from));
+                let aligned: BTreeSet<usize> = inputs.filter(has_event_time).collect();
+                for &source in &aligned {
+                    dependencies[source].waiting_vertices.insert(vertex.name.clone());
+                    dependencies[source].aligned_with.extend(&aligned);
+                }
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use super::alignment::Pace;
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
 use crate::connect::{ConnectError, Growth, Progress, ReadResult, Source, Split};
 use crate::state::codec::{Reader, put_bytes};
@@ -74,6 +75,7 @@ pub(super) struct SplitReader {
     pub(super) caught_up: bool,
     /// The time since which the split has had no more data. `None` while it has data or is failing.
     pub(super) idle_since: Option<Instant>,
+    pub(super) pace: Pace,
     pub(super) retry_at: Option<Instant>,
     retry_backoff: Duration,
     /// True if the split's state has changed since the last snapshot.
@@ -100,6 +102,7 @@ impl SplitReader {
             drained: false,
             caught_up: checkpoint.is_some_and(|checkpoint| checkpoint.extent != ReadExtent::Partial),
             idle_since: None,
+            pace: Pace::NEW,
             retry_at: None,
             retry_backoff: RETRY_BACKOFF,
             is_dirty: false,
@@ -128,7 +131,7 @@ impl SplitReader {
     }
 
     pub(super) fn is_readable(&self, now: Instant) -> bool {
-        !self.is_finished() && self.retry_at.is_none_or(|at| now >= at)
+        !self.is_finished() && !self.pace.is_paused && self.retry_at.is_none_or(|at| now >= at)
     }
 
     pub(super) fn open(&mut self, source: &mut dyn Source, draining: bool) -> Result<&mut dyn Split, ConnectError> {

@@ -26,13 +26,16 @@ use super::metrics::Meter;
 use super::source::now_ms;
 use super::timestamp::{Time, min_frontier};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, RecordBatch, row_text};
-use crate::operators::{Operator, OperatorError, Output, Warning};
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::LAST;
 use crate::{changes, key};
 
 /// The number of joined rows that a join may produce in one activation (one call by timely's scheduler) before it
 /// yields to downstream operators.
 const JOIN_ROWS_PER_ACTIVATION: usize = 16 * ROWS_MAX;
+
+/// The interval between two measurements of the state, as a multiple of the time that one takes.
+const MEASUREMENT_SPACING: u32 = 200;
 
 /// A batch that waits for its epoch, or for the next activation.
 struct StashedBatch {
@@ -64,6 +67,8 @@ pub(super) struct Stage {
     is_blocked: bool,
     next_timer: Option<i64>,
     scheduled_timer: Option<i64>,
+    /// When the size of the state is measured next.
+    measure_at: Instant,
     output: Output,
 }
 
@@ -76,14 +81,25 @@ impl Stage {
     ) -> Result<Stage, String> {
         let mut operators = operators.into_iter();
         let mut operator = operators.next().ok_or("the job graph has a vertex without operators")?;
-        operator.owns(match shared.restore.is_finished() {
+        let restore = shared.restore.borrow();
+        operator.owns(match restore.is_finished() {
             true => 0..0,
             false => key::owned(shared.index, shared.peers),
         });
         let participant = operator.is_stateful().then(|| shared.tracker.borrow_mut().add(&name));
-        for part in shared.restore.parts(&name) {
+        for part in restore.parts(&name) {
             operator.restore(&part?).map_err(|error| error.to_string())?;
         }
+        if let Some((participant, chain)) = participant.zip(restore.chain(&name))
+            && !shared.migration.pauses_sources()
+            && operator.continue_snapshot()
+        {
+            shared
+                .tracker
+                .borrow_mut()
+                .inherit(participant, chain, restore.count(&name));
+        }
+        drop(restore);
         if let Some(port) = shared.migration.truncations.get(&name) {
             operator.truncate(*port);
         }
@@ -104,6 +120,7 @@ impl Stage {
             is_blocked: false,
             next_timer: Some(0),
             scheduled_timer: None,
+            measure_at: Instant::now(),
             output: Output::default(),
         })
     }
@@ -194,6 +211,9 @@ impl Stage {
             self.end_inputs(frontiers, emitter);
             self.advance_watermark(frontier.watermark, emitter);
             emitter.downgrade(self.output_frontier());
+            if self.participant.is_some() && Instant::now() >= self.measure_at {
+                self.measure_state();
+            }
             if frontier.epoch <= self.epoch || self.has_backlog() {
                 return true;
             }
@@ -268,7 +288,7 @@ impl Stage {
             epoch: self.epoch,
             watermark: match self.delay_ms {
                 i64::MAX => BEGINNING,
-                delay_ms => self.watermark.min(END - 1).saturating_sub(delay_ms),
+                delay_ms => (self.watermark.min(END - 1).saturating_sub(delay_ms)).min(self.operator.watermark_hold()),
             },
         }
     }
@@ -320,9 +340,17 @@ impl Stage {
             Ok(()) => tracker.deliver(participant, through, writer),
             Err(error) => self.shared.fail(&self.name, error),
         }
+        drop(tracker);
+        self.measure_state();
+        self.meter.record_busy_time(started_at);
+    }
+
+    /// Measures the state. Watermark alignment needs its size within an epoch, but a measurement can take long.
+    fn measure_state(&mut self) {
+        let started_at = Instant::now();
         let state_bytes = self.operator.state_bytes() as u64;
         self.meter.update(|metrics| metrics.state_bytes = state_bytes);
-        self.meter.record_busy_time(started_at);
+        self.measure_at = started_at + started_at.elapsed() * MEASUREMENT_SPACING;
     }
 
     /// Describes the first late row of a batch.
@@ -344,38 +372,32 @@ impl Stage {
         let mut output = std::mem::take(&mut self.output);
         let mut result = call(self, &mut output);
         let mut chain_output = Output::default();
+        let mut late_rows = 0;
         for (port, batch) in output.drain() {
+            if port > 0 && self.operator.tells_late() {
+                let rows = batch.num_rows() as u64;
+                late_rows += rows;
+                let mut dropped_rows = self.shared.dropped_rows.borrow_mut();
+                dropped_rows.add(&self.name, DroppedRows::LATE, rows, || self.describe_late(&batch));
+            }
             if port > 0 || self.chained.is_empty() {
                 chain_output.emit_to(port, batch);
             } else if let Err(error) = run_chain(&mut self.chained, batch, &mut chain_output) {
                 result = Err(error);
             }
         }
-        for Warning { reason, rows, first } in output.warnings.drain(..) {
-            self.shared.dropped_rows.borrow_mut().add(&self.name, reason, rows, || {
-                tracing::warn!(
-                    step = self.name,
-                    reason,
-                    first,
-                    "an operator skipped rows or emitted incomplete rows"
-                );
-                first
-            });
-        }
+        self.shared.count_warnings(&self.name, &self.meter, &mut output);
+        self.shared.count_warnings(&self.name, &self.meter, &mut chain_output);
         self.output = output;
+        let mut rows = 0;
         for (port, batch) in chain_output.drain() {
-            let is_late = port > 0 && self.operator.tells_late();
-            let rows = batch.num_rows() as u64;
-            self.meter.update(|metrics| match is_late {
-                false => metrics.rows_out += rows,
-                true => metrics.late += rows,
-            });
-            if is_late {
-                let mut dropped_rows = self.shared.dropped_rows.borrow_mut();
-                dropped_rows.add(&self.name, DroppedRows::LATE, rows, || self.describe_late(&batch));
-            }
+            rows += batch.num_rows() as u64;
             emitter.emit(port, batch);
         }
+        self.meter.update(|metrics| {
+            metrics.rows_out += rows - late_rows;
+            metrics.late += late_rows;
+        });
         if let Err(error) = result {
             self.shared.fail(&self.name, error);
         }

@@ -1,12 +1,18 @@
 //! Watermark triggers. A trigger describes which advances of a source's watermark make a downstream operator emit
 //! results, such as crossing a window boundary.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::dataflow::Trigger;
 use crate::plan::{Kind, OverTrigger, Plan, Window};
 
 impl Plan {
+    /// Returns the names of the nodes that do not wait for the watermark.
+    pub(crate) fn nodes_without_trigger(&self) -> HashSet<String> {
+        let nodes = self.nodes.iter().filter(|node| trigger(&node.kind).is_none());
+        nodes.map(|node| node.name.clone()).collect()
+    }
+
     /// Returns, for each source, the triggers of the first downstream nodes that wait for its watermark.
     pub(crate) fn triggers(&self) -> HashMap<String, Vec<Trigger>> {
         let mut triggers = vec![Vec::new(); self.nodes.len()];

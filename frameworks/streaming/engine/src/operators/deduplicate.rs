@@ -12,7 +12,7 @@ use std::sync::Arc;
 use arrow_array::{BooleanArray, Int64Array, RecordBatch};
 use arrow_select::filter::filter_record_batch;
 
-use crate::batch::{DataType, SchemaRef};
+use crate::batch::SchemaRef;
 use crate::key;
 use crate::operators::batches::{columns_of, types_of};
 use crate::operators::groups::Groups;
@@ -31,7 +31,6 @@ const FORMAT_VERSION: u8 = 1;
 pub struct FirstRows {
     schema: SchemaRef,
     keys: Vec<usize>,
-    key_types: Vec<DataType>,
     /// The input columns to emit.
     columns: Vec<usize>,
     /// True if a row number column is appended. It is always 1.
@@ -59,12 +58,10 @@ impl FirstRows {
         with_row_number: bool,
         ttl_ms: Option<i64>,
     ) -> FirstRows {
-        let key_types = types_of(input, keys);
         FirstRows {
             schema,
             keys: keys.to_vec(),
-            groups: Groups::new(&key_types),
-            key_types,
+            groups: Groups::new(&types_of(input, keys)),
             columns,
             with_row_number,
             first_seen: Vec::new(),
@@ -81,15 +78,10 @@ impl FirstRows {
         if self.expired_count * 2 <= self.first_seen.len() {
             return;
         }
-        let mut groups = Groups::new(&self.key_types);
-        let mut first_seen = Vec::new();
-        for (slot, &time) in self.first_seen.iter().enumerate() {
-            if time != DELETED {
-                groups.insert_from(&self.groups, slot);
-                first_seen.push(time);
-            }
+        if let Some(compaction) = self.groups.compact(|slot| self.first_seen[slot] != DELETED) {
+            compaction.apply(&mut self.first_seen);
+            self.expired_count = 0;
         }
-        (self.groups, self.first_seen, self.expired_count) = (groups, first_seen, 0);
     }
 
     fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
@@ -153,7 +145,9 @@ impl Operator for FirstRows {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let changed = std::mem::take(&mut self.changed);
         let slots = match writer.is_base() {
-            true => (0..self.first_seen.len() as u32).collect(),
+            true => (0..self.first_seen.len() as u32)
+                .filter(|slot| self.first_seen[*slot as usize] != DELETED)
+                .collect(),
             false if changed.is_empty() => return Ok(()),
             false => changed,
         };
@@ -175,7 +169,15 @@ impl Operator for FirstRows {
         Ok(())
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        self.expiry.is_none() || !self.first_seen.contains(&UNKNOWN)
+    }
+
     fn state_bytes(&self) -> usize {
         self.groups.bytes() + self.first_seen.capacity() * 4
+    }
+
+    fn state_entries(&self) -> usize {
+        self.groups.len()
     }
 }

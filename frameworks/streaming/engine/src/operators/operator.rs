@@ -11,7 +11,7 @@ use std::fmt;
 use std::ops::Range;
 
 use super::join::AsyncOperator;
-use crate::batch::{EventTime, RecordBatch, SchemaRef};
+use crate::batch::{END, EventTime, RecordBatch, SchemaRef, row_text};
 use crate::state::{Part, Writer};
 
 /// A fatal error of an operator.
@@ -28,6 +28,11 @@ impl From<arrow_schema::ArrowError> for OperatorError {
 /// The warning for rows in which NULL replaces a value that the source omitted.
 pub(crate) const UNKNOWN_VALUE: &str =
     "an update omitted an unchanged TOAST value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
+
+/// The reasons for which operators drop rows.
+pub(crate) const TOO_LATE: &str = "late";
+pub(crate) const NULL_TIME: &str = "the event time is NULL";
+pub(crate) const NULL_KEY: &str = "the primary key contains NULL";
 
 /// A warning about rows that an operator could not process fully.
 #[derive(Debug)]
@@ -60,6 +65,13 @@ impl Output {
 
     pub(crate) fn warn(&mut self, reason: &'static str, rows: u64, first: String) {
         self.warnings.push(Warning { reason, rows, first });
+    }
+
+    /// Counts rows that the operator drops for `reason`.
+    pub(crate) fn count_dropped(&mut self, reason: &'static str, rows: &RecordBatch) {
+        if rows.num_rows() > 0 {
+            self.warn(reason, rows.num_rows() as u64, row_text(rows, 0..rows.num_columns(), 0));
+        }
     }
 
     /// Removes the emitted batches in order, each with its port.
@@ -107,7 +119,7 @@ pub trait Operator: fmt::Debug {
         let _ = port;
     }
 
-    /// Advances the watermark: all further rows are newer, or late. The values increase strictly. [`crate::batch::END`]
+    /// Advances the watermark: all further rows are newer, or late. The values increase strictly. [`END`]
     /// follows the last row.
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         let _ = (watermark, output);
@@ -197,6 +209,12 @@ pub trait Operator: fmt::Debug {
         0
     }
 
+    /// A further upper bound on the output watermark, for rows that the operator may still emit. It may never fall below
+    /// an output watermark that was already reached.
+    fn watermark_hold(&self) -> EventTime {
+        END
+    }
+
     /// Returns true if the operator has state to snapshot. Must be constant.
     fn is_stateful(&self) -> bool {
         false
@@ -215,8 +233,20 @@ pub trait Operator: fmt::Debug {
         Ok(())
     }
 
-    /// The approximate memory size of the state.
+    /// Called after the last part is restored, if the next snapshot could continue the restored one. Returns true if
+    /// the operator can write its changes since the restore as a delta. Otherwise it is asked for a base.
+    fn continue_snapshot(&mut self) -> bool {
+        false
+    }
+
+    /// The approximate memory size of the state, including spare capacity.
     fn state_bytes(&self) -> usize {
+        0
+    }
+
+    /// The number of stored keys, rows and values, including deleted ones that still take memory. It may take time in
+    /// proportion to the state.
+    fn state_entries(&self) -> usize {
         0
     }
 

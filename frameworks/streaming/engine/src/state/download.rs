@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::manifest::{Manifest, PartLocation};
-use super::{LAST, Restore, is_needed};
+use super::{LAST, Restore, chain, is_needed};
 use crate::key;
 
 /// The maximum size of one range request.
@@ -28,11 +28,16 @@ impl Download {
         let owned = key::owned(index, peers);
         let needed = manifest.parts.iter().filter(|part| is_needed(part.groups, &owned));
         let pending_parts: VecDeque<PartLocation> = needed.cloned().collect();
+        let mut restore = match manifest.epoch {
+            LAST => Restore::finished(owned),
+            epoch => Restore::new(epoch, owned),
+        };
+        if manifest.workers == peers && manifest.epoch != LAST {
+            let own = manifest.parts.iter().filter(|part| part.worker == index);
+            restore.own_parts = own.cloned().collect();
+        }
         Download {
-            restore: match manifest.epoch {
-                LAST => Restore::finished(owned),
-                epoch => Restore::new(epoch, owned),
-            },
+            restore,
             total_bytes: pending_parts.iter().map(|part| part.length).sum(),
             pending_parts,
             partial: Vec::new(),
@@ -50,8 +55,7 @@ impl Download {
         let received = self.partial.len() as u64;
         let part = self.pending_parts.front()?;
         if received >= part.length {
-            self.restore
-                .add(&part.participant, part.base, std::mem::take(&mut self.partial));
+            chain::unpack(part, std::mem::take(&mut self.partial), &mut self.restore);
             self.pending_parts.pop_front();
             return self.next();
         }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use super::chain::split_name;
 #[allow(deprecated)]
 pub use crate::deprecated::{Gathering, PartPlace};
 use crate::key::KeyGroup;
@@ -135,7 +136,9 @@ impl SnapshotCollector {
         for waiting in &mut self.waiting {
             while waiting.front().is_some_and(|part| part.epoch <= complete) {
                 let Some(part) = waiting.pop_front() else { break };
-                let chain = self.chains.entry((part.participant.clone(), part.worker)).or_default();
+                let (participant, bundled_since) = split_name(&part.participant);
+                let chain = self.chains.entry((participant.to_owned(), part.worker)).or_default();
+                chain.retain(|earlier| bundled_since.is_none_or(|epoch| earlier.epoch < epoch));
                 if part.base {
                     chain.clear();
                 }

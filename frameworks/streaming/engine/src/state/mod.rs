@@ -11,6 +11,7 @@
 //! block: key group u16 (4096: common) · length u32 · bytes        all little-endian
 //! ```
 
+pub(crate) mod chain;
 mod checksum;
 pub mod codec;
 mod download;

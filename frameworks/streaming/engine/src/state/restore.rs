@@ -5,7 +5,10 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use super::Part;
+use super::manifest::PartLocation;
+use super::{Part, chain, is_needed};
+use crate::expr::compat::PlanVersion;
+use crate::key::KeyGroup;
 
 /// The encoded parts of a snapshot, by participant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,6 +19,9 @@ pub struct Restore {
     parts: HashMap<String, Vec<(bool, Vec<u8>)>>,
     /// The participants that restore the parts of another one, or none.
     redirections: HashMap<String, Option<String>>,
+    /// The locations of the parts that this worker's predecessor wrote, if it had the same key groups.
+    pub(super) own_parts: Vec<PartLocation>,
+    is_chained: bool,
 }
 
 impl Restore {
@@ -28,10 +34,8 @@ impl Restore {
     pub fn new(epoch: u64, groups: Range<usize>) -> Restore {
         Restore {
             epoch,
-            finished: false,
             groups,
-            parts: HashMap::new(),
-            redirections: HashMap::new(),
+            ..Restore::default()
         }
     }
 
@@ -50,6 +54,30 @@ impl Restore {
             .entry(participant.to_owned())
             .or_default()
             .push((base, bytes));
+    }
+
+    /// Declares the planner version with which the job's next manifests are written. From version 3 on, they may have
+    /// bundles of deltas, and parts of this snapshot. Both save full snapshots.
+    pub fn continue_with(&mut self, version: PlanVersion) {
+        self.is_chained = version >= PlanVersion::V3;
+    }
+
+    /// Returns true if the next snapshots may have the parts of [`chain`].
+    pub(crate) fn is_chained(&self) -> bool {
+        self.is_chained
+    }
+
+    /// The restored base and deltas of a participant, if its next snapshot may continue them. After a change of the
+    /// script, a part may have another layout or writer, so nothing is continued.
+    pub(crate) fn chain(&self, participant: &str) -> Option<Vec<PartLocation>> {
+        let parts = self.own_parts.iter();
+        let parts = parts.filter(|part| chain::split_name(&part.participant).0 == participant);
+        let parts: Vec<PartLocation> = parts.cloned().collect();
+        (self.is_chained && self.redirections.is_empty() && parts.first()?.base).then_some(parts)
+    }
+
+    pub(super) fn needs(&self, groups: Option<(KeyGroup, KeyGroup)>) -> bool {
+        is_needed(groups, &self.groups)
     }
 
     /// The epoch of the snapshot; zero without one.

@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 
 use super::location::StoreLocation;
 use super::manifest::{Manifest, PartLocation, Report, attempt_of};
-use super::{Download, Restore, WrittenEpoch, checksum, manifest_file, permissions};
+use super::{Download, Restore, WrittenEpoch, chain, checksum, manifest_file, permissions};
 use crate::expr::compat::PlanVersion;
 use crate::modes::PRIVATE;
 
@@ -131,7 +131,13 @@ impl Store {
     pub fn write(&self, job: &str, attempt: u64, worker: usize, written: &WrittenEpoch) -> Result<Report, StoreError> {
         let path = format!("{job}/attempt-{attempt}/{}-{worker}", written.epoch);
         let (mut offset, mut parts) = (0, Vec::new());
+        let mut payload = Vec::new();
         for part in &written.parts {
+            if let Some(inherited) = chain::inherited(part) {
+                parts.extend(inherited);
+                continue;
+            }
+            payload.push(part.bytes.clone());
             let length = part.bytes.len() as u64;
             parts.push(PartLocation {
                 participant: part.participant.clone(),
@@ -145,8 +151,8 @@ impl Store {
             });
             offset += length;
         }
-        if !parts.is_empty() {
-            self.put(&path, written.parts.iter().map(|part| part.bytes.clone()).collect())?;
+        if !payload.is_empty() {
+            self.put(&path, payload.into_iter().collect())?;
         }
         Ok(Report {
             worker,

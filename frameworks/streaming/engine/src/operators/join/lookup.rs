@@ -20,7 +20,7 @@ use crate::operators::groups::NO_SLOT;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
 use crate::operators::upsert::{LastRows, RowStore, StoredColumns, Upserts};
-use crate::operators::{Operator, OperatorError, Output};
+use crate::operators::{NULL_KEY, Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
@@ -86,7 +86,10 @@ impl LookupJoin {
             let schema = changes::with(batch.schema_ref());
             batch = changes::batch(&schema, batch.columns().to_vec(), operations.collect())?;
         }
-        let (batch, _) = split_nulls(batch, &self.keys[1])?;
+        let (batch, keyless) = split_nulls(batch, &self.keys[1])?;
+        if let Some(keyless) = keyless {
+            output.count_dropped(NULL_KEY, &changes::split(keyless).0);
+        }
         self.table.apply(Upserts::new(batch), output, |_, _| {})?;
         self.table.compact()
     }
@@ -181,8 +184,7 @@ impl Operator for LookupJoin {
                     .serialize(&table.batch(slots)?, &hashes, tag, writer, |_, _| {});
             }
         }
-        self.table.clear_dirty();
-        Ok(())
+        self.table.finish_snapshot()
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
@@ -206,7 +208,15 @@ impl Operator for LookupJoin {
         self.table.compact()
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        self.table.finish_snapshot().is_ok()
+    }
+
     fn state_bytes(&self) -> usize {
         self.table.bytes()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.table.entries()
     }
 }

@@ -8,7 +8,7 @@
 //! A snapshot has one common block, and blocks for each key group:
 //!
 //! ```text
-//! common block:    format version u8 (1) · TTL cutoffs by key group
+//! common block:    format version u8 (1, or 2 if both sides may have rows with a NULL key) · TTL cutoffs by key group
 //! key group block: tag u8 · for each row, row · count i32 · arrival time u32
 //!                  (the tag is the side, plus 2 if counts are absolute instead of increments)
 //! ```
@@ -16,7 +16,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow_array::{Int8Array, RecordBatch, UInt32Array};
+use arrow_array::{Array, Int8Array, RecordBatch, UInt32Array};
 use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take_record_batch;
 
@@ -37,6 +37,8 @@ use crate::state::{Part, Writer};
 
 /// The version of the state format.
 const FORMAT_VERSION: u8 = 1;
+/// The version of a FULL JOIN that stores rows with a NULL key. Releases that know only version 1 would pair them.
+const NULL_KEYS_VERSION: u8 = 2;
 /// A flag in the tag of a block: counts are absolute, not increments.
 const ABSOLUTE_COUNT: u8 = 2;
 
@@ -65,6 +67,7 @@ pub struct UpdatingJoin {
     restored_cutoffs: RestoredWatermarks,
     ttl_cutoff: i64,
     needs_finish_restore: bool,
+    has_null_keys: bool,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -99,6 +102,7 @@ impl UpdatingJoin {
             restored_cutoffs: RestoredWatermarks::default(),
             ttl_cutoff: BEGINNING,
             needs_finish_restore: false,
+            has_null_keys: false,
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -122,7 +126,12 @@ impl UpdatingJoin {
     ) -> Result<(), OperatorError> {
         let other_side = &self.sides[1 - incoming.side];
         let mut found: Vec<(u32, u32)> = Vec::new();
+        let mut nullable_keys = columns_of(incoming.batch, &self.sides[incoming.side].keys);
+        nullable_keys.retain(|key| key.null_count() > 0);
         for (index, &slot) in (0..).zip(incoming.slots) {
+            if nullable_keys.iter().any(|key| key.is_null(index as usize)) {
+                continue;
+            }
             for number in other_side.rows.in_slot(slot) {
                 found.push((index, number));
                 if found.len() == ROWS_MAX {
@@ -312,7 +321,8 @@ impl UpdatingJoin {
             return Ok(());
         }
         let restored_cutoffs = std::mem::take(&mut self.restored_cutoffs);
-        for side in self.sides.iter_mut().filter(|side| side.expiry.is_some()) {
+        // This also applies if an update has removed the TTL.
+        for side in &mut self.sides {
             let all: Vec<u32> = side.rows.all().collect();
             for number in all {
                 let row = side.rows.row(number);
@@ -354,12 +364,31 @@ impl UpdatingJoin {
         Ok(())
     }
 
-    /// Looks up the slots of rows whose keys contain no NULL.
+    /// Drops the keys without rows once they are the majority. Call only directly after a snapshot.
+    fn compact(&mut self) {
+        let [left, right] = self.sides.each_mut().map(|side| &mut side.rows);
+        if self.groups.len() <= 2 * left.len().max(right.len()) {
+            return;
+        }
+        let has_rows = |slot: usize| {
+            left.in_slot(slot as u32)
+                .chain(right.in_slot(slot as u32))
+                .next()
+                .is_some()
+        };
+        if let Some(compaction) = self.groups.compact(has_rows) {
+            left.compact(&compaction, self.groups.len());
+            right.compact(&compaction, self.groups.len());
+        }
+    }
+
+    /// Looks up the slots of rows.
     fn find(&mut self, side: usize, batch: &RecordBatch) {
         let keys = &self.sides[side].keys;
         key::hashes(batch, keys, &mut self.hashes);
-        self.groups
-            .slots(&columns_of(batch, keys), &self.hashes, &mut self.slots);
+        let keys = columns_of(batch, keys);
+        self.has_null_keys |= keys.iter().any(|key| key.null_count() > 0);
+        self.groups.slots(&keys, &self.hashes, &mut self.slots);
         let slots = self.groups.len();
         self.sides.iter_mut().for_each(|side| side.rows.resize(slots));
     }
@@ -470,8 +499,12 @@ fn signs(operations: Option<Int8Array>, rows: usize) -> Vec<i8> {
 impl Operator for UpdatingJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
-        // A key that contains NULL matches nothing.
-        let (batch, unmatched) = split_nulls(batch, &self.sides[port].keys)?;
+        // A key that contains NULL matches nothing. Such a row is stored only so that its TTL can retract it.
+        let side = &self.sides[port];
+        let (batch, unmatched) = match side.outer && side.expiry.is_some() {
+            true => (batch, None),
+            false => split_nulls(batch, &side.keys)?,
+        };
         if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
             let (unmatched, operations) = changes::split(unmatched);
             let signs = signs(operations, unmatched.num_rows());
@@ -532,12 +565,18 @@ impl Operator for UpdatingJoin {
         }
         let (owned, ttl_cutoff) = (writer.owned(), self.ttl_cutoff);
         writer.common_for_owners(|bytes| {
-            bytes.push(FORMAT_VERSION);
+            let is_ambiguous = self.has_null_keys && self.sides.iter().all(|side| side.outer);
+            bytes.push(if is_ambiguous {
+                NULL_KEYS_VERSION
+            } else {
+                FORMAT_VERSION
+            });
             RestoredWatermarks::default().serialize(owned, ttl_cutoff, bytes);
         });
         for (tag, side) in (0..).zip(&mut self.sides) {
             side.write(tag, &self.groups, writer);
         }
+        self.compact();
         Ok(())
     }
 
@@ -545,14 +584,33 @@ impl Operator for UpdatingJoin {
         self.needs_finish_restore = true;
         for block in &part.common {
             match block.split_first() {
-                Some((&FORMAT_VERSION, floor)) => self.restored_cutoffs.deserialize(floor).ok_or_else(corrupt_state)?,
+                Some((&(FORMAT_VERSION | NULL_KEYS_VERSION), floor)) => {
+                    self.restored_cutoffs.deserialize(floor).ok_or_else(corrupt_state)?;
+                }
                 _ => return Err(newer_version()),
             }
         }
         part.blocks.iter().try_for_each(|(_, block)| self.read(block))
     }
 
+    /// Rows that were stored without a TTL get their arrival time now, which only a base records.
+    fn continue_snapshot(&mut self) -> bool {
+        let mut expiring = self.sides.iter().filter(|side| side.expiry.is_some());
+        expiring.all(|side| {
+            side.rows
+                .all()
+                .all(|number| side.rows.row(number).arrived_at != UNKNOWN)
+        })
+    }
+
     fn state_bytes(&self) -> usize {
-        self.groups.bytes() + self.sides.iter().map(|side| side.rows.bytes()).sum::<usize>()
+        let dirty_rows = self.sides.iter().flat_map(|side| &side.dirty_rows);
+        let dirty_rows = dirty_rows.map(|change| size_of_val(change) + change.1.len());
+        let rows = self.sides.iter().map(|side| side.rows.bytes());
+        self.groups.bytes() + rows.chain(dirty_rows).sum::<usize>()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.groups.len() + self.sides.iter().map(|side| side.rows.entries()).sum::<usize>()
     }
 }

@@ -213,6 +213,9 @@ impl Operator for UpsertMaterializer {
         self.queue_unemitted_rows();
         let from = self.pending.len().saturating_sub(BATCHES_PER_CALL * ROWS_MAX / 2);
         let keys = self.pending.split_off(from);
+        if from == 0 {
+            self.pending = Vec::new();
+        }
         keys.iter()
             .for_each(|(slot, _)| self.is_pending[*slot as usize] = false);
         for keys in keys.chunks(ROWS_MAX / 2) {
@@ -272,8 +275,8 @@ impl Operator for UpsertMaterializer {
                 });
             }
         }
-        self.rows.clear_dirty();
-        Ok(())
+        self.is_pending = Vec::new();
+        self.rows.finish_snapshot()
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
@@ -294,7 +297,15 @@ impl Operator for UpsertMaterializer {
         self.rows.compact()
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        !self.has_unemitted_rows && self.rows.finish_snapshot().is_ok()
+    }
+
     fn state_bytes(&self) -> usize {
         self.rows.bytes() + self.is_pending.capacity()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.rows.entries()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::halt::reload_remedy;
 use crate::batch::{Field, SchemaRef};
 use crate::changes::{BEFORE, DELETES};
 use crate::connect::postgres::connection::{Database, TableName, is_identifier};
@@ -21,6 +22,7 @@ pub(in crate::connect) struct SourceConfig {
     pub(super) conversion: Option<Conversion>,
     /// `None` for a bounded source.
     pub(super) replication: Option<Replication>,
+    pub(super) reload_remedy: String,
 }
 
 #[derive(Debug)]
@@ -54,6 +56,7 @@ impl SourceConfig {
                 true => None,
                 false => Some(Replication::parse(options)?),
             },
+            reload_remedy: reload_remedy("JOB", "TABLE"),
         })
     }
 

@@ -13,7 +13,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::changes::Layout;
 use super::config::{OnTruncate, Replication};
 use super::definition::Refresh;
-use super::halt::{Halt, RELOAD};
+use super::halt::Halt;
 use super::history::{Anchor, Replay};
 use super::output::Status;
 use super::pgoutput::{self, Commit, Message, OldTuple, RelationColumn, Value};
@@ -269,8 +269,8 @@ impl Session<'_> {
             OnTruncate::Stop => {
                 self.flush(Status::Behind).await;
                 let reason = format!(
-                    "it was truncated at {}, and on_truncate is 'stop'; change that option, or {RELOAD}",
-                    self.position.lsn
+                    "it was truncated at {}, and on_truncate is 'stop'; change that option, or {}",
+                    self.position.lsn, self.config.reload_remedy
                 );
                 return Err(ConnectError::permanent(self.config.error_context(), reason));
             }

@@ -3,7 +3,9 @@
 use crate::connect::ConnectError;
 
 /// The remedy for every stop of the source.
-pub(super) const RELOAD: &str = "run `proffer stream reload JOB TABLE`, or add `--reload TABLE` to `stream try`";
+pub(super) fn reload_remedy(job: &str, table: &str) -> String {
+    format!("run `proffer stream reload {job} {table}`, or add `--reload {table}` to `stream try`")
+}
 
 #[derive(Debug)]
 pub(super) enum Halt {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
 use super::config::{OnTruncate, Replication, SourceConfig};
-use super::halt::{Halt, RELOAD};
+use super::halt::Halt;
 use super::history::Server;
 use super::output::{Output, Status};
 use super::position::{Load, Position, SlotClaim};
@@ -83,7 +83,7 @@ pub(super) async fn run(config: Arc<SourceConfig>, mut output: Output, mut contr
         sleep(backoff.next_delay()).await;
     };
     // A permanent error ends a local run, so it waits until a snapshot has recorded the stop.
-    let message = format!("{reason}; the source stays stopped until you {RELOAD}");
+    let message = format!("{reason}; the source stays stopped until you {}", config.reload_remedy);
     if control.borrow().committed != output.position {
         let error = ConnectError::retriable(config.error_context(), message.clone());
         output.report(&error).await;
@@ -249,8 +249,9 @@ async fn read_table(client: &Client, config: &SourceConfig, has_rows: bool) -> R
 fn with_remedy(error: ConnectError, config: &SourceConfig, has_rows: bool) -> ConnectError {
     match error {
         ConnectError::Lost { .. } if has_rows && config.replication.is_some() => ConnectError::permanent_msg(format!(
-            "{}; correct the table or the script, and if the source stays stopped, {RELOAD}",
-            with_causes(&error)
+            "{}; correct the table or the script, and if the source stays stopped, {}",
+            with_causes(&error),
+            config.reload_remedy
         )),
         error => error,
     }

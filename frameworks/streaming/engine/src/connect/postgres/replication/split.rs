@@ -7,6 +7,7 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, watch};
 
 use super::config::SourceConfig;
+use super::halt::reload_remedy;
 use super::output::{Event, Failure, Output, Status};
 use super::position::Position;
 use super::session::{self, Control};
@@ -49,6 +50,12 @@ impl SourceFactory for SourceConfig {
 }
 
 impl Source for TableSource {
+    fn set_names(&mut self, job: &str, source: &str) {
+        if let Some(config) = Arc::get_mut(&mut self.config) {
+            config.reload_remedy = reload_remedy(job, source);
+        }
+    }
+
     /// A bounded source has no slot, so it needs nothing from its position.
     fn reload(&mut self) -> bool {
         self.is_reload = self.config.replication.is_some();
