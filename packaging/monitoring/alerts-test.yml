@@ -493,6 +493,49 @@ tests:
             exp_annotations:
               summary: 'Job bids has growing lag, or completes no snapshots'
               description: '`proffer stream show bids` shows its steps.'
+  - name: 'job-behind: a paused source of a job that catches up'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_lag_seconds{instance="n1:5053",job="proffer-schedulers",exported_job="bids",vertex="slow"}', values: 9000-60x40}
+      - {series: 'proffer_stream_lag_seconds{instance="n1:5053",job="proffer-schedulers",exported_job="bids",vertex="paused"}', values: 100+60x40}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: job-behind, exp_alerts: []}
+  - name: 'job-behind: a long rebuild, after which the job catches up'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_job_rebuilding{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 1x20 0x20}
+      - {series: 'proffer_stream_committed_age_seconds{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 0+60x20 1x20}
+      - {series: 'proffer_stream_lag_seconds{instance="n1:5053",job="proffer-schedulers",exported_job="bids",vertex="source"}', values: 0+60x20 1190-10x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-behind, exp_alerts: []}
+      - {eval_time: 23m, alertname: job-behind, exp_alerts: []}
+      - {eval_time: 27m, alertname: job-behind, exp_alerts: []}
+  - name: 'job-memory'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_job_memory_ratio{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 0.7x20 0.8x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-memory, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-memory
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids is close to its memory limit'
+              description: '`proffer stream show bids` names the step that grows.'
+  - name: 'job-no-output'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_job_no_output{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-no-output, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-no-output
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids has a step that never emits'
+              description: '`proffer stream show bids` names the step.'
   - name: 'job-restarts: restarts'
     interval: 1m
     input_series:

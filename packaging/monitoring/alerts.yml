@@ -282,10 +282,16 @@ groups:
           summary: Job {{ $labels.exported_job }} has failed, and will not be restarted
           description: '`proffer stream show {{ $labels.exported_job }}` shows the reason.'
 
+      # The lag of a job is that of its slowest step: a paused source falls behind while the job catches up.
+      # A rebuild commits nothing, and its lag stays in the trend for five minutes.
       - alert: job-behind
         expr: |
-          max without (vertex) (proffer_stream_lag_seconds) > 60 and max without (vertex) (deriv(proffer_stream_lag_seconds[5m])) > 0
-          or proffer_stream_committed_age_seconds > 120
+          (
+            max without (vertex) (proffer_stream_lag_seconds) > 60
+            and deriv((max without (vertex) (proffer_stream_lag_seconds))[5m:30s]) > 0
+            unless max_over_time(proffer_stream_job_rebuilding[5m]) > 0
+          )
+          or (proffer_stream_committed_age_seconds > 120 unless proffer_stream_job_rebuilding > 0)
         for: 1m
         labels:
           severity: critical
@@ -301,6 +307,22 @@ groups:
         annotations:
           summary: Job {{ $labels.exported_job }} restarts frequently, or reports a problem
           description: '`proffer stream show {{ $labels.exported_job }}` shows the reason.'
+
+      - alert: job-memory
+        expr: proffer_stream_job_memory_ratio >= 0.75
+        labels:
+          severity: warning
+        annotations:
+          summary: Job {{ $labels.exported_job }} is close to its memory limit
+          description: '`proffer stream show {{ $labels.exported_job }}` names the step that grows.'
+
+      - alert: job-no-output
+        expr: proffer_stream_job_no_output > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Job {{ $labels.exported_job }} has a step that never emits
+          description: '`proffer stream show {{ $labels.exported_job }}` names the step.'
 
       - alert: batch-failed
         expr: proffer_jobs_failed > 0

@@ -16,6 +16,7 @@
 
 pub mod assignment;
 mod deprecated;
+mod diagnostics;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;

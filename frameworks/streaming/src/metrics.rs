@@ -75,7 +75,7 @@ const VERTEX_METRICS: [VertexMetric; 10] = [
         "Number of bytes read from external systems",
         |vertex| Some(vertex.bytes_in as f64),
     ),
-    ("rejected_total", "Number of records that failed to decode", |vertex| {
+    ("rejected_total", "Number of rejected records and rows", |vertex| {
         Some(vertex.rejected as f64)
     }),
     ("late_total", "Number of late rows", |vertex| Some(vertex.late as f64)),

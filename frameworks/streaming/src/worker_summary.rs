@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::diagnostics::Diagnostics;
 use crate::report::{Status, Vertex, WorkerProblem};
 
 /// The response to `GET /v1/status`.
@@ -17,6 +18,8 @@ pub(crate) struct DetailedStatus {
     /// The progress of a rebuild or reload.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) progress: Vec<WorkerProblem>,
+    #[serde(flatten)]
+    pub(crate) diagnostics: Diagnostics,
 }
 
 /// The metrics of one worker, over all its vertices (sources, operators and sinks).

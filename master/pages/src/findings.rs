@@ -34,7 +34,7 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 35] = [
+pub const KINDS: [(&str, Severity); 37] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
@@ -68,6 +68,8 @@ pub const KINDS: [(&str, Severity); 35] = [
     ("job-failed", Severity::Bad),
     ("job-behind", Severity::Bad),
     ("job-restarts", Severity::Warn),
+    ("job-memory", Severity::Warn),
+    ("job-no-output", Severity::Warn),
     ("batch-failed", Severity::Warn),
     ("batch-waiting", Severity::Note),
 ];

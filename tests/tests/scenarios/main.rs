@@ -65,6 +65,7 @@ mod streaming_kafka;
 mod streaming_models;
 mod streaming_sql;
 mod streaming_updates;
+mod streaming_warnings;
 mod systemd;
 mod teams;
 mod two_versions;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_stream_engine::dataflow::DroppedRows;
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
 use proffer_units::{format_duration, unix_time};
@@ -9,6 +10,7 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use super::follow;
+use super::summary::describe_dropped;
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
 use crate::output::{self, Format, Formatted, columns};
@@ -76,7 +78,7 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
             restarts: job.restarts,
             epoch: epoch(&job),
             lag_ms: lags.filter_map(|vertex| vertex.lag_ms).max(),
-            trouble: problems(&job).next(),
+            trouble: problems(&job).chain(warnings(value)).next(),
             role: job.versions.spec.role.clone(),
         });
     }
@@ -95,6 +97,32 @@ fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
         .into_iter()
         .chain(follow::current_problems(job))
         .chain(failure)
+}
+
+/// The texts in an object of a job's status, by key. Older schedulers omit the object.
+fn texts<'a>(job: &'a Value, field: &str) -> impl Iterator<Item = (&'a String, &'a str)> + use<'a> {
+    let entries = job[field].as_object().into_iter().flatten();
+    entries.filter_map(|(key, text)| Some((key, text.as_str()?)))
+}
+
+fn warnings(job: &Value) -> impl Iterator<Item = String> {
+    texts(job, "warnings").map(|(_, text)| text.to_owned())
+}
+
+fn dropped_rows(job: &Value) -> impl Iterator<Item = DroppedRows> {
+    job["dropped_rows"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|count| {
+            let text = |field: &str| count[field].as_str().map(str::to_owned);
+            Some(DroppedRows {
+                vertex: text("vertex")?,
+                reason: text("reason")?,
+                rows: count["rows"].as_u64()?,
+                first: text("first")?,
+            })
+        })
 }
 
 /// Returns the last committed epoch, which is the sequence number of the job's last completed snapshot. A job that has
@@ -177,6 +205,11 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
             line("rejected", Some(format!("{count} by {step} since the workers started")));
         }
     }
+    dropped_rows(value).for_each(|dropped| line("dropped", Some(describe_dropped(&dropped))));
+    for (source, text) in texts(value, "paused_sources") {
+        line("paused", Some(format!("{source}: {text}")));
+    }
+    warnings(value).for_each(|warning| line("warning", Some(warning)));
     for progress in follow::migration(value).into_iter().flatten() {
         line("progress", Some(progress));
     }
@@ -213,7 +246,7 @@ pub(super) fn why(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         job: job.name().to_owned(),
         why,
     };
-    let reasons: Vec<ReasonRow> = waits.chain(problems(&job)).map(reason).collect();
+    let reasons: Vec<ReasonRow> = waits.chain(problems(&job)).chain(warnings(value)).map(reason).collect();
     if reasons.is_empty() && output.output == Format::Table {
         let (name, workers, wanted) = (job.name(), job.workers(), job.workers_wanted);
         return print(&match &job.outcome {

@@ -1,6 +1,6 @@
 //! Stream commands that need no cluster: `peek` and `try`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use proffer_errors::with_causes;
 use proffer_stream_engine::dataflow::STALL_PREFIX;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::peek::{PeekError, peek_topic};
+use proffer_stream_engine::plan::Plan;
 use proffer_stream_engine::sql;
 use proffer_stream_engine::update::{self, PROGRESS_PREFIX, Resume};
 use proffer_units::unix_time;
@@ -74,7 +75,12 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let script = text(&args.file)?;
     let rejected = |error: &dyn std::error::Error| Failure::rejected(with_causes(error));
     let script = args.parameters.fill(&script).map_err(|error| rejected(&error))?;
-    let plan = sql::plan_printed(&script).map_err(|error| rejected(&error))?;
+    let mut local = Local::new(name_of(&args.file), usize::from(args.workers));
+    local.store.clone_from(&args.store);
+    let plan = match sql::plan_printed(&script) {
+        Ok(plan) => plan,
+        Err(error) => plan_for_state(&local, script).await.ok_or_else(|| rejected(&error))?,
+    };
     // Report invalid connector options before the run starts.
     plan.graph().map_err(|error| rejected(&error))?;
     let mut resume = Resume::default();
@@ -87,8 +93,6 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     for endless in plan.endless() {
         eprintln!("warning: {endless}; Ctrl-C ends the input");
     }
-    let mut local = Local::new(name_of(&args.file), usize::from(args.workers));
-    local.store.clone_from(&args.store);
     let connectors = Connectors::of(&plan);
     if connectors.sinks.is_empty() {
         eprintln!(
@@ -125,6 +129,17 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     }
 }
 
+/// Plans a script with the planner version of the job's state, which may accept what the newest version rejects.
+async fn plan_for_state(local: &Local, script: String) -> Option<Plan> {
+    let local = local.clone();
+    let plan = move || {
+        let version = local.planner_version().ok()??;
+        let (plan, _) = sql::with_version(Some(version), || sql::plan_printed(&script)).ok()?;
+        plan.ok()
+    };
+    tokio::task::spawn_blocking(plan).await.ok()?
+}
+
 /// Monitors a local run: prints problems, and stops the run when it is stuck.
 struct RunMonitor<'a> {
     handle: &'a Handle,
@@ -134,6 +149,8 @@ struct RunMonitor<'a> {
     reported_count: usize,
     /// The current problem of each step (source, operator or sink), by the step's name.
     problems: BTreeMap<String, String>,
+    /// The sources whose pause was printed.
+    paused: BTreeSet<String>,
     /// The number of rows processed, and when it last changed.
     progress: (u64, Instant),
     /// When the progress of a rebuild or reload was last printed.
@@ -152,6 +169,7 @@ impl<'a> RunMonitor<'a> {
             is_resumable,
             reported_count: 0,
             problems: BTreeMap::new(),
+            paused: BTreeSet::new(),
             progress: (0, Instant::now()),
             progress_printed: None,
             interrupted: None,
@@ -210,6 +228,11 @@ impl<'a> RunMonitor<'a> {
             }
         }
         self.reported_count = problems.len();
+        for (source, text) in self.handle.paused_sources() {
+            if self.paused.insert(source.clone()) {
+                eprintln!("{source} is paused: {text}");
+            }
+        }
     }
 
     /// Stops the run if all row limits are reached, a problem is permanent, or a problem has blocked progress for too

@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::job::{Job, JobPhase, MigrationStatus, PlacementNeed};
 use super::record::{Attempt, DesiredState, Millis, Outcome, Versions};
+use super::script;
 use super::worker_options::WorkerOptions;
 use crate::assignment::Savepoint;
+use crate::diagnostics::Diagnostics;
 use crate::report::Status;
 
 /// The status of all jobs at one point in time.
@@ -76,13 +78,41 @@ pub(super) struct JobDetails {
     worker_options: WorkerOptions,
     /// Never omitted: clients recognize a scheduler that reviews changes by this field.
     pub(super) migration: Option<MigrationStatus>,
+    #[serde(flatten)]
+    pub(super) diagnostics: Diagnostics,
+    /// By the name of the finding. The texts have only names and sizes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) warnings: BTreeMap<&'static str, String>,
+    /// The highest memory need of a worker, as a fraction of its limit.
+    #[serde(skip)]
+    pub(super) memory_ratio: Option<f64>,
+    /// A version of the job, and the step of its script that never emits. Planning is too slow for every update.
+    #[serde(skip)]
+    blocking_step: Option<(u64, Option<String>)>,
 }
 
+/// The findings for a worker that is close to its memory limit, and for a step that never emits.
+pub(super) const MEMORY_FINDING: &str = "job-memory";
+pub(super) const NO_OUTPUT_FINDING: &str = "job-no-output";
+
 impl JobDetails {
-    pub(super) fn of(job: &Job) -> Self {
+    pub(super) fn of(job: &Job, previous: Option<JobDetails>) -> Self {
+        let (record, versions) = (job.record(), &job.record().versions);
+        let known = previous.and_then(|previous| previous.blocking_step);
+        let known = known.filter(|(version, _)| *version == versions.version);
+        let is_endless = !job.has_ended() && record.wish != DesiredState::Drain;
+        let plan = || (versions.version, script::blocking_step(versions));
+        let blocking_step = is_endless.then(|| known.unwrap_or_else(plan));
+        let no_output = blocking_step.as_ref().and_then(|(_, step)| step.as_ref());
+        let no_output = no_output.map(|step| format!("{step}. {}", script::DRAIN_REMEDY));
+        let warnings = [(MEMORY_FINDING, job.memory_warning()), (NO_OUTPUT_FINDING, no_output)].into_iter();
         Self {
             worker_options: job.options().clone(),
             migration: job.migration(),
+            diagnostics: job.diagnostics(),
+            warnings: warnings.filter_map(|(finding, text)| Some((finding, text?))).collect(),
+            memory_ratio: job.memory_ratio(),
+            blocking_step,
         }
     }
 }

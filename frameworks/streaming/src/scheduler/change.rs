@@ -108,6 +108,7 @@ impl Streaming {
                     let planner_version = script::check_for(&spec, None)?;
                     let mut record = Record::new(*spec, version, now);
                     record.begin_without_state(planner_version);
+                    script::check_emits(&record.versions)?;
                     self.store.create(&record, &options).await?;
                     tracing::info!(job = name, version, "job created");
                     self.jobs
@@ -157,6 +158,7 @@ impl Streaming {
                 record.versions.planner_version = planner_version;
                 (record.attempt, record.begin) = (previous.attempt, previous.begin);
                 record.former_planners = previous.former_planners;
+                script::check_emits(&record.versions)?;
                 lineage.set_migration(None);
             }
             Change::Update(mut spec) => {
@@ -170,7 +172,12 @@ impl Streaming {
                 if spec.workers != record.spec().workers {
                     record.workers = spec.workers;
                 }
+                // A stored job keeps its script, so that its resources can still be changed.
+                let changes_script = spec.sql != record.spec().sql;
                 record.versions.changed(*spec, version, now);
+                if changes_script {
+                    script::check_emits(&record.versions)?;
+                }
                 if options != former_options {
                     record.versions.program_version = version;
                 }

@@ -32,6 +32,7 @@ use super::supervision::AttemptMonitors;
 use super::worker::{WorkerClient, kill_now};
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
+use crate::diagnostics::Diagnostics;
 use crate::report::{Status, WorkerError, WorkerProblem};
 use crate::scheduler::redact;
 
@@ -57,6 +58,8 @@ pub enum Message {
         id: String,
         commit_entry: CommitEntry,
         version: u64,
+        /// The dropped rows, if the job has completed.
+        diagnostics: Diagnostics,
     },
     /// A worker has reported a fatal error.
     WorkerError { id: String, error: WorkerError },
@@ -64,6 +67,7 @@ pub enum Message {
         name: String,
         status: Box<Status>,
         progress: Vec<WorkerProblem>,
+        diagnostics: Diagnostics,
     },
     /// The result of a TCP probe of a worker's host.
     Probed {
@@ -290,10 +294,10 @@ impl Streaming {
     pub(super) fn publish(&self, name: &str) {
         let shortfall = self.shortfalls.get(name).map(String::as_str);
         let job = self.jobs.get(name);
-        match job {
-            Some(job) => self.details.lock().insert(name.to_owned(), JobDetails::of(job)),
-            None => self.details.lock().remove(name),
-        };
+        let mut details = self.details.lock();
+        let previous = details.remove(name);
+        details.extend(job.map(|job| (name.to_owned(), JobDetails::of(job, previous))));
+        drop(details);
         let status = job.map(|job| JobStatus::of(job, self.now(), shortfall));
         self.catalogue.send_if_modified(|catalogue| {
             if catalogue.jobs.get(name).map(|published| &**published) == status.as_ref() {
@@ -555,6 +559,7 @@ impl Scheduler for Streaming {
                 id,
                 commit_entry,
                 version,
+                diagnostics,
             } => {
                 let Some(name) = self.name_of(&id) else { return };
                 let cached_version = self.commit_entries.get(&name).map_or(0, |(_, version)| *version);
@@ -565,7 +570,10 @@ impl Scheduler for Streaming {
                 self.commit_entries
                     .insert(name.clone(), (commit_entry.clone(), version));
                 self.step(context, &name, |job, now, effects| {
-                    job.on_commit(now, commit_entry, effects)
+                    if commit_entry.ended.is_some() {
+                        job.on_diagnostics(commit_entry.attempt, diagnostics);
+                    }
+                    job.on_commit(now, commit_entry, effects);
                 })
                 .await;
             }
@@ -582,9 +590,15 @@ impl Scheduler for Streaming {
                 })
                 .await;
             }
-            Message::StatusReport { name, status, progress } => {
+            Message::StatusReport {
+                name,
+                status,
+                progress,
+                diagnostics,
+            } => {
                 self.step(context, &name, |job, now, effects| {
                     job.on_progress(status.attempt, progress);
+                    job.on_diagnostics(status.attempt, diagnostics);
                     job.on_status(now, status, effects);
                 })
                 .await;

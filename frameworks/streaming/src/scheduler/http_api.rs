@@ -99,6 +99,11 @@ impl Jobs {
         job.filter(|job| self.caller.lists_in(self.role(job)))
     }
 
+    fn details(&self, job: &JobStatus) -> JobDetails {
+        let details = self.api.remote.details.lock();
+        details.get(job.name()).cloned().unwrap_or_default()
+    }
+
     /// Returns a job as JSON, redacted unless the caller has the `read` permission.
     fn to_json(&self, job: &JobStatus) -> serde_json::Value {
         #[derive(Serialize)]
@@ -109,10 +114,13 @@ impl Jobs {
             details: JobDetails,
         }
         let redacted = (!self.caller.reads_in(self.role(job))).then(|| redact::job(job));
-        let details = self.api.remote.details.lock().get(job.name()).cloned();
+        let mut details = self.details(job);
+        if redacted.is_some() {
+            details.diagnostics.redact();
+        }
         json!(Job {
             status: redacted.as_ref().unwrap_or(job),
-            details: details.unwrap_or_default(),
+            details,
         })
     }
 
@@ -327,7 +335,7 @@ async fn show_metrics(jobs: Jobs) -> Response {
     if let Err(forbidden) = jobs.caller.require(Right::List, ALL) {
         return forbidden.into_response();
     }
-    let text = metrics::render_jobs(jobs.visible().iter().map(|job| &**job));
+    let text = metrics::render_jobs(jobs.visible().iter().map(|job| (&**job, jobs.details(job))));
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 

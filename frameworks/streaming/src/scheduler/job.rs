@@ -19,6 +19,7 @@
 //! timers. `migration` tracks rebuilds and reloads.
 
 mod desired_state;
+mod diagnostics;
 mod events;
 mod migration;
 mod timeouts;
@@ -36,6 +37,7 @@ use super::worker_options::WorkerOptions;
 use crate::assignment::CommitEntry;
 #[allow(deprecated)]
 pub use crate::deprecated::{Knock, Need, News, Outlook};
+use crate::diagnostics::Diagnostics;
 use crate::report::{Status, Stop, WorkerProblem};
 
 /// An action for the scheduler to carry out.
@@ -126,6 +128,7 @@ pub struct Job {
     slowest_start: Millis,
     /// The latest status report.
     status: Option<Box<Status>>,
+    diagnostics: Diagnostics,
     commit_entry: CommitEntry,
     /// The epoch of a savepoint that was taken only for a rescale or move, and can be dropped.
     temporary_savepoint: Option<u64>,
@@ -182,6 +185,8 @@ struct Active {
     progress: Vec<WorkerProblem>,
     /// The epoch from which the attempt started, if it had to rebuild or reload.
     migrated_epoch: Option<u64>,
+    /// The memory limit of its workers. It differs from the specification's while an update waits.
+    memory_limit_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -223,6 +228,7 @@ impl Job {
             slowest_launch: 0,
             slowest_start: 0,
             status: None,
+            diagnostics: Diagnostics::default(),
             commit_entry: CommitEntry::default(),
             temporary_savepoint: None,
         }
@@ -428,7 +434,7 @@ impl Job {
     }
 
     fn enter_waiting(&mut self, now: Millis, not_before: Millis, placements: Option<Vec<Placement>>) {
-        self.status = None;
+        (self.status, self.diagnostics) = (None, Diagnostics::default());
         if let Some(attempt) = &mut self.record.attempt {
             attempt.over = true;
         }

@@ -2,18 +2,30 @@
 
 use proffer_http::metrics::Page;
 
+use super::catalogue::{JobDetails, NO_OUTPUT_FINDING};
 use super::{JobPhase, JobStatus, Outcome};
 use crate::metrics::{render_reports, write_metric};
 use crate::report::Status;
 
 /// Renders the scheduler's metrics of all jobs, followed by those from their workers.
-pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
-    let jobs: Vec<&JobStatus> = jobs.collect();
+pub(super) fn render_jobs<'a>(jobs: impl Iterator<Item = (&'a JobStatus, JobDetails)>) -> String {
+    let (jobs, details): (Vec<&JobStatus>, Vec<JobDetails>) = jobs.unzip();
     let mut page = Page::default();
     for (name, help, value) in JOB_METRICS {
         let samples = jobs.iter().filter_map(|job| Some(([("job", job.name())], value(job)?)));
         write_metric(&mut page, name, help, samples);
     }
+    let detailed = || jobs.iter().map(|job| job.name()).zip(&details);
+    for (name, help, value) in DETAIL_METRICS {
+        let samples = detailed().filter_map(|(job, details)| Some(([("job", job)], value(details)?)));
+        write_metric(&mut page, name, help, samples);
+    }
+    let paused = detailed().flat_map(|(job, details)| {
+        let sources = details.diagnostics.paused_sources.keys();
+        sources.map(move |source| ([("job", job), ("vertex", source.as_str())], 1.0))
+    });
+    let help = "1 for each source that is paused, because it is far ahead in event time";
+    write_metric(&mut page, "source_paused", help, paused);
     let reports: Vec<&Status> = jobs.iter().filter_map(|job| job.report.as_ref()).collect();
     String::from(page) + &render_reports(&reports)
 }
@@ -38,6 +50,26 @@ const JOB_METRICS: [JobMetric; 5] = [
         "job_last_gap_seconds",
         "Downtime of the job's last interruption",
         |job| Some(job.last_gap_ms? as f64 / 1e3),
+    ),
+];
+
+type DetailMetric = (&'static str, &'static str, fn(&JobDetails) -> Option<f64>);
+
+const DETAIL_METRICS: [DetailMetric; 3] = [
+    (
+        "job_rebuilding",
+        "Whether the job is rebuilding steps or reloading tables",
+        |details| Some(f64::from(u8::from(details.migration.is_some()))),
+    ),
+    (
+        "job_memory_ratio",
+        "Highest memory need of a worker, as a fraction of its limit",
+        |details| details.memory_ratio,
+    ),
+    (
+        "job_no_output",
+        "Whether a step emits nothing until the job is drained",
+        |details| Some(f64::from(u8::from(details.warnings.contains_key(NO_OUTPUT_FINDING)))),
     ),
 ];
 

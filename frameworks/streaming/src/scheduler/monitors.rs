@@ -82,6 +82,7 @@ fn to_message(prefix: &str, entry: &Entry) -> Option<Message> {
             id,
             commit_entry: parse(entry).ok()?,
             version: entry.version,
+            diagnostics: parse(entry).unwrap_or_default(),
         }),
         false => Some(Message::WorkerError {
             id,
@@ -105,6 +106,7 @@ pub(super) fn poll_status(
                 mut status,
                 per_worker,
                 progress,
+                diagnostics,
             }) = client.detailed_status().await
             {
                 summaries.lock().insert(name.clone(), (status.attempt, per_worker));
@@ -114,7 +116,12 @@ pub(super) fn poll_status(
                 is_running |= status.phase != Phase::Starting;
                 let (name, status) = (name.clone(), Box::new(status));
                 if sender
-                    .send_bounded(Message::StatusReport { name, status, progress })
+                    .send_bounded(Message::StatusReport {
+                        name,
+                        status,
+                        progress,
+                        diagnostics,
+                    })
                     .await
                     .is_err()
                 {

@@ -12,6 +12,10 @@ use super::record::Versions;
 use super::spec::JobSpec;
 use crate::assignment::Program;
 
+/// The remedy for a step that never emits, besides the one that the planner names.
+pub(super) const DRAIN_REMEDY: &str =
+    "If you will end the job with `proffer stream drain`, add `SET emit_on_drain = TRUE;` to the script";
+
 /// Plans the job's script, if any, and validates its connector options. No external system is contacted.
 ///
 /// ```
@@ -45,6 +49,23 @@ pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u3
     let checked = sql::with_version(state_version.and_then(PlanVersion::from_number), check);
     let (checked, version) = checked.map_err(|mismatch| rejected(&mismatch))?;
     checked.map(|()| version.number())
+}
+
+/// Describes the first step of a job's script that emits nothing until the job is drained, unless the script declares
+/// that as intended.
+pub(super) fn blocking_step(versions: &Versions) -> Option<String> {
+    let plan = plan(&program(versions)).ok()??;
+    let step = plan.endless().into_iter().next();
+    step.filter(|_| !plan.emits_on_drain()).map(|step| step.to_string())
+}
+
+/// Rejects a job with a [blocking step](blocking_step).
+pub(super) fn check_emits(versions: &Versions) -> Result<(), Rejection> {
+    let Some(step) = blocking_step(versions) else {
+        return Ok(());
+    };
+    let problem = format!("would never emit: {step}. {DRAIN_REMEDY}");
+    Err(Rejection::new("sql", problem, "queries that emit while the job runs"))
 }
 
 /// Plans a program as its workers do. Returns `None` for a Rust job.

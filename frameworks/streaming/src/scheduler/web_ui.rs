@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::history::{JobHistory, Sample};
-use super::catalogue::{Catalogue, DetailsByJob, JobStatus};
+use super::catalogue::{Catalogue, DetailsByJob, JobDetails, JobStatus, MEMORY_FINDING};
 use super::job::{JobPhase, MigrationStatus};
 use super::monitors::WorkerSummaries;
 use super::record::Outcome;
@@ -63,15 +63,20 @@ pub(super) async fn follow(
         let (now, at_s) = (Instant::now(), unix_time::now().as_secs());
         let jobs = current.jobs.iter().map(|(name, job)| {
             let history = histories.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
-            history.record(now, &sample(at_s, job));
+            let details = details.lock().get(name).cloned().unwrap_or_default();
+            let sample = sample(at_s, job);
+            history.record(now, &sample);
+            // The lag that a rebuild or a restart leaves behind is no growth.
+            if details.migration.is_some() || sample.lag_ms == 0 {
+                history.reset_trend(now);
+            }
             let attempt = job.attempt.as_ref().map(|attempt| attempt.number);
             let workers = summaries.lock().get(name).cloned();
             let workers = workers
                 .filter(|(number, _)| Some(*number) == attempt)
                 .unwrap_or_default()
                 .1;
-            let migration = details.lock().get(name).and_then(|details| details.migration.clone());
-            to_workload(job, history, &workers, migration.as_ref(), &role)
+            to_workload(job, history, &workers, &details, &role)
         });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;
@@ -128,7 +133,7 @@ fn to_workload(
     job: &JobStatus,
     history: &JobHistory,
     workers: &[WorkerSummary],
-    migration: Option<&MigrationStatus>,
+    job_details: &JobDetails,
     role: &str,
 ) -> Subject {
     // The masters show the field `details` only to callers with the `read` permission. The other fields need only the
@@ -181,8 +186,36 @@ fn to_workload(
         parts: parts.collect(),
         path: Some(format!("/v1/jobs/{}", spec.name)),
         details: Some(details.to_string()),
-        ..summarize(job, history, migration)
+        ..with_warning(
+            summarize(job, history, job_details.migration.as_ref()),
+            job,
+            job_details,
+        )
     }
+}
+
+/// Replaces the health of a running job by a warning, unless it has a more serious finding. A healthy job names a
+/// paused source.
+fn with_warning(mut health: Subject, job: &JobStatus, details: &JobDetails) -> Subject {
+    if job.phase != JobPhase::Running || health.condition() == Condition::Bad {
+        return health;
+    }
+    let (name, is_healthy) = (job.name(), health.finding.is_none());
+    let (text, finding, reason) = match details.warnings.first_key_value() {
+        Some((&MEMORY_FINDING, reason)) => (format!("{name} is close to its memory limit."), MEMORY_FINDING, reason),
+        Some((finding, reason)) if is_healthy => (format!("{name} has a step that never emits."), *finding, reason),
+        _ => {
+            let paused = details.diagnostics.paused_sources.first_key_value();
+            let paused = paused.map(|(source, text)| format!("The source {source} is paused: {text}."));
+            health.reason = health.reason.or(paused);
+            return health;
+        }
+    };
+    with_finding(
+        summary(Condition::Troubled, "degraded", text),
+        finding,
+        Some(reason.clone()),
+    )
 }
 
 /// Returns the content of a job's page that needs the `read` permission.
@@ -387,6 +420,28 @@ mod tests {
         assert_eq!((summary.state(), summary.finding.is_some()), ("rebuilding", false));
         job.trouble = Some("the database is down".to_owned());
         assert!(summarize(&job, &history, Some(&migration)).finding.is_some());
+    }
+
+    #[test]
+    fn a_warning_is_a_finding_and_a_pause_is_none() {
+        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0, None);
+        job.phase = JobPhase::Running;
+        let health = |details: &JobDetails, condition| {
+            let health = with_warning(summary(condition, "running", String::new()), &job, details);
+            (health.finding.unwrap_or_default(), health.reason.unwrap_or_default())
+        };
+        let mut details = JobDetails::default();
+        details.diagnostics.paused_sources = [("s".to_owned(), "waits".to_owned())].into();
+        let paused = (String::new(), "The source s is paused: waits.".to_owned());
+        assert_eq!(health(&details, Condition::Good), paused);
+        for finding in ["job-no-output", "job-memory"] {
+            details.warnings.insert(finding, "why".to_owned());
+            assert_eq!(
+                health(&details, Condition::Good),
+                (finding.to_owned(), "why".to_owned())
+            );
+        }
+        assert_eq!(health(&details, Condition::Bad).0, "");
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::time::Duration;
 use proffer_sdk::state::{Entry, Outcome, State};
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::Manifest;
+use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
@@ -21,6 +22,7 @@ use super::rates::now_ms;
 use super::recovery::{CommitRecorder, LostProgress};
 use super::snapshots::StoreTask;
 use crate::assignment::{Assignment, CommitEntry, Ended, Savepoint, VertexTotals, snapshot_key};
+use crate::diagnostics::{Diagnostics, DroppedCount};
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -34,9 +36,18 @@ pub(super) enum CommitRequest {
         savepoint: bool,
     },
     /// Record the job's completion and final counters.
-    End(Ended, Vec<VertexTotals>),
+    End(Ended, Vec<VertexTotals>, Vec<DroppedCount>),
     /// Masters that were restored from a backup have lost the job's latest commit. Write it again, and stop the attempt.
     RepairCommitEntry(LostProgress),
+}
+
+/// The stored form of the commit entry. Other writers drop the diagnostics.
+#[derive(Serialize)]
+struct StoredEntry<'a> {
+    #[serde(flatten)]
+    entry: &'a CommitEntry,
+    #[serde(flatten)]
+    diagnostics: &'a Diagnostics,
 }
 
 /// The task on worker 0 that writes the commit entry. No other worker of the attempt writes it.
@@ -46,6 +57,8 @@ pub(super) struct Committer {
     key: String,
     attempt: u64,
     current: CommitEntry,
+    /// The dropped rows of a completed job. Empty until then.
+    diagnostics: Diagnostics,
     version: u64,
     recorder: Option<CommitRecorder>,
     store_tasks: blocking::Sender<StoreTask>,
@@ -72,6 +85,7 @@ impl Committer {
             key: snapshot_key(&assignment.job),
             attempt: assignment.attempt,
             current: assignment.begin.clone(),
+            diagnostics: Diagnostics::default(),
             version: assignment.version,
             recorder: CommitRecorder::of(assignment),
             store_tasks,
@@ -88,7 +102,8 @@ impl Committer {
                     planner,
                     savepoint,
                 } => self.commit_snapshot(manifest, planner, savepoint).await,
-                CommitRequest::End(ended, totals) => {
+                CommitRequest::End(ended, totals, dropped_rows) => {
+                    self.diagnostics.dropped_rows = dropped_rows;
                     let end = |current: &mut CommitEntry| {
                         current.ended = Some(ended);
                         current.totals.clone_from(&totals);
@@ -174,7 +189,9 @@ impl Committer {
         loop {
             let mut next = self.current.clone();
             change(&mut next);
-            let value = serde_json::to_vec(&next).expect("a commit entry is serializable");
+            let (entry, diagnostics) = (&next, &self.diagnostics);
+            let value =
+                serde_json::to_vec(&StoredEntry { entry, diagnostics }).expect("a commit entry is serializable");
             let written = self
                 .state
                 .compare_and_set(&*self.key, self.version, value.clone())

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use super::encryption::Duplex;
 use crate::assignment::Ended;
+use crate::diagnostics::Diagnostics;
 use crate::report::{Vertex, WorkerProblem};
 
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
@@ -21,7 +22,7 @@ pub(super) enum ToCoordinator {
     #[serde(rename = "Beat")]
     Heartbeat,
     #[serde(rename = "Tally")]
-    Metrics(WorkerMetrics),
+    Metrics(Box<WorkerMetrics>),
     /// The sender's part of an epoch's snapshot is durable.
     Written(Report),
     /// The sender's dataflow has ended, and its sinks have published all their output.
@@ -56,6 +57,7 @@ pub(super) struct WorkerMetrics {
     pub(super) troubles: Vec<WorkerProblem>,
     /// The resident memory of the worker's process.
     pub(super) memory_bytes: u64,
+    pub(super) diagnostics: Diagnostics,
 }
 
 /// Spawns the reader and writer of a connection. `on_message` gets each message, and `None` when the connection is lost.

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use proffer_http::HttpError;
 use proffer_sdk::state::State;
-use proffer_stream_engine::dataflow::{End, Event, WorkerCommand};
+use proffer_stream_engine::dataflow::{End, Event, PAUSE_PREFIX, WorkerCommand};
 use proffer_stream_engine::job_id;
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::Report;
@@ -31,9 +31,11 @@ use super::encryption::Duplex;
 use super::exit;
 use super::http_api::{ControlRequest, conflict};
 use super::lead::{CommittedSnapshot, Leader};
+use super::memory::{self, MemoryMeter};
 use super::rates::{self, RateMeter, now_ms};
 use super::recovery::LostProgress;
 use crate::assignment::{Assignment, Ended, VertexTotals};
+use crate::diagnostics::{Diagnostics, DroppedCount};
 use crate::report::{Exit, Phase, Status, Stop, Vertex, WorkerError, WorkerProblem, worker_error_key};
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
@@ -131,6 +133,7 @@ pub(super) struct EventLoop {
     last_heard: BTreeMap<usize, Instant>,
     last_liveness_check: Instant,
     rate_meter: RateMeter,
+    memory_meter: MemoryMeter,
     /// The inputs of each vertex of the graph, by name.
     edges: BTreeMap<String, Vec<String>>,
     planner: PlanVersion,
@@ -164,6 +167,7 @@ impl EventLoop {
             last_heard: BTreeMap::new(),
             last_liveness_check: now,
             rate_meter: RateMeter::new(now),
+            memory_meter: MemoryMeter::new(assignment.index, now),
             edges: BTreeMap::new(),
             planner: PlanVersion::CURRENT,
             metrics: WorkerMetrics::default(),
@@ -275,7 +279,7 @@ impl EventLoop {
                 self.set_problem(place, text);
                 // The dataflow may be blocked by the same disk, and then sends no metrics.
                 self.metrics.troubles = self.problems.values().cloned().collect();
-                return self.send_to_coordinator(ToCoordinator::Metrics(self.metrics.clone()));
+                return self.send_to_coordinator(ToCoordinator::Metrics(Box::new(self.metrics.clone())));
             }
             Input::ToCoordinator(worker, message) => return self.on_worker_message(worker, message),
             Input::FromCoordinator(None) => return Err(peer_lost(0, "connection closed")),
@@ -306,7 +310,18 @@ impl EventLoop {
     fn on_dataflow_event(&mut self, event: Event) -> Result<(), Shutdown> {
         self.last_dataflow_event = Some(Instant::now());
         match event {
-            Event::Snapshot(_) | Event::Losses(_) => {}
+            Event::Snapshot(_) => {}
+            Event::Losses(dropped_rows) => {
+                self.metrics.diagnostics.dropped_rows = dropped_rows.into_iter().map(DroppedCount::from).collect();
+            }
+            Event::Trouble { vertex, trouble, .. } if vertex.starts_with(PAUSE_PREFIX) => {
+                let (paused, source) = (
+                    &mut self.metrics.diagnostics.paused_sources,
+                    &vertex[PAUSE_PREFIX.len()..],
+                );
+                paused.remove(source);
+                paused.extend(trouble.map(|text| (source.to_owned(), text)));
+            }
             // Worker 0 must know of a migration before its commit, or it would look complete too early.
             Event::Trouble { vertex, trouble, .. } if vertex.starts_with(PROGRESS_PREFIX) => {
                 return self.handle(Input::Problem {
@@ -316,13 +331,19 @@ impl EventLoop {
             }
             Event::Trouble { vertex, trouble, .. } => self.set_problem(vertex, trouble),
             Event::Measures { epoch, measures } => {
+                let (now, heap_bytes) = (Instant::now(), memory::process_bytes("RssAnon:"));
+                let vertices = self.rate_meter.sample(now, measures);
                 self.metrics = WorkerMetrics {
                     epoch,
-                    vertices: self.rate_meter.sample(Instant::now(), measures),
+                    diagnostics: Diagnostics {
+                        memory_need: Some(self.memory_meter.sample(now, heap_bytes, &vertices)),
+                        ..std::mem::take(&mut self.metrics.diagnostics)
+                    },
+                    vertices,
                     troubles: self.problems.values().cloned().collect(),
-                    memory_bytes: rates::memory_bytes(),
+                    memory_bytes: memory::process_bytes("VmRSS:"),
                 };
-                return self.send_to_coordinator(ToCoordinator::Metrics(self.metrics.clone()));
+                return self.send_to_coordinator(ToCoordinator::Metrics(Box::new(self.metrics.clone())));
             }
         }
         Ok(())
@@ -413,7 +434,10 @@ impl EventLoop {
                     planner: self.planner,
                     savepoint,
                 }),
-                Effect::End(ended) => self.request_commit(CommitRequest::End(ended, self.totals())),
+                Effect::End(ended) => {
+                    let dropped_rows = self.diagnostics().dropped_rows;
+                    self.request_commit(CommitRequest::End(ended, self.totals(), dropped_rows));
+                }
             }
         }
         Ok(())
@@ -584,12 +608,22 @@ impl EventLoop {
             progress: progress.collect(),
             status,
             per_worker: per_worker.collect(),
+            diagnostics: self.diagnostics(),
         }
     }
 
-    fn status(&self) -> Status {
+    /// The metrics of all workers on worker 0, and of this worker on the others.
+    fn worker_metrics(&self) -> &[WorkerMetrics] {
         let local_metrics = std::slice::from_ref(&self.metrics);
-        let worker_metrics = self.lead.as_ref().map_or(local_metrics, |lead| &lead.worker_metrics);
+        self.lead.as_ref().map_or(local_metrics, |lead| &lead.worker_metrics)
+    }
+
+    fn diagnostics(&self) -> Diagnostics {
+        Diagnostics::of_job(self.worker_metrics().iter().map(|metrics| &metrics.diagnostics))
+    }
+
+    fn status(&self) -> Status {
+        let worker_metrics = self.worker_metrics();
         let clock = unix_time::milliseconds(unix_time::now());
         let troubles = worker_metrics
             .iter()

@@ -16,7 +16,7 @@
 
 use std::fmt;
 
-const MAGIC: &[u8; 8] = b"prffrst\x03";
+const MAGIC: &[u8; 8] = b"prffrst\x04";
 const NONCE_BYTES: usize = 32;
 const FIXED_BYTES: usize = 8 + 4 + 4 + 1 + 1 + NONCE_BYTES;
 

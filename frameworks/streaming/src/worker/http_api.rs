@@ -87,6 +87,7 @@ impl HttpApi {
                 let mut status = self.call(ControlRequest::Status).await?;
                 if self.authenticate(&request).is_err() {
                     redact::report(&mut status.status);
+                    status.diagnostics.redact();
                 }
                 Ok(json_response(StatusCode::OK, &status))
             }

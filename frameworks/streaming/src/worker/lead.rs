@@ -76,7 +76,7 @@ impl Leader {
                     if row_count(previous) != row_count(&metrics) {
                         self.last_progress_at = Instant::now();
                     }
-                    *previous = metrics;
+                    *previous = *metrics;
                 }
                 Vec::new()
             }

@@ -22,6 +22,7 @@
 //! | `encryption`, `data_stream` | authentication and TLS between workers |
 //! | `control_messages` | messages to and from worker 0 |
 //! | `cleanup` | ending the transactions of a cancelled or failed job |
+//! | `rates`, `memory` | metrics |
 //! | `http_api` | the status and control API |
 //!
 //! A program becomes a worker when it calls [`run`] with the graph of its job:
@@ -53,6 +54,7 @@ mod exit;
 mod handshake;
 mod http_api;
 mod lead;
+mod memory;
 mod port;
 mod rates;
 mod recovery;
@@ -258,7 +260,7 @@ async fn start(
     let restored = event_loop.run_until(restored).await?;
     let restored =
         restored.map_err(|_| Shutdown::fatal(Exit::Defect, "the thread that reads the snapshot has stopped"))?;
-    let (restore, state_version) = match restored? {
+    let (mut restore, state_version) = match restored? {
         Start::Restored(restore, version) => (restore, version),
         Start::Outdated(lost_progress) => return Err(event_loop.repair_commit_entry(lost_progress).await),
     };
@@ -268,6 +270,7 @@ async fn start(
     };
     let (_, planner) = build().map_err(|error: String| Shutdown::fatal(Exit::Program, error))?;
     event_loop.set_planner(planner);
+    restore.continue_with(planner);
     let build: Arc<Build> = Arc::new(move || build().map(|(graph, _)| graph));
     tracing::info!(epoch = restore.epoch(), took = ?started_at.elapsed(), "starting the dataflow");
     let _ = begin.send((restore, build));

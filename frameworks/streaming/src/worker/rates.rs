@@ -94,17 +94,6 @@ pub(super) fn now_ms() -> u64 {
     u64::try_from(unix_time::now().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The resident memory of this process in bytes; zero if unknown.
-pub(super) fn memory_bytes() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kilobytes = resident.and_then(|resident| resident.trim().strip_suffix("kB"));
-    kilobytes
-        .and_then(|number| number.trim().parse::<u64>().ok())
-        .unwrap_or(0)
-        * 1_024
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 
 mod demand;
 mod updates;
+mod warnings;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -34,6 +35,8 @@ struct Worker {
     attempt: Arc<Mutex<u64>>,
     committed: Arc<Mutex<u64>>,
     stops: Arc<Mutex<Vec<Stop>>>,
+    /// Further fields of its status.
+    diagnostics: Arc<Mutex<serde_json::Map<String, serde_json::Value>>>,
 }
 
 impl Worker {
@@ -43,10 +46,15 @@ impl Worker {
         let port = listener.local_addr().unwrap().port();
         let status = async |Shared(worker): Shared<Worker>| match *worker.attempt.lock().unwrap() {
             0 => Err(StatusCode::SERVICE_UNAVAILABLE),
-            attempt => Ok(Json(Status {
-                committed: *worker.committed.lock().unwrap(),
-                ..running(attempt)
-            })),
+            attempt => {
+                let mut fields = worker.diagnostics.lock().unwrap().clone();
+                let status = serde_json::json!(Status {
+                    committed: *worker.committed.lock().unwrap(),
+                    ..running(attempt)
+                });
+                fields.extend(status.as_object().unwrap().clone());
+                Ok(Json(fields))
+            }
         };
         let stop = async |Shared(worker): Shared<Worker>, Json(request): Json<StopRequest>| {
             worker.stops.lock().unwrap().push(request.mode);

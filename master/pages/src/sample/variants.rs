@@ -69,6 +69,8 @@ pub fn with_every_finding() -> Vec<Model> {
         "job-failed",
         "job-behind",
         "job-restarts",
+        "job-memory",
+        "job-no-output",
         "batch-failed",
         "batch-waiting",
     ] {

@@ -274,6 +274,12 @@ impl Planner {
                 "script is too large: its plan has more than {NODES_MAX} operators"
             );
         }
+        // The later passes copy the column names. Short ones are covered by the expressions of their columns.
+        let excess = schema
+            .fields()
+            .iter()
+            .map(|field| field.name().len().saturating_sub(64));
+        crate::expr::budget::retain(4 * excess.sum::<usize>());
         let mut unique_name = name.to_owned();
         for number in 2.. {
             if self.names.insert(unique_name.clone()) {

@@ -80,7 +80,7 @@ use self::version::VERSION_SCOPE;
 pub(crate) use self::version::{PlanOrigin, replanned, with_version_up_to};
 pub use self::version::{VersionConflict, pin, with_version};
 use crate::capabilities::Connectors;
-use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
+use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, NAME_BYTES_MAX, TYPE_FIELDS_MAX};
 use crate::expr::compat;
 use crate::plan::Plan;
 
@@ -187,6 +187,7 @@ fn over_budget(Exceeded { limit, at }: Exceeded) -> PlanError {
              operand, so compute a large operand in a view",
             LIVE_BYTES_MAX >> 20
         ),
+        Limit::NameLength => format!("name is too long: the maximum is {NAME_BYTES_MAX} bytes"),
         Limit::TypeFields => {
             format!("type is too large: it has more than {TYPE_FIELDS_MAX} fields, including nested ones")
         }

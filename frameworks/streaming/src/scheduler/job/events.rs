@@ -7,6 +7,7 @@ use proffer_sdk::offers::Placement;
 
 use super::{Active, Effect, Job, NextAttempt, ProbeResult, Stage, Task, TaskEvent};
 use crate::assignment::{CommitEntry, Ended};
+use crate::diagnostics::Diagnostics;
 use crate::report::{Phase, Status, Vertex, WorkerError};
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, DesiredState, Millis, Outcome, Record, StartPoint};
@@ -56,7 +57,7 @@ impl Job {
         self.record = record;
         self.commit_entry = commit_entry;
         self.temporary_savepoint = None;
-        self.status = None;
+        (self.status, self.diagnostics) = (None, Diagnostics::default());
         let mut active = Active::new(placements, now);
         active.migrated_epoch = self.pending_rebuild().map(|_| self.commit_entry.epoch);
         active.is_last_resort = self.is_on_draining_agent(&active);

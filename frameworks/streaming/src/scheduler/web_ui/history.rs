@@ -118,6 +118,11 @@ impl JobHistory {
         }
     }
 
+    /// Measures the lag trend from the next sample on.
+    pub(super) fn reset_trend(&mut self, now: Instant) {
+        (self.trend_start, self.lag_is_growing) = ((now, i64::MAX), false);
+    }
+
     pub(super) fn lag_is_growing(&self) -> bool {
         self.lag_is_growing
     }

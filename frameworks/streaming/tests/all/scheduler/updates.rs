@@ -34,7 +34,7 @@ impl Launch {
 }
 
 impl Cluster {
-    async fn send(&self, method: &str, action: &str, body: &Value) -> (u16, Value) {
+    pub(super) async fn send(&self, method: &str, action: &str, body: &Value) -> (u16, Value) {
         let address = self.handle.as_ref().unwrap().control().to_string();
         let request = Request::new(method, address, format!("/v1/jobs/clicks{action}"));
         let response = request.json(body).send().await.unwrap();
