@@ -2,7 +2,7 @@
 //! from one of them would remove the row of another.
 
 use super::Lowering;
-use crate::capabilities::{self, ChangelogMode};
+use crate::capabilities;
 use crate::changes;
 use crate::dataflow::{Body, Edge, Route, Vertex};
 use crate::operators::merge::InputMerger;
@@ -23,10 +23,8 @@ impl Lowering<'_> {
                 .map(|input| self.edge(*input, route.clone()))
                 .collect()
         };
-        let retracts = |input: &usize| changes::has_operation_column(&self.plan.nodes[*input].schema);
-        let key = match capabilities::accepts(&spec.schema, &spec.options) {
-            ChangelogMode::Keys(key) if node.inputs.len() > 1 && node.inputs.iter().any(retracts) => key,
-            _ => return edges(route),
+        let Some(key) = self.plan.merged_key(node) else {
+            return edges(route);
         };
         let merger = InputMerger::new(&spec.schema, &key);
         let vertex = Vertex {

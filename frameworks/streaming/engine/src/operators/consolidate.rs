@@ -254,7 +254,10 @@ impl Operator for BufferedConsolidator {
             output.emit(changes::batch(&self.schema, columns, operations)?);
         }
         if self.outgoing.is_empty() {
+            // Keep as much memory as this epoch needed, and not that of the largest one.
+            self.bytes.shrink_to_fit();
             self.bytes.clear();
+            self.outgoing = Vec::new();
         }
         Ok(())
     }
@@ -265,6 +268,10 @@ impl Operator for BufferedConsolidator {
 
     fn state_bytes(&self) -> usize {
         self.bytes.capacity() + self.buffered.capacity() * size_of::<Change>()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.buffered.len() + self.outgoing.len()
     }
 }
 

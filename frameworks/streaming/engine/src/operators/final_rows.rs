@@ -176,4 +176,8 @@ impl Operator for FinalRows {
     fn state_bytes(&self) -> usize {
         self.rows.capacity() * 40 + self.bytes
     }
+
+    fn state_entries(&self) -> usize {
+        self.rows.len()
+    }
 }

@@ -14,6 +14,7 @@ use hashbrown::HashTable;
 
 use crate::batch::{DataType, EVENT_TIME, SchemaRef};
 use crate::key::{self, KeyGroup};
+use crate::operators::distinct_texts::DistinctTexts;
 use crate::operators::snapshot::sort_by_group;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
@@ -187,6 +188,27 @@ impl Groups {
         }
     }
 
+    /// Removes the dead keys if they are the majority, and renumbers the others in order. The caller must apply the
+    /// result to everything that it indexes by slot. A key whose deletion is not in a snapshot yet must stay live.
+    pub(crate) fn compact(&mut self, is_live: impl Fn(usize) -> bool) -> Option<Compaction> {
+        let live = (0..self.len()).filter(|slot| is_live(*slot)).count();
+        if live * 2 >= self.len() {
+            return None;
+        }
+        let mut compacted = Groups(match &self.0 {
+            Table::NoKey { .. } => Table::NoKey { seen: false },
+            Table::Integer(integers) => Table::Integer(IntegerKeys::new(integers.data_type.clone())),
+            Table::Encoded(rows) => Table::Encoded(EncodedKeys::new(&rows.types)),
+        });
+        let new_slot = |slot| match is_live(slot) {
+            true => compacted.insert_from(self, slot),
+            false => NO_SLOT,
+        };
+        let slots = (0..self.len()).map(new_slot).collect();
+        *self = compacted;
+        Some(Compaction { slots })
+    }
+
     /// The approximate memory size.
     pub(crate) fn bytes(&self) -> usize {
         match &self.0 {
@@ -199,6 +221,26 @@ impl Groups {
                     + rows.hashes.capacity() * 8
             }
         }
+    }
+}
+
+/// The renumbering of slots by [`Groups::compact`].
+#[derive(Debug)]
+pub(crate) struct Compaction {
+    slots: Vec<u32>,
+}
+
+impl Compaction {
+    /// The new slot of a key, or [`NO_SLOT`] if it was removed.
+    pub(crate) fn slot(&self, old: u32) -> u32 {
+        self.slots[old as usize]
+    }
+
+    /// Removes the values of dead keys from a vector that is indexed by slot, and releases their memory.
+    pub(crate) fn apply<T>(&self, values: &mut Vec<T>) {
+        let mut slots = self.slots.iter();
+        values.retain(|_| slots.next().is_some_and(|slot| *slot != NO_SLOT));
+        values.shrink_to_fit();
     }
 }
 
@@ -344,6 +386,7 @@ impl IntegerKeys {
 /// A table for any keys, in Arrow's row format, in which equal keys have equal bytes.
 #[derive(Debug)]
 struct EncodedKeys {
+    types: Vec<DataType>,
     converter: RowConverter,
     table: HashTable<u32>,
     bytes: Vec<u8>,
@@ -364,6 +407,7 @@ impl EncodedKeys {
     fn new(types: &[DataType]) -> EncodedKeys {
         let fields = types.iter().cloned().map(SortField::new).collect();
         EncodedKeys {
+            types: types.to_vec(),
             converter: RowConverter::new(fields).expect("the row format supports all planned key types"),
             table: HashTable::new(),
             bytes: Vec::new(),
@@ -373,6 +417,17 @@ impl EncodedKeys {
     }
 
     fn slots(&mut self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
+        if self.ends.len() < hashes.len() / 4
+            && let Some(distinct) = DistinctTexts::of(keys, hashes)
+        {
+            let mut found = Vec::with_capacity(distinct.hashes.len());
+            self.encoded_slots(&distinct.keys, &distinct.hashes, &mut found);
+            return slots.extend(distinct.indexes.iter().map(|index| found[*index as usize]));
+        }
+        self.encoded_slots(keys, hashes, slots);
+    }
+
+    fn encoded_slots(&mut self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
         for (row, &hash) in self.convert(keys).iter().zip(hashes) {
             slots.push(self.slot(row.as_ref(), hash));
         }

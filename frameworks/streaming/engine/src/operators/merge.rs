@@ -154,6 +154,9 @@ impl Operator for InputMerger {
         }
         let from = self.outgoing.len().saturating_sub(BATCHES_PER_CALL * ROWS_MAX);
         let outgoing: Vec<_> = self.outgoing.drain(from..).rev().map(|(_, change)| change).collect();
+        if self.outgoing.is_empty() {
+            self.outgoing = Vec::new();
+        }
         for outgoing in outgoing.chunks(ROWS_MAX) {
             let columns = self.row_format.columns(outgoing.iter().map(|(_, row)| &row[..]));
             let operations = outgoing.iter().map(|(operation, _)| *operation).collect();
@@ -172,6 +175,9 @@ impl Operator for InputMerger {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let dirty = std::mem::take(&mut self.dirty);
+        if self.keys.capacity() > 4 * self.keys.len() {
+            self.keys.shrink_to_fit();
+        }
         let mut keys: Vec<(KeyGroup, &Encoded)> = match writer.is_base() {
             true => self.keys.iter().map(|(key, rows)| (rows.group, key)).collect(),
             false if dirty.is_empty() => return Ok(()),
@@ -204,6 +210,10 @@ impl Operator for InputMerger {
 
     fn state_bytes(&self) -> usize {
         self.bytes + self.keys.capacity() * size_of::<(Encoded, KeyRows)>()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.keys.values().map(|key| 1 + key.rows.len()).sum()
     }
 }
 

@@ -4,6 +4,7 @@ pub mod aggregate;
 mod batches;
 pub mod consolidate;
 pub mod deduplicate;
+mod distinct_texts;
 pub mod final_rows;
 pub(crate) mod groups;
 pub mod join;
@@ -28,7 +29,7 @@ mod updating_tests;
 pub(crate) mod upsert;
 
 pub use self::operator::{Combiner, Operator, OperatorError, Output};
-pub(crate) use self::operator::{UNKNOWN_VALUE, Warning};
+pub(crate) use self::operator::{NULL_KEY, NULL_TIME, TOO_LATE, UNKNOWN_VALUE, Warning};
 #[allow(deprecated)]
 pub use crate::deprecated::{deliver, first, settle};
 

@@ -4,6 +4,10 @@
 use crate::key::{KEY_GROUPS, KeyGroup};
 use crate::state::Writer;
 
+/// A flag in the count of a key's entries: they add to those in earlier snapshots instead of replacing them. Releases
+/// without this flag fail to restore such a snapshot, because no block can hold that many entries.
+pub(super) const PARTIAL: u32 = 1 << 31;
+
 /// Writes one block for each key group in `slots`, which must be sorted by key group. A block has `header`, followed by
 /// what `write` appends for each slot.
 pub(super) fn write_blocks(

@@ -11,7 +11,7 @@ use crate::batch::{SchemaRef, batch_with_rows};
 use crate::changes;
 use crate::expr::{CallError, Expr};
 use crate::operators::batches::take_rows;
-use crate::operators::{Operator, OperatorError, Output};
+use crate::operators::{NULL_TIME, Operator, OperatorError, Output};
 use crate::timestamp;
 
 impl From<CallError> for OperatorError {
@@ -138,14 +138,20 @@ impl Assign {
 
 impl Operator for Assign {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
-        let (mut rows, mut starts) = (Vec::new(), Vec::new());
+        let (mut rows, mut starts, mut timeless) = (Vec::new(), Vec::new(), Vec::new());
         let times = timestamp::event_times(batch.column(self.time));
         for (row, time) in times.iter().enumerate() {
-            let Some(time) = time else { continue };
+            let Some(time) = time else {
+                timeless.push(row as u32);
+                continue;
+            };
             for window in self.slices.windows_of(self.slices.slice_of(time)) {
                 rows.push(row as u32);
                 starts.push(window);
             }
+        }
+        if !timeless.is_empty() {
+            output.count_dropped(NULL_TIME, &take_rows(&batch, timeless));
         }
         let ends: Vec<i64> = starts.iter().map(|&start| self.slices.end_of_window(start)).collect();
         let count = rows.len();

@@ -113,7 +113,8 @@ impl JoinKind {
 }
 
 impl ChangelogNode {
-    /// Returns true if the state grows without bound as new keys or rows arrive.
+    /// Returns true if the step stores each new key, and has no TTL. [`Plan::explain`](super::Plan::explain) also
+    /// considers whether its input is bounded, and which values it stores.
     pub fn grows(&self) -> bool {
         let accumulates = match &self.step {
             Step::Group { all, .. } => !all,
@@ -179,9 +180,7 @@ impl NodeDescription<'_> {
         if self.node.emits_changelog() && !is_adapter {
             notes.push("emits updates".to_owned());
         }
-        if changing.grows() {
-            notes.push("unbounded state".to_owned());
-        }
+        notes.extend(self.growth.note().map(str::to_owned));
         notes.extend(changing.ttl_ms.map(|ttl| format!("state TTL {}", duration(ttl))));
         match notes.is_empty() {
             true => Ok(()),

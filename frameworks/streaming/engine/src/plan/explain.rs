@@ -2,7 +2,8 @@
 
 use std::fmt::{self, Write};
 
-use super::{Aggregate, Descending, Function, JoinKind, Kind, Node, OverTrigger, Plan, SourceSpec, Window, any_join};
+use super::state_growth::StateGrowth;
+use super::{Aggregate, Descending, Function, JoinKind, Kind, Node, Plan, SourceSpec, Window, any_join};
 use crate::batch::{Field, Schema};
 use crate::capabilities::is_lookup;
 use crate::changes;
@@ -12,33 +13,37 @@ impl Plan {
     /// Formats the plan as a tree, with each node's inputs indented below it. A shared node is shown once.
     pub fn explain(&self) -> String {
         let mut text = String::new();
-        let mut shown = vec![false; self.nodes.len()];
+        let mut unshown: Vec<_> = self.state_growth().into_iter().map(Some).collect();
         for (index, node) in self.nodes.iter().enumerate().rev() {
             if matches!(node.kind, Kind::Sink(_)) {
-                self.show(index, 0, &mut shown, &mut text);
+                self.show(index, 0, &mut unshown, &mut text);
             }
         }
         let unused = |index: usize| self.nodes.iter().all(|node| !node.inputs.contains(&index));
         for index in 0..self.nodes.len() {
-            if !shown[index] && unused(index) {
-                self.show(index, 0, &mut shown, &mut text);
+            if unshown[index].is_some() && unused(index) {
+                self.show(index, 0, &mut unshown, &mut text);
             }
         }
         text
     }
 
-    fn show(&self, index: usize, depth: usize, shown: &mut [bool], text: &mut String) {
+    /// `unshown` has the state growth of each node that is not in `text` yet.
+    fn show(&self, index: usize, depth: usize, unshown: &mut [Option<StateGrowth>], text: &mut String) {
         let node = &self.nodes[index];
-        let already_shown = std::mem::replace(&mut shown[index], true);
         let indent = depth * 2;
-        if already_shown {
+        let Some(growth) = unshown[index].take() else {
             let _ = writeln!(text, "{:indent$}{}: as above", "", node.name);
             return;
-        }
-        let description = NodeDescription { plan: self, node };
+        };
+        let description = NodeDescription {
+            plan: self,
+            node,
+            growth,
+        };
         let _ = writeln!(text, "{:indent$}{}: {description}", "", node.name);
         for input in &node.inputs {
-            self.show(*input, depth + 1, shown, text);
+            self.show(*input, depth + 1, unshown, text);
         }
     }
 }
@@ -47,6 +52,7 @@ impl Plan {
 pub(super) struct NodeDescription<'a> {
     plan: &'a Plan,
     pub(super) node: &'a Node,
+    pub(super) growth: StateGrowth,
 }
 
 impl NodeDescription<'_> {
@@ -196,6 +202,20 @@ impl NodeDescription<'_> {
 
 impl fmt::Display for NodeDescription<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.operation(f)?;
+        let is_distinct = matches!(&self.node.kind, Kind::Aggregate { window: Window::Global, aggregates, .. } if aggregates.is_empty());
+        match (&self.node.kind, self.growth.note()) {
+            (_, None) if is_distinct => f.write_str(" (distinct)"),
+            (_, Some(note)) if is_distinct => write!(f, " (distinct, {note})"),
+            (Kind::Changing(_) | Kind::Over { .. }, _) | (_, None) => Ok(()),
+            (Kind::Join { .. }, Some(note)) => write!(f, " ({note} on both sides)"),
+            (_, Some(note)) => write!(f, " ({note})"),
+        }
+    }
+}
+
+impl NodeDescription<'_> {
+    fn operation(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.node.kind {
             Kind::Source(spec) => source(f, spec, self.node),
             Kind::Filter(expr) => write!(f, "filter {expr}"),
@@ -213,9 +233,7 @@ impl fmt::Display for NodeDescription<'_> {
             } => {
                 f.write_str(&self.window(window))?;
                 self.grouping(f, keys, window, aggregates)?;
-                if *window == Window::Global && aggregates.is_empty() {
-                    f.write_str(" (distinct, unbounded state)")?;
-                } else if self.node.kind.emits_at_end() {
+                if self.node.kind.emits_at_end() {
                     f.write_str(" (emitted at the end of the input)")?;
                 }
                 if *lateness_ms > 0 {
@@ -247,7 +265,6 @@ impl fmt::Display for NodeDescription<'_> {
                         let (from, to) = (with_offset(lower_ms, left), with_offset(upper_ms, left));
                         write!(f, ", right {right} from {from} to {to}")
                     }
-                    Kind::Join { .. } => f.write_str(" (unbounded state on both sides)"),
                     Kind::VersionJoin { left_time, .. } => write!(f, ", as of {}", self.column(0, left_time)),
                     _ => Ok(()),
                 }
@@ -272,24 +289,7 @@ impl fmt::Display for NodeDescription<'_> {
                 order,
                 due,
                 calls,
-            } => {
-                let input_width = self.input(0).map_or(0, |input| input.schema.fields().len());
-                let calls = calls.iter().enumerate().map(|(index, call)| {
-                    let argument = call.argument.map_or("", |column| self.column(0, column));
-                    let name = name(&self.node.schema, input_width + index);
-                    format!("{}({argument}) AS {name}", call.function.name())
-                });
-                write!(f, "over {}", list(calls))?;
-                self.clause(f, "per", partition)?;
-                let sort_keys: Vec<usize> = order.iter().map(|(column, _)| *column).collect();
-                self.clause(f, "by", &sort_keys)?;
-                match due {
-                    OverTrigger::Time(_) => Ok(()),
-                    OverTrigger::Window(_) => f.write_str(", in each window"),
-                    OverTrigger::End => f.write_str(" (emitted at the end of the input)"),
-                    OverTrigger::Arrival => f.write_str(", in arrival order"),
-                }
-            }
+            } => self.over(f, partition, order, *due, calls),
             Kind::Unnest { column, .. } => write!(f, "unnest {}", self.column(0, *column)),
             Kind::Union => f.write_str("union"),
             Kind::Sink(spec) => {

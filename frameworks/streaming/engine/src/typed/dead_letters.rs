@@ -25,6 +25,8 @@ pub struct DeadLetter {
 pub(super) struct DeadLetters {
     step: String,
     rows: Rows<DeadLetter>,
+    /// The number of buffered rows, and a description of the first one.
+    count: Option<(u64, String)>,
 }
 
 impl DeadLetters {
@@ -32,10 +34,12 @@ impl DeadLetters {
         DeadLetters {
             step: step.to_owned(),
             rows: Rows::new(),
+            count: None,
         }
     }
 
     pub(super) fn reject(&mut self, reason: String, record: String) {
+        self.count.get_or_insert_with(|| (0, format!("{record}: {reason}"))).0 += 1;
         // Operators normally read no clock. This timestamp is only informational.
         let now = proffer_units::unix_time::now();
         self.rows.push(&DeadLetter {
@@ -49,5 +53,8 @@ impl DeadLetters {
 
     pub(super) fn flush(&mut self, output: &mut Output) {
         self.rows.flush(DEAD_LETTER_PORT, output);
+        if let Some((rows, first)) = self.count.take() {
+            output.warn("a function of the job rejected the row", rows, first);
+        }
     }
 }

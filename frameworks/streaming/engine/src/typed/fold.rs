@@ -187,6 +187,7 @@ where
                 }
             }
         }
+        context.effects.is_late = !is_accepted;
         if let (false, Some(late)) = (is_accepted, self.late) {
             context.emit_to(late, record);
         }

@@ -113,6 +113,8 @@ pub(super) struct Effects<O: Record> {
     pub(super) timers: Vec<(Timer, bool)>,
     pub(super) rejected: Option<String>,
     pub(super) forget: bool,
+    /// True if the record was too late for its window.
+    pub(super) is_late: bool,
 }
 
 impl<O: Record> std::fmt::Debug for Effects<O> {

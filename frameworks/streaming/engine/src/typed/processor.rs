@@ -24,12 +24,15 @@ use super::{Key, Record, State, Timestamp};
 use crate::batch::{BEGINNING, END, EventTime, RecordBatch, row_text};
 use crate::key;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::{Operator, OperatorError, Output};
+use crate::operators::{Operator, OperatorError, Output, TOO_LATE};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
 /// Limit on the timers that timer callbacks may set after the end of the input, which stops an endless chain.
 const TIMERS_AFTER_END_MAX: u64 = 1_000_000;
+
+/// The memory of a timer in its tree and in its key's list, with spare capacity.
+const TIMER_BYTES: usize = 64;
 
 const KEY_TYPE_CHANGED: &str = "the type of the key has changed";
 
@@ -39,6 +42,10 @@ struct Entry<K, S> {
     state: S,
     timers: Vec<Timer>,
     changed: bool,
+    /// True if the state may be the default, because no record has arrived since it was forgotten or restored.
+    is_forgotten: bool,
+    /// The size in the last snapshot, which stands for the memory that the key and the state own.
+    stored_bytes: usize,
 }
 
 /// The state and timers of all keys. A slot is an index into `entries`, and `table` finds the slot of a key.
@@ -48,6 +55,8 @@ struct Entries<K, S> {
     free: Vec<u32>,
     changed: Vec<u32>,
     removed: Vec<(u64, K)>,
+    /// The sum over all entries.
+    stored_bytes: usize,
     /// The pending timers, each with the slot of its key.
     event_time_timers: BTreeSet<(Timestamp, u32)>,
     processing_time_timers: BTreeSet<(Timestamp, u32)>,
@@ -61,6 +70,7 @@ impl<K: Key, S: State> Entries<K, S> {
             free: Vec::new(),
             changed: Vec::new(),
             removed: Vec::new(),
+            stored_bytes: 0,
             event_time_timers: BTreeSet::new(),
             processing_time_timers: BTreeSet::new(),
         }
@@ -91,6 +101,8 @@ impl<K: Key, S: State> Entries<K, S> {
             state: S::default(),
             timers: Vec::new(),
             changed: false,
+            is_forgotten: true,
+            stored_bytes: 0,
         });
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -117,6 +129,7 @@ impl<K: Key, S: State> Entries<K, S> {
             found.remove();
         }
         self.free.push(slot);
+        self.stored_bytes -= entry.stored_bytes;
         self.removed.push((entry.hash, entry.key));
     }
 
@@ -147,10 +160,26 @@ impl<K: Key, S: State> Entries<K, S> {
         }
     }
 
-    fn put(&self, slot: u32, bytes: &mut Vec<u8>) -> Result<(), String> {
-        let Some(entry) = &self.entries[slot as usize] else {
+    /// Removes a forgotten key after its last timer, unless a timer has given it new state.
+    fn remove_if_forgotten(&mut self, slot: u32) {
+        let serialized = |state: &S| {
+            let mut bytes = Vec::new();
+            state.put(&mut bytes).ok().map(|()| bytes)
+        };
+        if let Some(entry) = &self.entries[slot as usize]
+            && entry.is_forgotten
+            && entry.timers.is_empty()
+            && serialized(&entry.state).is_some_and(|state| Some(state) == serialized(&S::default()))
+        {
+            self.remove(slot);
+        }
+    }
+
+    fn put(&mut self, slot: u32, bytes: &mut Vec<u8>) -> Result<(), String> {
+        let Some(entry) = &mut self.entries[slot as usize] else {
             return Ok(());
         };
+        let start = bytes.len();
         bytes.extend_from_slice(&entry.hash.to_le_bytes());
         bytes.push(1);
         entry.key.put(bytes);
@@ -166,6 +195,8 @@ impl<K: Key, S: State> Entries<K, S> {
             bytes.push(clock);
             bytes.extend_from_slice(&time.millis().to_le_bytes());
         }
+        self.stored_bytes -= std::mem::replace(&mut entry.stored_bytes, bytes.len() - start);
+        self.stored_bytes += entry.stored_bytes;
         Ok(())
     }
 
@@ -204,7 +235,8 @@ pub(super) struct Processor<K, T, P: Process<K, T>> {
     now_ms: i64,
     restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
-    base_bytes: usize,
+    /// The number of late records in the current batch, and the first one.
+    late: Option<(u64, String)>,
     key_fingerprint: u32,
     marker: PhantomData<fn() -> T>,
 }
@@ -221,24 +253,25 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
                 timers: Vec::new(),
                 rejected: None,
                 forget: false,
+                is_late: false,
             },
             watermark: BEGINNING,
             now_ms: 0,
             restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
-            base_bytes: 0,
+            late: None,
             key_fingerprint: type_fingerprint::<K>(),
             marker: PhantomData,
         }
     }
 
-    /// Calls the user function for a key and applies its effects. `rejected` formats the input for a dead letter.
+    /// Calls the user function for a key and applies its effects. `describe` formats its input.
     fn call(
         &mut self,
         slot: u32,
         output: &mut Output,
         call: impl FnOnce(&mut P, &mut P::State, &mut Context<'_, K, P::Output>),
-        rejected: impl FnOnce(&K) -> String,
+        describe: impl Fn(&K) -> String,
     ) {
         let entry = self.entries.get(slot);
         let floor = self.restored_watermarks.for_hash(entry.hash);
@@ -251,11 +284,14 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
         };
         call(&mut self.process, &mut entry.state, &mut context);
         if let Some(reason) = self.effects.rejected.take() {
-            self.effects.dead_letters.reject(reason, rejected(&entry.key));
+            self.effects.dead_letters.reject(reason, describe(&entry.key));
+        }
+        if std::mem::take(&mut self.effects.is_late) {
+            self.late.get_or_insert_with(|| (0, describe(&entry.key))).0 += 1;
         }
         let forget = std::mem::take(&mut self.effects.forget);
         if forget {
-            entry.state = P::State::default();
+            (entry.state, entry.is_forgotten) = (P::State::default(), true);
         }
         for (timer, set) in self.effects.timers.drain(..) {
             match set {
@@ -281,12 +317,16 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
             rows.take()
                 .map_or_else(String::new, |batch| row_text(&batch, 0..K::WIDTH, 0))
         });
+        self.entries.remove_if_forgotten(slot);
     }
 
     fn flush(&mut self, output: &mut Output) {
         self.effects.rows.flush(0, output);
         self.effects.side_outputs.flush(output);
         self.effects.dead_letters.flush(output);
+        if let Some((rows, first)) = self.late.take() {
+            output.warn(TOO_LATE, rows, first);
+        }
     }
 }
 
@@ -297,6 +337,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         key::hashes(&batch, &(0..K::WIDTH).collect::<Vec<_>>(), &mut hashes);
         for_each(batch.columns(), batch.num_rows(), |row, (key, record): &(K, T)| {
             let slot = self.entries.slot(hashes[row], key);
+            self.entries.get(slot).is_forgotten = false;
             let call = |process: &mut P, state: &mut P::State, context: &mut Context<'_, K, P::Output>| {
                 process.record(record, state, context);
             };
@@ -355,6 +396,10 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         Some(next.map_or(i64::MAX, |(time, _)| time.millis()))
     }
 
+    fn tells_late(&self) -> bool {
+        false
+    }
+
     fn watermark_delay_ms(&self) -> i64 {
         millis(self.process.delay())
     }
@@ -391,19 +436,14 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             });
         }
         slots.sort_unstable();
-        let (mut written, mut failure) = (0, None);
+        let mut failure = None;
         for slots in slots.chunk_by(|(left, _), (other, _)| left == other) {
             writer.block(slots[0].0, |bytes| {
-                let len_before = bytes.len();
                 bytes.extend_from_slice(&self.key_fingerprint.to_le_bytes());
                 for (_, slot) in slots {
                     failure = failure.take().or(self.entries.put(*slot, bytes).err());
                 }
-                written += bytes.len() - len_before;
             });
-        }
-        if writer.is_base() {
-            self.base_bytes = written;
         }
         failure.map_or(Ok(()), |error| {
             Err(OperatorError(format!("failed to serialize state: {error}")))
@@ -433,8 +473,12 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     fn state_bytes(&self) -> usize {
         let entries = self.entries.entries.capacity() * (size_of::<Option<Entry<K, P::State>>>() + 5);
         entries
-            + self.base_bytes
-            + (self.entries.event_time_timers.len() + self.entries.processing_time_timers.len()) * 32
+            + self.entries.stored_bytes
+            + (self.entries.event_time_timers.len() + self.entries.processing_time_timers.len()) * TIMER_BYTES
+    }
+
+    fn state_entries(&self) -> usize {
+        self.entries.entries.len() + self.entries.event_time_timers.len() + self.entries.processing_time_timers.len()
     }
 }
 

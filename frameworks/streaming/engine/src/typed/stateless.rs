@@ -86,6 +86,10 @@ where
         self.dead_letters.flush(output);
         Ok(())
     }
+
+    fn tells_late(&self) -> bool {
+        false
+    }
 }
 
 /// Computes a `U` from each row. The output has the columns of the `U`, followed by the input's columns if `schema` has

@@ -92,6 +92,10 @@ impl Running {
     /// Stops the job without draining it.
     pub(crate) fn stop(self) {
         self.handle.stop();
+        self.wait_for_stop();
+    }
+
+    pub(crate) fn wait_for_stop(self) {
         assert_eq!(self.job.join().unwrap(), Outcome::Stopped);
     }
 }

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use arrow_array::{ArrayRef, RecordBatch, TimestampMillisecondArray};
 
@@ -42,6 +43,8 @@ pub(super) struct Combine {
     /// A flushed pane, reused because most keys recur in the next slice.
     spare_pane: Option<Pane>,
     watermark: EventTime,
+    /// The highest watermark that the main operator on this worker has restored.
+    restored_watermark: Arc<AtomicI64>,
     /// The lowest watermark at which a pane must be flushed.
     next_flush: EventTime,
     hashes: Vec<u64>,
@@ -84,7 +87,11 @@ fn is_order_independent((aggregate, argument): &(Aggregate, Option<DataType>)) -
 impl Combine {
     /// Creates a combiner if all aggregates allow it. `slicing` has the time column and the slices of a windowed
     /// aggregation.
-    pub(super) fn combiner(spec: &AggregateSpec, slicing: Option<(usize, Slices)>) -> Option<Combiner> {
+    pub(super) fn combiner(
+        spec: &AggregateSpec,
+        slicing: Option<(usize, Slices)>,
+        restored_watermark: Arc<AtomicI64>,
+    ) -> Option<Combiner> {
         if !spec.aggregates.iter().all(is_order_independent) {
             return None;
         }
@@ -102,6 +109,7 @@ impl Combine {
             panes: BTreeMap::new(),
             spare_pane: None,
             watermark: BEGINNING,
+            restored_watermark,
             next_flush: END,
             hashes: Vec::new(),
             rows: 0,
@@ -126,7 +134,8 @@ impl Combine {
     }
 
     fn add_rows(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
-        let Some(end) = self.first_firing(slice).filter(|end| *end > self.watermark) else {
+        let watermark = self.watermark.max(self.restored_watermark.load(Ordering::Relaxed));
+        let Some(end) = self.first_firing(slice).filter(|end| *end > watermark) else {
             return output.emit(batch);
         };
         self.next_flush = self.next_flush.min(end);
@@ -240,5 +249,10 @@ impl Operator for Combine {
     fn state_bytes(&self) -> usize {
         let partial = self.panes.values().map(|partial| &partial.pane);
         partial.chain(&self.spare_pane).map(Pane::bytes).sum()
+    }
+
+    fn state_entries(&self) -> usize {
+        let partial = self.panes.values().map(|partial| &partial.pane);
+        partial.chain(&self.spare_pane).map(Pane::entries).sum()
     }
 }

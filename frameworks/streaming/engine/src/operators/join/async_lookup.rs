@@ -185,6 +185,10 @@ impl Operator for AsyncLookupJoin {
         self.cache.bytes()
     }
 
+    fn state_entries(&self) -> usize {
+        self.cache.len() + self.pending_entries.len()
+    }
+
     fn as_async(&mut self) -> Option<&mut dyn AsyncOperator> {
         Some(self)
     }

@@ -5,6 +5,7 @@
 use hashbrown::HashTable;
 
 use crate::key;
+use crate::operators::groups::Compaction;
 use crate::operators::ttl::DELETED;
 
 /// The end of a list.
@@ -151,9 +152,25 @@ impl SideRows {
         bytes
     }
 
+    /// Moves the rows to their new slots, of which there are `slots`, and releases the memory of removed rows.
+    pub(super) fn compact(&mut self, compaction: &Compaction, slots: usize) {
+        let old = std::mem::replace(self, SideRows::new(self.is_indexed()));
+        self.resize(slots);
+        for row in old.rows.into_iter().filter(|row| row.count != 0) {
+            let slot = compaction.slot(row.slot);
+            self.add(slot, &row.bytes, row.count, row.match_count, row.arrived_at);
+        }
+    }
+
+    /// The number of rows, including removed ones whose numbers are free.
+    pub(super) fn entries(&self) -> usize {
+        self.rows.len()
+    }
+
     /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         let index = self.index.as_ref().map_or(0, |index| index.capacity() * 5);
-        self.rows.capacity() * size_of::<Row>() + self.heads.capacity() * 4 + self.bytes + index
+        let numbers = (self.heads.capacity() + self.free.capacity()) * 4;
+        self.rows.capacity() * size_of::<Row>() + numbers + self.bytes + index
     }
 }

@@ -94,7 +94,16 @@ impl LookupCache {
         }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
+        let reference_counts = 4 * size_of::<usize>();
         self.bytes
+            + self.entries.len() * (size_of::<Entry>() + reference_counts)
+            + self.entries.capacity() * size_of::<(Rc<[u8]>, Rc<Entry>)>()
+            + self.resolved.capacity() * size_of::<(Instant, Rc<Entry>)>()
     }
 }

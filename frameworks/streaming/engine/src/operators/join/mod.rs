@@ -7,9 +7,12 @@ pub(crate) mod async_lookup;
 mod async_operator;
 mod buffer;
 mod changelog_side;
+mod key_versions;
+pub(crate) mod deferred;
 pub mod lookup;
 mod lookup_cache;
 mod probe;
+mod sealed;
 pub mod stream;
 pub mod temporal;
 #[cfg(test)]

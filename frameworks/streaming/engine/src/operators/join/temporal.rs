@@ -4,10 +4,11 @@
 //! its time. A late version affects only later rows: emitted results are not corrected.
 //!
 //! A deletion record may have no time, or only the time of the row that it deletes. It therefore takes effect no
-//! earlier than the newest version of its key.
+//! earlier than the newest version of its key. The key is forgotten at the first snapshot after the watermark has passed
+//! its deletion.
 //!
 //! In a snapshot, each block starts with a tag byte, which says whether the block holds table versions or waiting
-//! stream rows. A deletion is stored as a version of zero bytes.
+//! stream rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use arrow_array::{Array, ArrayRef, RecordBatch};
 
 use super::JoinSpec;
+use super::key_versions::KeyVersions;
 use super::lookup::emit_joined;
 use super::probe::{LEFT, Matcher};
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX, SchemaRef};
@@ -27,7 +29,7 @@ use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
 use crate::operators::restore;
 use crate::operators::snapshot::write_blocks;
 use crate::operators::upsert::{RowStore, Upserts};
-use crate::operators::{Operator, OperatorError, Output};
+use crate::operators::{NULL_KEY, NULL_TIME, Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 use crate::timestamp;
@@ -50,8 +52,7 @@ pub struct TemporalJoin {
     counts_per_ms: i64,
     outer: bool,
     groups: Groups,
-    /// The versions of each key, sorted by time.
-    versions: Vec<Vec<(EventTime, Row)>>,
+    versions: Vec<KeyVersions>,
     changed: Vec<bool>,
     /// The stream rows that wait for the watermark, by event time. Each entry has the hash of the key, the row, and
     /// whether the row has been written to a snapshot.
@@ -99,38 +100,38 @@ impl TemporalJoin {
         key::hashes(&records.rows, &self.keys[1], &mut self.hashes);
         let keys = columns_of(&records.rows, &self.keys[1]);
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
-        self.versions.resize_with(self.groups.len(), Vec::new);
+        self.versions.resize_with(self.groups.len(), KeyVersions::default);
         self.changed.resize(self.groups.len(), false);
         records.resolve(&self.keys[1], &self.slots, self, output)?;
         let rows = self.formats[1].rows(records.rows.columns());
-        for (row, (time, slot)) in times(&records.rows, self.times[1], self.counts_per_ms)
-            .into_iter()
-            .zip(&self.slots)
-            .enumerate()
-        {
-            let versions = &mut self.versions[*slot as usize];
-            let (time, bytes) = match records.is_deletion(row) {
-                true => (
-                    versions.last().and_then(|(newest, _)| time.max(Some(*newest))),
-                    Row::default(),
-                ),
-                false => (time, Row::from(rows.row(row).as_ref())),
-            };
-            let has_key = keys.iter().all(|key| key.is_valid(row));
-            let (Some(time), true) = (time, has_key) else { continue };
-            let index = versions.partition_point(|(valid_from, _)| *valid_from < time);
-            let version = (time, bytes);
-            match versions.get_mut(index).filter(|(valid_from, _)| *valid_from == time) {
-                Some(existing) => *existing = version,
-                None => versions.insert(index, version),
+        let times = times(&records.rows, self.times[1], self.counts_per_ms);
+        let (mut keyless, mut timeless) = (Vec::new(), Vec::new());
+        for (row, (time, &slot)) in times.into_iter().zip(&self.slots).enumerate() {
+            let horizon = self.horizon(self.hashes[row]);
+            let versions = &mut self.versions[slot as usize];
+            match (records.is_deletion(row), time, versions.newest_time()) {
+                _ if keys.iter().any(|key| key.is_null(row)) => keyless.push(row as u32),
+                (false, None, _) => timeless.push(row as u32),
+                (false, Some(time), _) => versions.insert(time, rows.row(row).as_ref()),
+                (true, time, Some(newest)) => versions.insert(time.map_or(newest, |time| time.max(newest)), &[]),
+                (true, _, None) => continue,
             }
-            // Versions older than the one valid at the watermark are no longer needed.
-            let has_passed = |time: i64| time.div_euclid(self.counts_per_ms) <= self.watermark;
-            let past = versions.partition_point(|(valid_from, _)| has_passed(*valid_from));
-            versions.drain(..past.saturating_sub(1));
-            self.changed[*slot as usize] = true;
+            versions.drop_superseded(horizon);
+            self.changed[slot as usize] = true;
+        }
+        for (reason, dropped) in [(NULL_KEY, keyless), (NULL_TIME, timeless)] {
+            output.count_dropped(reason, &take_rows(&records.rows, dropped));
         }
         Ok(())
+    }
+
+    /// The last time that the watermark has passed for the key with this hash, in the unit of the versions.
+    fn horizon(&self, hash: u64) -> i64 {
+        let watermark = self.restored_watermarks.effective(self.watermark, hash);
+        watermark
+            .saturating_add(1)
+            .saturating_mul(self.counts_per_ms)
+            .saturating_sub(1)
     }
 
     fn buffer_stream_rows(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
@@ -166,17 +167,10 @@ impl TemporalJoin {
             .zip(&self.slots)
             .enumerate()
         {
-            let versions = match *slot != NO_SLOT && keys.iter().all(|key| key.is_valid(row)) {
-                true => &self.versions[*slot as usize][..],
-                false => &[],
-            };
-            let valid_count = versions.partition_point(|(valid_from, _)| time.is_some_and(|time| *valid_from <= time));
-            if let Some((_, version)) = versions[..valid_count]
-                .last()
-                .filter(|(_, version)| !version.is_empty())
-            {
+            let time = time.filter(|_| *slot != NO_SLOT && keys.iter().all(|key| key.is_valid(row)));
+            if let Some(version) = time.and_then(|time| self.versions[*slot as usize].at(time)) {
                 matched_rows.push(row as u32);
-                table_rows.push(&**version);
+                table_rows.push(version);
             }
         }
         let (rows, table_columns) = (matched_rows.into(), self.formats[1].columns(table_rows.into_iter()));
@@ -193,24 +187,22 @@ impl TemporalJoin {
             return Some(());
         }
         let slot = self.groups.deserialize(reader)? as usize;
-        self.versions.resize_with(self.groups.len(), Vec::new);
+        self.versions.resize_with(self.groups.len(), KeyVersions::default);
         self.changed.resize(self.groups.len(), false);
-        let versions = (0..reader.u32()?).map(|_| Some((reader.i64()?, reader.bytes()?.into())));
-        self.versions[slot] = versions.collect::<Option<_>>()?;
-        Some(())
+        self.versions[slot].deserialize(reader)
     }
 }
 
 impl RowStore for TemporalJoin {
     fn has_row(&self, slot: u32) -> bool {
-        self.versions[slot as usize]
-            .last()
-            .is_some_and(|(_, row)| !row.is_empty())
+        self.versions[slot as usize].at(i64::MAX).is_some()
     }
 
     fn newest(&self, slots: &[u32]) -> Vec<ArrayRef> {
-        let versions = slots.iter().filter_map(|slot| self.versions[*slot as usize].last());
-        self.formats[1].columns(versions.map(|(_, row)| &**row))
+        let versions = slots
+            .iter()
+            .filter_map(|slot| self.versions[*slot as usize].at(i64::MAX));
+        self.formats[1].columns(versions)
     }
 }
 
@@ -226,8 +218,11 @@ impl Operator for TemporalJoin {
     /// Like a deletion without a time, for each key.
     fn truncate(&mut self, port: usize) {
         if port != LEFT {
-            let newest = self.versions.iter_mut().filter_map(|versions| versions.last_mut());
-            newest.for_each(|(_, row)| *row = Row::default());
+            for versions in &mut self.versions {
+                if let Some(newest) = versions.newest_time() {
+                    versions.insert(newest, &[]);
+                }
+            }
             self.changed.fill(true);
         }
     }
@@ -260,17 +255,21 @@ impl Operator for TemporalJoin {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.restored_watermarks.snapshot(self.watermark, writer);
         let all = writer.is_base();
-        let slots = self.groups.slots_to_write(&self.changed, all);
+        for slot in 0..self.versions.len() {
+            let horizon = self.horizon(self.groups.hash(slot));
+            self.versions[slot].compact(horizon);
+        }
+        let mut slots = self.groups.slots_to_write(&self.changed, all);
+        slots.retain(|(_, slot)| !all || !self.versions[*slot as usize].is_empty());
         write_blocks(writer, &slots, &[VERSIONS_TAG], |slot, bytes| {
-            let versions = &self.versions[slot as usize];
             self.groups.serialize(slot as usize, bytes);
-            bytes.extend_from_slice(&(versions.len() as u32).to_le_bytes());
-            for (time, row) in versions {
-                bytes.extend_from_slice(&time.to_le_bytes());
-                put_bytes(bytes, row);
-            }
+            self.versions[slot as usize].serialize(all, bytes);
         });
         self.changed.fill(false);
+        if let Some(compaction) = self.groups.compact(|slot| !self.versions[slot].is_empty()) {
+            compaction.apply(&mut self.versions);
+            compaction.apply(&mut self.changed);
+        }
         for (time, rows) in &mut self.buffered_rows {
             for (hash, row, _) in rows.iter().filter(|(.., written)| all || !written) {
                 writer.block(key::group(*hash), |bytes| {
@@ -294,8 +293,17 @@ impl Operator for TemporalJoin {
     }
 
     fn state_bytes(&self) -> usize {
-        let versions = self.versions.iter().flatten().map(|(_, row)| 32 + row.len());
-        let buffered_rows = self.buffered_rows.values().flatten().map(|(_, row, _)| 40 + row.len());
+        let versions = self.versions.iter().map(KeyVersions::bytes);
+        let buffered_rows = self.buffered_rows.values().map(|rows| {
+            let tree_entry = 2 * size_of::<(EventTime, Vec<Row>)>();
+            let bytes: usize = rows.iter().map(|(_, row, _)| row.len()).sum();
+            tree_entry + rows.capacity() * size_of::<(u64, Row, bool)>() + bytes
+        });
         self.groups.bytes() + versions.chain(buffered_rows).sum::<usize>()
+    }
+
+    fn state_entries(&self) -> usize {
+        let versions = self.versions.iter().map(KeyVersions::len);
+        self.groups.len() + versions.chain(self.buffered_rows.values().map(Vec::len)).sum::<usize>()
     }
 }

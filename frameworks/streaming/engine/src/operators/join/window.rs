@@ -93,26 +93,30 @@ impl WindowJoin {
             output.emit_to(LATE, batch);
             return Ok(());
         }
-        let batch = self.drop_late(side, last, batch)?;
+        let (batch, late) = self.split_late(side, last, batch)?;
+        output.emit_to(LATE, late);
         if batch.num_rows() > 0 {
             self.windows.entry(window).or_default()[side].buffer.push(batch);
         }
         Ok(())
     }
 
-    /// Drops the rows whose window had already fired in the snapshot that was restored. `last` is the window's last
+    /// Splits off the rows whose window had already fired in the snapshot that was restored. `last` is the window's last
     /// millisecond.
-    fn drop_late(&mut self, side: usize, last: EventTime, batch: RecordBatch) -> Result<RecordBatch, OperatorError> {
+    fn split_late(
+        &mut self,
+        side: usize,
+        last: EventTime,
+        batch: RecordBatch,
+    ) -> Result<(RecordBatch, RecordBatch), OperatorError> {
         if self.restored_watermarks.is_empty() {
-            return Ok(batch);
+            let late = batch.slice(0, 0);
+            return Ok((batch, late));
         }
         key::hashes(&batch, &self.sides[side].partition_columns, &mut self.hashes);
         let is_on_time = |&hash: &u64| Some(!self.restored_watermarks.has_passed(hash, last));
         let on_time: BooleanArray = self.hashes.iter().map(is_on_time).collect();
-        if on_time.true_count() == batch.num_rows() {
-            return Ok(batch);
-        }
-        split(&batch, &on_time).map(|(on_time, _)| on_time)
+        split(&batch, &on_time)
     }
 
     /// Splits a batch by window. The window columns contain no NULL.
@@ -143,12 +147,12 @@ impl WindowJoin {
         let mut buffer = JoinBuffer::new(EventTime::MAX, self.sides[build_side].outer);
         buffer.reserve(count(build_side))?;
         for (_, batch) in rows[build_side].buffer.batches_from(0) {
-            let batch = self.drop_late(build_side, last, batch)?;
+            let (batch, _) = self.split_late(build_side, last, batch)?;
             key::hashes(&batch, &self.sides[build_side].partition_columns, &mut self.hashes);
             buffer.push(batch, &self.hashes, None)?;
         }
         for (_, batch) in rows[probe_side].buffer.batches_from(0) {
-            let batch = self.drop_late(probe_side, last, batch)?;
+            let (batch, _) = self.split_late(probe_side, last, batch)?;
             key::hashes(&batch, &self.sides[probe_side].partition_columns, &mut self.hashes);
             let outer = self.sides[probe_side].outer;
             let mut matched = vec![false; if outer { batch.num_rows() } else { 0 }];
@@ -247,5 +251,10 @@ impl Operator for WindowJoin {
     fn state_bytes(&self) -> usize {
         let rows = self.windows.values().flatten();
         rows.map(|rows| rows.buffer.bytes()).sum()
+    }
+
+    fn state_entries(&self) -> usize {
+        let rows = self.windows.values().flatten();
+        rows.map(|rows| rows.buffer.end() as usize).sum()
     }
 }

@@ -5,9 +5,14 @@
 //! millisecond before the end, so the output watermark lags by 1 ms. Rows whose session would already have fired are
 //! late, and go unchanged to the side output for late rows (output 1).
 //!
-//! For each key that changed, a snapshot stores all open sessions, which replace those in earlier snapshots. Merges
-//! therefore need not be recorded. A snapshot also stores the watermark, so that a restore can drop the sessions that
-//! have fired since they were stored; see [`firing_threshold`].
+//! A snapshot stores the sessions that changed. A session only grows, so it replaces those within its bounds in earlier
+//! snapshots, and merges need not be recorded. A snapshot also stores the watermark, so that a restore can drop the
+//! sessions that have fired since they were stored; see [`firing_threshold`].
+//!
+//! ```text
+//! key group block: for each key, key · count u32 · for each session, first time i64 · last time i64 · accumulators
+//!                  (the count has the flag `PARTIAL` if the key has further, unchanged sessions)
+//! ```
 
 mod open_sessions;
 #[cfg(test)]
@@ -18,8 +23,8 @@ use std::sync::Arc;
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, RecordBatch, TimestampMillisecondArray};
 
-use self::open_sessions::OpenSessions;
-use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
+use self::open_sessions::{Change, OpenSessions};
+use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::accumulator::{self, Accumulator, AccumulatorInput};
@@ -27,7 +32,7 @@ use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::batches::{columns_of, take_rows, types_of};
 use crate::operators::groups::Groups;
 use crate::operators::restore;
-use crate::operators::snapshot::write_blocks;
+use crate::operators::snapshot::{PARTIAL, write_blocks};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
@@ -39,7 +44,6 @@ use crate::timestamp;
 pub struct SessionAggregate {
     schema: SchemaRef,
     keys: Vec<usize>,
-    key_types: Vec<DataType>,
     aggregates: Vec<Aggregate>,
     time: usize,
     open: OpenSessions,
@@ -75,7 +79,6 @@ impl SessionAggregate {
         let data_type = |column: usize| input.field(column).data_type().clone();
         let accumulator =
             |aggregate: &Aggregate| accumulator::new(aggregate, aggregate.argument.map(data_type).as_ref());
-        let key_types = types_of(input, keys);
         let mut scratch: Vec<_> = aggregates.iter().map(accumulator).collect();
         let mut empty_state = Vec::new();
         for accumulator in &mut scratch {
@@ -85,8 +88,7 @@ impl SessionAggregate {
         SessionAggregate {
             schema,
             keys: keys.to_vec(),
-            groups: Groups::new(&key_types),
-            key_types,
+            groups: Groups::new(&types_of(input, keys)),
             aggregates: aggregates.to_vec(),
             time,
             open: OpenSessions::new(gap_ms),
@@ -166,37 +168,41 @@ impl SessionAggregate {
         }
     }
 
-    /// Drops keys without sessions once they are the majority.
-    fn compact(&mut self) {
-        if self.groups.len() < 2 * self.open.keys_in_use() + ROWS_MAX {
-            return;
+    /// Drops keys without sessions once they outnumber the others by more than `slack`.
+    fn compact(&mut self, slack: usize) {
+        if self.groups.len() > 2 * self.open.keys_in_use() + slack
+            && let Some(compaction) = self
+                .groups
+                .compact(|key| self.open.sessions(key as u32).next().is_some())
+        {
+            self.open.renumber_keys(&compaction);
         }
-        let old_groups = std::mem::replace(&mut self.groups, Groups::new(&self.key_types));
-        self.open
-            .renumber_keys(|key| self.groups.insert_from(&old_groups, key as usize));
     }
 
-    fn serialize(&self, key: u32, bytes: &mut Vec<u8>) {
+    fn serialize(&mut self, key: u32, is_base: bool, bytes: &mut Vec<u8>) {
         self.groups.serialize(key as usize, bytes);
-        let sessions: Vec<u32> = self.open.sessions(key).collect();
-        bytes.extend_from_slice(&(sessions.len() as u32).to_le_bytes());
-        for slot in sessions {
+        let all: Vec<u32> = self.open.sessions(key).collect();
+        let changes = all.iter().map(|&slot| (slot, self.open.take_change(slot)));
+        let sessions: Vec<_> = changes
+            .filter(|(_, change)| is_base || *change != Change::Unchanged)
+            .collect();
+        let flag = if sessions.len() < all.len() { PARTIAL } else { 0 };
+        bytes.extend_from_slice(&(sessions.len() as u32 | flag).to_le_bytes());
+        for (slot, change) in sessions {
             self.open.serialize(slot, bytes);
-            let accumulators = self.accumulators.iter();
-            accumulators.for_each(|accumulator| accumulator.serialize(slot as usize, bytes));
+            for accumulator in &mut self.accumulators {
+                accumulator.snapshot(slot as usize, is_base || change == Change::Created, bytes);
+            }
         }
     }
 
-    /// Deserializes a key, replacing its current sessions.
     fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let key = self.groups.deserialize(reader)?;
-        let existing: Vec<u32> = self.open.sessions(key).collect();
-        for slot in existing {
-            self.open.close(slot);
-            self.clear(slot);
-        }
-        for _ in 0..reader.u32()? {
-            let slot = self.open.deserialize(key, reader)?;
+        for _ in 0..reader.u32()? & !PARTIAL {
+            let slot = self.open.restore(key, reader.i64()?, reader.i64()?);
+            for (_, merged) in self.open.take_merges() {
+                self.clear(merged);
+            }
             let sessions = self.open.slots();
             for accumulator in &mut self.accumulators {
                 accumulator.resize(sessions);
@@ -253,7 +259,7 @@ impl Operator for SessionAggregate {
                 self.open.close(slot);
                 self.clear(slot);
             }
-            self.compact();
+            self.compact(ROWS_MAX);
         }
         self.restored_watermarks.release(watermark);
         Ok(())
@@ -271,7 +277,9 @@ impl Operator for SessionAggregate {
         self.restored_watermarks.snapshot(self.watermark, writer);
         let keys = self.open.keys_to_write(writer.is_base());
         let keys = self.groups.by_key_group(keys);
-        write_blocks(writer, &keys, &[], |key, bytes| self.serialize(key, bytes));
+        let is_base = writer.is_base();
+        write_blocks(writer, &keys, &[], |key, bytes| self.serialize(key, is_base, bytes));
+        self.compact(0);
         Ok(())
     }
 
@@ -285,5 +293,10 @@ impl Operator for SessionAggregate {
     fn state_bytes(&self) -> usize {
         let accumulators = self.accumulators.iter().map(|accumulator| accumulator.bytes());
         self.groups.bytes() + self.open.bytes() + accumulators.sum::<usize>()
+    }
+
+    fn state_entries(&self) -> usize {
+        let values = self.accumulators.iter().map(|accumulator| accumulator.stored_values());
+        self.groups.len() + self.open.slots() + values.sum::<u64>() as usize
     }
 }

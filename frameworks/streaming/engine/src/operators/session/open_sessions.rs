@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::batch::EventTime;
-use crate::state::codec::Reader;
+use crate::operators::groups::{Compaction, NO_SLOT};
 
 const NONE: u32 = u32::MAX;
 
@@ -21,6 +21,16 @@ struct Session {
     next: u32,
     /// Incremented when the slot is closed, to invalidate old timers.
     generation: u32,
+    since_snapshot: Change,
+}
+
+/// How a session differs from its last snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Change {
+    Unchanged,
+    Extended,
+    /// The session is new, or has absorbed another one.
+    Created,
 }
 
 /// The sessions that have not fired.
@@ -95,6 +105,7 @@ impl OpenSessions {
             let session = &mut self.sessions[slot as usize];
             session.first = session.first.min(time);
             session.last = session.last.max(time);
+            session.since_snapshot = session.since_snapshot.max(Change::Extended);
             self.mark_changed(key);
             return Some(slot);
         }
@@ -106,6 +117,7 @@ impl OpenSessions {
         let session = &mut self.sessions[into as usize];
         session.first = session.first.min(first);
         session.last = session.last.max(last);
+        session.since_snapshot = Change::Created;
         self.close(from);
         self.merges.push((into, from));
     }
@@ -124,6 +136,7 @@ impl OpenSessions {
             key,
             next,
             generation,
+            since_snapshot: Change::Created,
         };
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -212,27 +225,24 @@ impl OpenSessions {
         changed
     }
 
-    /// Renumbers the keys, and drops those without sessions.
-    pub(super) fn renumber_keys(&mut self, mut number: impl FnMut(u32) -> u32) {
-        let heads = std::mem::take(&mut self.heads);
-        let changed = std::mem::take(&mut self.changed);
-        self.changed_keys.clear();
-        for (previous, head) in heads.into_iter().enumerate() {
-            if head == NONE {
-                continue;
-            }
-            let key = number(previous as u32);
-            let keys = self.heads.len().max(key as usize + 1);
-            self.heads.resize(keys, NONE);
-            self.changed.resize(keys, false);
-            self.heads[key as usize] = head;
-            if changed[previous] {
-                self.mark_changed(key);
-            }
+    /// Returns how a session has changed, and marks it as written.
+    pub(super) fn take_change(&mut self, slot: u32) -> Change {
+        std::mem::replace(&mut self.sessions[slot as usize].since_snapshot, Change::Unchanged)
+    }
+
+    /// Renumbers the keys. Those that `compaction` removes must have no sessions.
+    pub(super) fn renumber_keys(&mut self, compaction: &Compaction) {
+        for key in 0..self.heads.len() as u32 {
             for slot in self.sessions(key).collect::<Vec<_>>() {
-                self.sessions[slot as usize].key = key;
+                self.sessions[slot as usize].key = compaction.slot(key);
             }
         }
+        compaction.apply(&mut self.heads);
+        compaction.apply(&mut self.changed);
+        self.changed_keys.retain_mut(|key| {
+            *key = compaction.slot(*key);
+            *key != NO_SLOT
+        });
     }
 
     /// Serializes the bounds of a session.
@@ -242,10 +252,20 @@ impl OpenSessions {
         bytes.extend_from_slice(&last.to_le_bytes());
     }
 
-    /// Deserializes a session of `key`, and returns its slot.
-    pub(super) fn deserialize(&mut self, key: u32, reader: &mut Reader<'_>) -> Option<u32> {
-        let (first, last) = (reader.i64()?, reader.i64()?);
-        Some(self.open_session(key, first, last))
+    /// Restores a session of `key`, and returns its slot. It is the successor of all restored sessions within its
+    /// bounds: it takes the slot of the latest, and the others are returned as its merges.
+    pub(super) fn restore(&mut self, key: u32, first: EventTime, last: EventTime) -> u32 {
+        let bounds = |slot: u32| (self.sessions[slot as usize].first, self.sessions[slot as usize].last);
+        let is_within = |slot: &u32| first <= bounds(*slot).0 && bounds(*slot).1 <= last;
+        let mut earlier: Vec<u32> = self.sessions(key).filter(is_within).collect();
+        earlier.sort_unstable_by_key(|slot| bounds(*slot).1);
+        let Some(slot) = earlier.pop() else {
+            return self.open_session(key, first, last);
+        };
+        earlier.into_iter().for_each(|from| self.merge(slot, from));
+        let session = &mut self.sessions[slot as usize];
+        (session.first, session.last) = (first, last);
+        slot
     }
 
     /// The approximate memory size.

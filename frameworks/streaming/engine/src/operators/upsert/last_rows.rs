@@ -161,7 +161,13 @@ impl LastRows {
 
     /// Frees replaced records and deleted keys, once they outnumber the rest.
     pub(crate) fn compact(&mut self) -> Result<(), OperatorError> {
-        if self.records.end() as usize <= 2 * (self.entries.len() - self.evictable) + 4 * ROWS_MAX {
+        self.compact_beyond(4 * ROWS_MAX)
+    }
+
+    /// Compacts if the garbage exceeds the rest by more than `slack` records or keys.
+    fn compact_beyond(&mut self, slack: usize) -> Result<(), OperatorError> {
+        let stored = self.entries.len().max(self.records.end() as usize);
+        if stored <= 2 * (self.entries.len() - self.evictable) + slack {
             return Ok(());
         }
         let mut slots: Vec<u32> = self.all_slots().collect();
@@ -221,9 +227,16 @@ impl LastRows {
         self.keys.by_key_group(wanted.map(|(slot, _)| slot))
     }
 
-    pub(crate) fn clear_dirty(&mut self) {
+    /// Marks all records as written, and compacts.
+    pub(crate) fn finish_snapshot(&mut self) -> Result<(), OperatorError> {
         self.entries.iter_mut().for_each(|entry| entry.is_dirty = false);
         self.evictable = self.deleted;
+        self.compact_beyond(0)
+    }
+
+    /// The number of keys and records, including deleted and replaced ones.
+    pub(crate) fn entries(&self) -> usize {
+        self.entries.len() + self.records.end() as usize
     }
 
     /// The approximate memory size.
