@@ -11,8 +11,10 @@ import duckdb
 
 Row = dict[str, Any]
 
-# Europe's clocks change three hours later.
-START = datetime.datetime(2026, 3, 28, 22, 0)
+# Europe's clocks skip an hour, or repeat one, three hours later.
+STARTS = [datetime.datetime(2026, 3, 28, 22, 0), datetime.datetime(2026, 10, 24, 22, 0)]
+# A DOUBLE that stays in a table until its row changes. Sums with it are still exact.
+OUTLIER = 4294967295.0
 TYPES = {
     "id": "INT",
     "k": "INT",
@@ -42,6 +44,7 @@ class Data:
     def __init__(self, rng: random.Random, directory: Path) -> None:
         self.rng = rng
         self.directory = directory
+        self.start = rng.choice(STARTS)
         self.rows: dict[str, dict[int, Row]] = {name: {} for name in STREAMS + TABLES}
         self.database = duckdb.connect(config={"threads": 1})
         self.database.execute(
@@ -58,7 +61,7 @@ class Data:
             return None if rng.random() < 0.18 else rng.choice(values)
 
         offset = datetime.timedelta(minutes=30 * rng.randint(-3, 60), milliseconds=rng.choice([0, 0, 1, 999]))
-        time = time or pick(START + offset)
+        time = time or pick(self.start + offset)
         return {
             "id": key,
             "k": pick(*range(-1, 5)),
@@ -79,6 +82,10 @@ class Data:
                 records = [self.append(rows) for _ in range(added)]
             else:
                 records = [self.change(rows) for _ in range(2 * added)]
+                # Two rows whose sum is infinite come and go.
+                huge = [{**self.row(key), "f": 1.7e308} for key in (98, 99)] * (self.rng.random() < 0.5)
+                records[:0] = [{"before": None, "after": row, "op": "c"} for row in huge]
+                records += [{"before": row, "after": None, "op": "d"} for row in huge]
             self.write(name, records, rows.values())
 
     def append(self, rows: dict[int, Row]) -> Row:
@@ -95,6 +102,8 @@ class Data:
             del rows[key]
             return {"before": rng.choice([before, {"id": key}]), "after": None, "op": "d"}
         after = rows[key] = self.row(key)
+        if rng.random() < 0.1:
+            after["f"] = OUTLIER
         if before and before["s"] is not None and rng.random() < 0.3:
             rows[key] = {**after, "s": before["s"]}
             return {"before": None, "after": {**after, "s": UNCHANGED}, "op": "u"}
@@ -108,7 +117,7 @@ class Data:
             times = rng.sample(range(seconds), seconds // 2) if is_table else rng.choices(range(seconds), k=seconds)
             times.sort(key=lambda time: time + rng.uniform(0, DELAY_SECONDS - 0.1))
             rows = [
-                self.row(rng.randint(0, 3) if is_table else key, START + datetime.timedelta(seconds=time))
+                self.row(rng.randint(0, 3) if is_table else key, self.start + datetime.timedelta(seconds=time))
                 for key, time in enumerate(times)
             ]
             self.write(name, rows, rows)

@@ -13,7 +13,7 @@ class Relation(NamedTuple):
 
 
 class Queries(Expressions):
-    """With `unbounded`, leaves out what waits for the end of the input, and what depends on the order of arrival."""
+    """With `unbounded`, leaves out what depends on the order of arrival."""
 
     def __init__(self, rng: random.Random, *, unbounded: bool) -> None:
         super().__init__(rng)
@@ -35,9 +35,41 @@ class Queries(Expressions):
     def source(self, depth: int) -> Relation:
         if depth <= 0 or self.chance(0.4):
             return self.table(STREAMS + TABLES)
+        if self.chance(0.25):
+            return self.common_columns(depth)
         query, alias = self.query(depth - 1), self.name("t")
         exact = [Term(f"{alias}.{name}", kind) for name, kind in query.columns if kind != "inexact"]
         return Relation(f"({query.text}) AS {alias}", exact)
+
+    def common_columns(self, depth: int) -> Relation:
+        """Returns a chain of joins with USING or NATURAL, whose columns are named by position.
+
+        DuckDB does not put the common columns first, so it gets them listed in the order of the standard.
+        """
+        rng = self.rng
+        keys = [Term(self.name("x"), kind) for kind in ["int", rng.choice(["int", "txt", "dec"])][: rng.randint(1, 2)]]
+        text, star, sides = "", list[Term](), dict[str, list[Term]]()
+        for _ in range(rng.choice([2, 2, 3])):
+            rows, alias = self.source(depth - 1), self.name("t")
+            own = rng.sample([*keys, Term(self.name("x"), rng.choice(rows.columns).kind)], len(keys) + 1)
+            listed = ", ".join(f"{self.expression(rows.columns, kind, 0)} AS {name}" for name, kind in own)
+            side = f"(SELECT {listed} FROM {rows.text}) AS {alias}"
+            if sides:
+                join = rng.choice(["", "LEFT ", "RIGHT ", "FULL "]) + "JOIN"
+                if self.chance(0.4):
+                    side, common = f" NATURAL {join} {side}", [column for column in star if column in keys]
+                else:
+                    common = rng.sample(keys, len(keys))
+                    side = f" {join} {side} USING ({', '.join(key.text for key in common)})"
+                star = common + [column for column in star + own if column not in keys]
+            text, star, sides[alias] = text + side, star or own, own
+        stars = {"*": star} | {f"{t}.*": [Term(f"{t}.{name}", kind) for name, kind in own] for t, own in sides.items()}
+        chosen = rng.choice([["*"], rng.sample(list(stars), 2)])
+        items, alias = [item for name in chosen for item in stars[name]], self.name("t")
+        names = [self.name("x") for _ in items]
+        listed = f"«{', '.join(chosen)}»‹{', '.join(item.text for item in items)}›"
+        columns = [Term(f"{alias}.{name}", item.kind) for name, item in zip(names, items, strict=True)]
+        return Relation(f"(SELECT {listed} FROM {text}) AS {alias} ({', '.join(names)})", columns)
 
     def pair(self, left: list[Term], right: list[Term]) -> tuple[str, str]:
         """Returns a column of each side, both of one kind. Every relation has an integer."""
@@ -154,7 +186,7 @@ class Queries(Expressions):
         kinds = ["int", *self.rng.choices(["int", "txt", "dec", "dbl", "bool", "ts"], k=self.rng.randint(0, 3))]
         items = self.items(rows.columns, kinds)
         shapes = ["plain", "plain", "distinct", "group", "group", "group", "top", "limit", "set", "scalar"]
-        match self.rng.choice(shapes if self.unbounded else [*shapes, "over", "over"]):
+        match self.rng.choice([*shapes, "over", "over"]):
             case "plain":
                 return self.select(items, rows.text)
             case "distinct":
@@ -191,7 +223,9 @@ class Queries(Expressions):
         if self.chance(0.3):
             sum_ = f"SUM({self.column(columns, 'int')}) > 0"
             text += f" HAVING {self.rng.choice(['COUNT(*) > 1', 'COUNT(*) < 3', sum_])}"
-        if not self.unbounded and self.chance(0.1):
+        if not keys and self.chance(0.2):
+            text += " LIMIT 100"
+        if self.chance(0.1):
             items.append(Term("RANK() OVER (ORDER BY COUNT(*) DESC)", "int"))
         return self.select(items, text)
 
@@ -199,8 +233,10 @@ class Queries(Expressions):
         return self.rng.choice(["", f"PARTITION BY {self.rng.choice(columns).text} "])
 
     def top(self, inner: Relation) -> Relation:
-        number = f"ROW_NUMBER() OVER ({self.partition(inner.columns)}ORDER BY {self.order(inner.columns)})"
-        bound = self.rng.choice(["= 1", "<= 2", "< 4", "<= 1"] + ([] if self.unbounded else ["= 2", "> 1"]))
+        function = self.rng.choice(["ROW_NUMBER", "ROW_NUMBER", "RANK", "DENSE_RANK"])
+        order = self.order(inner.columns if function == "ROW_NUMBER" else inner.columns[:2])
+        number = f"{function}() OVER ({self.partition(inner.columns)}ORDER BY {order})"
+        bound = self.rng.choice(["= 1", "<= 2", "< 4", "<= 1", "= 2", "> 1"])
         rows = f"FROM ({inner.text}) AS {self.name('t')}"
         if self.chance(0.4):
             return self.select(inner.columns, f"{rows} QUALIFY {number} {bound}")

@@ -30,7 +30,7 @@ class Timed(Expressions):
 
     def query(self) -> str:
         forms = [self.grouped, self.grouped, self.over_groups, self.over_groups, self.interval_join, self.over]
-        forms += [self.versions, self.latest]
+        forms += [self.versions, self.latest, self.joined_windows, self.zoned, self.previous_window]
         if self.window != "SESSION":
             forms += [self.window_join, self.set_operation]
         return self.rng.choice(forms)()
@@ -49,7 +49,8 @@ class Timed(Expressions):
                 f"FROM (SELECT *, SUM(starts) {order} AS session FROM ({starts})) "
                 f"WINDOW w AS (PARTITION BY {self.key}, session)"
             )
-            return f"«SESSION({table}, ts, {step})»‹({plain})›"
+            rows = self.rng.choice([table, f"TABLE {table} PARTITION BY {self.key}"])
+            return f"«SESSION({rows}, ts, {step})»‹({plain})›"
         if self.window == "HOP":
             bounds = f"{floor(self.step)} - i * {step} AS window_start, window_start + {size} AS window_end"
         else:
@@ -67,12 +68,20 @@ class Timed(Expressions):
             f"{' HAVING COUNT(*) > 1' * self.chance(0.2)}"
         )
 
+    def previous_window(self) -> str:
+        keys = f"{self.key}, window_start, window_end"
+        rows = f"SELECT {keys}, «window_time»‹window_end› AS t, COUNT(*) AS c FROM {self.windows('s1')} AS l"
+        earlier = f"LAG(c) OVER (PARTITION BY {self.key} ORDER BY t) AS earlier"
+        return f"SELECT {keys}, {earlier} FROM ({rows} GROUP BY {keys}«, window_time») AS w"
+
     def over_groups(self) -> str:
         groups, bounds = f"FROM ({self.grouped()}) AS w", "window_start, window_end"
         bound = self.rng.choice(["window_start", "window_end"])
         number = f"ROW_NUMBER() OVER (PARTITION BY {bounds} ORDER BY c DESC, x)"
+        rank = f"{self.rng.choice(['RANK', 'DENSE_RANK'])}() OVER (PARTITION BY {bounds} ORDER BY c DESC)"
         return self.rng.choice(
             [
+                f"SELECT x, {bounds} {groups} QUALIFY {rank} <= 2",
                 f"SELECT {bounds}, MAX(c) AS most, COUNT(*) AS c {groups} GROUP BY {bounds}",
                 f"SELECT {bound}, SUM(c) AS c {groups} GROUP BY {bound}",
                 f"SELECT x, window_end, c, LAG(c) OVER (PARTITION BY x ORDER BY window_end) AS earlier {groups}",
@@ -81,22 +90,39 @@ class Timed(Expressions):
             ]
         )
 
-    def interval_join(self) -> str:
+    def interval_join(self, join: str = "") -> str:
         rng, lower = self.rng, self.rng.randint(-4, 2)
         near = (
             f"r.ts {rng.choice(['>', '>='])} l.ts {'+' if lower > 0 else '-'} {seconds(abs(lower))} "
             f"AND r.ts {rng.choice(['<', '<='])} l.ts + {seconds(rng.randint(3, 5))}"
         )
         return (
-            f"SELECT l.id AS one, r.id AS other, l.ts AS t1, r.ts AS t2 FROM s1 AS l {self.join} s2 AS r "
+            f"SELECT l.id AS one, r.id AS other, l.ts AS t1, r.ts AS t2 FROM s1 AS l {join or self.join} s2 AS r "
             f"ON l.{self.key} = r.{self.key} AND {near}{self.also}{self.where}"
         )
 
+    def joined_windows(self) -> str:
+        """Returns windows over either time of an interval join."""
+        time = self.rng.choice(["t1", "t2"])
+        pairs = f"(SELECT one, {time} AS ts FROM ({self.interval_join('JOIN')}) AS j)"
+        return (
+            f"SELECT window_start, COUNT(*) AS c, SUM(one) AS total FROM «TUMBLE({pairs}, ts, {seconds(self.size)})»"
+            f"‹(SELECT *, {floor(self.size)} AS window_start FROM {pairs})› AS w GROUP BY window_start"
+        )
+
+    def zoned(self) -> str:
+        """Returns the hours of a zone, which are those of UTC even when its clocks change."""
+        plain = f"SELECT *, {floor(3600)} AS window_start, window_start + {seconds(3600)} AS window_end FROM s1"
+        rows = f"«TUMBLE(s1, ts, INTERVAL '1' HOUR, zone => 'Europe/Vienna')»‹({plain})›"
+        return f"SELECT window_start, window_end, COUNT(*) AS c FROM {rows} AS l GROUP BY window_start, window_end"
+
     def window_join(self) -> str:
+        keys = ["window_start", "window_end", self.key]
+        on = f"ON {' AND '.join(f'l.{key} = r.{key}' for key in keys)}{self.also}"
+        condition = self.rng.choice([on, on, f"USING ({', '.join(keys)})"])
         return (
             f"SELECT l.id AS one, r.id AS other, l.window_end AS e1, r.window_start AS s2 "
-            f"FROM {self.windows('s1')} AS l {self.join} {self.windows('s2')} AS r ON l.window_start = r.window_start "
-            f"AND l.window_end = r.window_end AND l.{self.key} = r.{self.key}{self.also}{self.where}"
+            f"FROM {self.windows('s1')} AS l {self.join} {self.windows('s2')} AS r {condition}{self.where}"
         )
 
     def set_operation(self) -> str:
