@@ -59,6 +59,9 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
     if name == "typed-window" {
         return Ok(typed_window(rows).graph()?);
     }
+    if let Some((sources, query)) = super::scaling::script(name, rows) {
+        return graph_of(&sources, query, true);
+    }
     let keys = match name {
         "window-1m" | "updating-1m" => 1_000_000,
         "window-10m" => 10_000_000,
@@ -113,13 +116,18 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
         ),
         _ => bids(&generated(rows, keys)),
     };
+    graph_of(&sources, &query, name.starts_with("updating"))
+}
+
+/// Plans a query whose rows are discarded.
+fn graph_of(sources: &str, query: &str, is_changelog: bool) -> anyhow::Result<Graph> {
     // Over bounded input, only a sink with `operation` receives the changelog of each epoch.
-    let sink = match name.starts_with("updating") {
+    let sink = match is_changelog {
         true => "connector = 'files', path = '/nowhere', operation = 'op'",
         false => "connector = 'blackhole'",
     };
     let script = format!("{sources} CREATE SINK hole WITH ({sink}); INSERT INTO hole {query};");
-    let mut plan = sql::plan(&script).with_context(|| format!("{name}: {script}"))?;
+    let mut plan = sql::plan(&script).with_context(|| script.clone())?;
     for node in &mut plan.nodes {
         if let Kind::Sink(sink) = &mut node.kind {
             sink.options = [("connector".to_owned(), "blackhole".to_owned())].into();

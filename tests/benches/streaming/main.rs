@@ -10,11 +10,13 @@
 //! two threads. DuckDB is found by `PROFFER_PYTHON`.
 //!
 //! `snapshots`, `growth`, `updating` and `keys` have no baseline. They measure the cost of snapshots, the speed-up from
-//! one worker to two, GROUP BY with and without a window, and the memory of ten million keys.
+//! one worker to two, GROUP BY with and without a window, and the memory of ten million keys. `scaling` runs
+//! joins, DISTINCT, a pattern and OVER on `--rows` rows, and on ten times as many.
 
 mod duckdb;
 mod flink;
 mod jobs;
+mod scaling;
 mod trial;
 
 use std::path::Path;
@@ -52,6 +54,10 @@ fn main() -> anyhow::Result<()> {
     for (job, rows) in duckdb::JOBS.into_iter().filter(|(job, _)| bench::wants(job)) {
         let rows = bench::number("--rows=")?.unwrap_or(if quick { rows / 10 } else { rows });
         duckdb::compare(job, rounds, rows, directory.path())?;
+    }
+    if bench::wants("scaling") {
+        let rows = bench::number("--rows=")?.unwrap_or(if quick { 100_000 } else { 1_000_000 });
+        scaling::measure(rounds, rows, directory.path())?;
     }
     trial::measure(rounds, quick, directory.path())
 }

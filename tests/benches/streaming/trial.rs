@@ -26,10 +26,10 @@ pub(crate) struct Trial {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct TrialResult {
     rows: u64,
-    processor_seconds: f64,
+    pub(crate) processor_seconds: f64,
     seconds: f64,
     /// The peak resident memory.
-    memory_mib: f64,
+    pub(crate) memory_mib: f64,
 }
 
 impl TrialResult {

@@ -62,9 +62,12 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)
             .rotate_left(29);
     }
-    let mut last = [0; 8];
-    last[..rest.len()].copy_from_slice(rest);
-    mix((hash ^ u64::from_le_bytes(last)).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    // The rest as a little-endian number. A copy of variable length would take longer than the hash.
+    let last = match bytes.last_chunk::<8>() {
+        Some(word) => u64::from_le_bytes(*word).unbounded_shr(64 - 8 * rest.len() as u32),
+        None => rest.iter().rfold(0, |last, byte| last << 8 | u64::from(*byte)),
+    };
+    mix((hash ^ last).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 /// Hashes the key columns of each row. Without columns, all rows have the same hash.
@@ -205,6 +208,19 @@ mod tests {
         assert_eq!(found, [HASHED.0, HASHED.1]);
         hashes(&batch, &[2], &mut found);
         assert_eq!(found[0], found[1]);
+    }
+
+    #[test]
+    fn the_last_bytes_of_a_text_are_hashed_as_a_word_padded_with_zeros() {
+        let bytes: Vec<u8> = (200..=230).collect();
+        for length in 0..bytes.len() {
+            let mut padded = bytes[..length].to_vec();
+            padded.resize(length / 8 * 8 + 8, 0);
+            let words = padded.as_chunks::<8>().0.iter().map(|word| u64::from_le_bytes(*word));
+            let step = |hash: u64, word| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+            let hash = words.fold(length as u64 ^ 0x5bd1_e995_9d1b_a3c7, step);
+            assert_eq!(hash_bytes(&bytes[..length]), mix(hash.rotate_right(29)), "{length}");
+        }
     }
 
     const HASHED: (u64, u64) = (6_315_244_212_012_884_207, 12_248_910_674_301_624_067);

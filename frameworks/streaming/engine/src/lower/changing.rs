@@ -13,6 +13,7 @@ use crate::operators::aggregate::updating::UpdatingAggregate;
 use crate::operators::consolidate::{AdjacentConsolidator, BufferedConsolidator};
 use crate::operators::deduplicate::FirstRows;
 use crate::operators::final_rows::FinalRows;
+use crate::operators::join::deferred::DeferredJoin;
 use crate::operators::join::stream::StreamJoin;
 use crate::operators::join::updating::UpdatingJoin;
 use crate::operators::pattern::{Expressions, PatternMatcher};
@@ -74,7 +75,11 @@ impl Lowering<'_> {
                 condition,
             } => {
                 let spec = self.join_spec(node, [&keys[0], &keys[1]], *outer, condition.as_ref());
-                let join = Box::new(StreamJoin::with_bounded(&spec, *bounded));
+                let join = StreamJoin::with_bounded(&spec, *bounded);
+                let join: Box<dyn Operator> = match *bounded == [true; 2] && !keys[0].is_empty() {
+                    true => Box::new(DeferredJoin::new(join)),
+                    false => Box::new(join),
+                };
                 return self.vertex(index, node, spec.keys.map(Route::ByKey).into(), join, &[]);
             }
             // `Deliver` consolidates a changelog to its net changes for a sink.
@@ -101,7 +106,7 @@ impl Lowering<'_> {
             Step::Pattern(pattern) => {
                 let (keys, rules) = (&pattern.partition, pattern.rules.clone());
                 let expressions = Expressions::new(&input[0], schema, pattern);
-                let matcher = PatternMatcher::new(&input[0], keys, pattern.time, rules, expressions);
+                let matcher = PatternMatcher::new(&input[0], keys, pattern.time, rules, expressions, ttl_ms);
                 (Box::new(matcher), keys.clone())
             }
             Step::Deletions => return self.deletions(index, node),

@@ -133,6 +133,11 @@ impl RowBuffer {
 
     /// Gathers the columns of `rows`, given as (chunk index, row index). It must not be empty.
     pub(crate) fn columns(&self, rows: &[(u32, u32)]) -> Vec<ArrayRef> {
+        self.columns_or(rows, |_| None)
+    }
+
+    /// Like [`RowBuffer::columns`], but takes each column that `known` returns from there.
+    pub(crate) fn columns_or(&self, rows: &[(u32, u32)], known: impl Fn(usize) -> Option<ArrayRef>) -> Vec<ArrayRef> {
         let chunks = rows.iter().map(|(chunk, _)| (chunk - self.dropped) as usize);
         let (first, last) = chunks.fold((usize::MAX, 0), |(first, last), chunk| {
             (first.min(chunk), last.max(chunk))
@@ -142,8 +147,9 @@ impl RowBuffer {
         if first == last {
             let Chunk { start, batch, .. } = &self.chunks[first];
             let rows = UInt32Array::from_iter_values(rows.iter().map(|(_, row)| row - start));
+            let gather = |column| take(batch.column(column), &rows, None).expect(invariant);
             return columns
-                .map(|column| take(batch.column(column), &rows, None).expect(invariant))
+                .map(|column| known(column).unwrap_or_else(|| gather(column)))
                 .collect();
         }
         let indices = rows.iter().map(|(chunk, row)| {
@@ -151,12 +157,14 @@ impl RowBuffer {
             (chunk - first, (row - self.chunks[chunk].start) as usize)
         });
         let indices: Vec<(usize, usize)> = indices.collect();
-        let column = |column: usize| {
+        let gather = |column: usize| {
             let chunks = self.chunks.range(first..=last);
             let arrays: Vec<&dyn Array> = chunks.map(|chunk| &**chunk.batch.column(column)).collect();
             interleave(&arrays, &indices).expect(invariant)
         };
-        columns.map(column).collect()
+        columns
+            .map(|column| known(column).unwrap_or_else(|| gather(column)))
+            .collect()
     }
 }
 

@@ -3,12 +3,16 @@
 //! Rows are numbered in arrival order. Each bucket points to its newest row, and each row to the previous row in the
 //! bucket, which forms a chain. Old rows are evicted by advancing `first_live`, the oldest row that is
 //! still stored. A chain ends at any lower number, so eviction does not have to update links.
+//!
+//! In an interval join, the bucket also depends on the row's *time slice*. A slice is at least as long as the interval,
+//! so a probe visits at most two buckets, however many rows of its key are stored for other times.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use arrow_array::{ArrayRef, RecordBatch};
 
+use super::sealed::Sealed;
 use crate::batch::{EventTime, ROWS_MAX};
 use crate::operators::OperatorError;
 use crate::operators::row_buffer::RowBuffer;
@@ -21,7 +25,7 @@ pub(super) struct Link {
     pub(super) hash: u64,
     pub(super) time: EventTime,
     /// The previous row in the same bucket.
-    older: u32,
+    pub(super) older: u32,
     /// The chunk of the row buffer that holds the row.
     chunk: u32,
 }
@@ -44,6 +48,11 @@ pub(super) struct JoinBuffer {
     /// How long a row is kept, in milliseconds after its event time. After that, only late rows of the other side could
     /// match it.
     retention_ms: i64,
+    /// A time slice has 2 to this power milliseconds.
+    slice_bits: u32,
+    /// The chunk that holds all rows, once the buffer is sealed.
+    only_chunk: Option<u32>,
+    pub(super) sealed: Option<Sealed>,
     /// True for an outer side, whose unmatched rows are emitted when they expire.
     outer: bool,
     /// For an outer side: which rows have matched.
@@ -68,6 +77,9 @@ impl JoinBuffer {
             links: Vec::new(),
             heads: Vec::new(),
             retention_ms,
+            slice_bits: EventTime::BITS - 1,
+            only_chunk: None,
+            sealed: None,
             outer,
             matched: Vec::new(),
             expiry_queue: BinaryHeap::new(),
@@ -79,17 +91,25 @@ impl JoinBuffer {
         }
     }
 
+    /// Creates a buffer that is probed for times that are at most `interval_ms` apart.
+    pub(super) fn with_interval(retention_ms: i64, interval_ms: i64, outer: bool) -> JoinBuffer {
+        JoinBuffer {
+            slice_bits: EventTime::BITS - interval_ms.max(0).leading_zeros(),
+            ..JoinBuffer::new(retention_ms, outer)
+        }
+    }
+
     /// Drops all rows, and makes every later row expire at once. The next snapshot must replace the earlier ones.
     pub(super) fn stop_buffering(&mut self) {
         *self = JoinBuffer::new(EventTime::MIN, self.outer);
         self.renumbered = true;
     }
 
-    /// Merges the chunks of rows to speed up lookups. Call it after the last row has arrived.
-    pub(super) fn seal(&mut self) {
-        if let Some(chunk) = self.rows.merge() {
-            self.links.iter_mut().for_each(|link| link.chunk = chunk);
-        }
+    /// Merges and indexes the rows to speed up lookups. Call it after the last row has arrived.
+    pub(super) fn seal(&mut self, key: Option<usize>) {
+        self.only_chunk = self.rows.merge();
+        let rows = self.only_chunk.and(self.rows.batches_from(self.first_live).next());
+        self.sealed = rows.and_then(|(first, rows)| Sealed::new(first, &rows, key));
     }
 
     /// Returns the key hash if all rows appear to have the same one. Checks only the first, middle and last row.
@@ -102,6 +122,15 @@ impl JoinBuffer {
     /// Returns true if a row with this time could only match late rows.
     pub(super) fn is_expired(&self, time: EventTime, watermark: EventTime) -> bool {
         self.expiry_of(time) <= watermark
+    }
+
+    /// Returns true if every row has expired.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.retention_ms == EventTime::MIN
+    }
+
+    pub(super) fn is_outer(&self) -> bool {
+        self.outer
     }
 
     fn expiry_of(&self, time: EventTime) -> EventTime {
@@ -120,15 +149,19 @@ impl JoinBuffer {
         &self.links[self.ring_index(row)]
     }
 
-    /// The newest row in the bucket of a hash. Check it with [`JoinBuffer::contains`].
-    pub(super) fn newest(&self, hash: u64) -> u32 {
-        // There are as many buckets as links, possibly none.
-        let mask = self.heads.len().wrapping_sub(1);
-        self.heads.get(hash as usize & mask).copied().unwrap_or(NONE)
+    pub(super) fn slice_of(&self, time: EventTime) -> i64 {
+        time >> self.slice_bits
     }
 
-    pub(super) fn older(&self, row: u32) -> u32 {
-        self.link(row).older
+    /// The factor is odd, so neighbouring slices of one key never share a bucket.
+    fn bucket(&self, hash: u64, slice: i64) -> usize {
+        let spread = (slice as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        hash.wrapping_add(spread) as usize & self.heads.len().wrapping_sub(1)
+    }
+
+    /// The newest row in the bucket of a hash and a time slice. Check it with [`JoinBuffer::contains`].
+    pub(super) fn newest(&self, hash: u64, slice: i64) -> u32 {
+        self.heads.get(self.bucket(hash, slice)).copied().unwrap_or(NONE)
     }
 
     /// Returns true if `row` has not been evicted.
@@ -161,7 +194,7 @@ impl JoinBuffer {
             }
         }
         (self.links, self.matched) = (links, matched);
-        self.heads = vec![NONE; slots];
+        self.heads = vec![NONE; 2 * slots];
         for row in rows {
             self.chain(row);
         }
@@ -171,8 +204,9 @@ impl JoinBuffer {
     /// Links a row in as the head of its bucket.
     fn chain(&mut self, row: u32) {
         let ring_index = self.ring_index(row);
-        let slot = self.links[ring_index].hash as usize & (self.heads.len() - 1);
-        self.links[ring_index].older = std::mem::replace(&mut self.heads[slot], row);
+        let Link { hash, time, .. } = self.links[ring_index];
+        let bucket = self.bucket(hash, self.slice_of(time));
+        self.links[ring_index].older = std::mem::replace(&mut self.heads[bucket], row);
     }
 
     /// Appends rows with their hashes and optional event times. Returns the first new row number.
@@ -209,8 +243,25 @@ impl JoinBuffer {
 
     /// Gathers the columns of `rows`, which must not be empty.
     pub(super) fn columns(&self, rows: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
-        let locations: Vec<(u32, u32)> = rows.map(|row| (self.link(row).chunk, row)).collect();
-        self.rows.columns(&locations)
+        self.rows.columns(&self.locations(rows))
+    }
+
+    /// Like [`JoinBuffer::columns`], but takes each column that `known` returns from there.
+    pub(super) fn columns_or(
+        &self,
+        rows: impl Iterator<Item = u32> + Clone,
+        known: impl Fn(usize) -> Option<ArrayRef>,
+    ) -> Vec<ArrayRef> {
+        self.rows.columns_or(&self.locations(rows.clone()), |column| {
+            known(column).or_else(|| self.sealed.as_ref()?.column(column, rows.clone()))
+        })
+    }
+
+    fn locations(&self, rows: impl Iterator<Item = u32>) -> Vec<(u32, u32)> {
+        match self.only_chunk {
+            Some(chunk) => rows.map(|row| (chunk, row)).collect(),
+            None => rows.map(|row| (self.link(row).chunk, row)).collect(),
+        }
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = u32> + use<> {
@@ -251,6 +302,7 @@ impl JoinBuffer {
         }
         if self.first_live > previous {
             self.rows.drop_before(self.first_live);
+            self.sealed = None;
         }
         if self.len() < self.sweep_threshold {
             return Ok(());
@@ -267,6 +319,7 @@ impl JoinBuffer {
     /// Retains the rows for which `keep(hash, expiry time)` is true, and renumbers them.
     pub(super) fn compact(&mut self, keep: impl Fn(u64, EventTime) -> bool) -> Result<(), OperatorError> {
         let mut new = JoinBuffer::new(self.retention_ms, self.outer);
+        new.slice_bits = self.slice_bits;
         let keep = |link: &Link| keep(link.hash, self.expiry_of(link.time));
         let rows: Vec<u32> = self.rows().filter(|&row| keep(self.link(row))).collect();
         new.reserve(rows.len())?;
@@ -321,7 +374,8 @@ impl JoinBuffer {
 
     /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
-        let links = self.links.capacity() * (size_of::<Link>() + size_of::<u32>());
-        self.rows.bytes() + links + self.matched.capacity() + self.expiry_queue.capacity() * 16
+        let links = self.links.capacity() * size_of::<Link>() + self.heads.capacity() * size_of::<u32>();
+        let sealed = self.sealed.as_ref().map_or(0, Sealed::bytes);
+        self.rows.bytes() + links + sealed + self.matched.capacity() + self.expiry_queue.capacity() * 16
     }
 }

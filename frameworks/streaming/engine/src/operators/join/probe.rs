@@ -11,7 +11,7 @@ use arrow_schema::FieldRef;
 use arrow_select::filter::{filter_record_batch, prep_null_mask_filter};
 
 use super::JoinSpec;
-use super::buffer::JoinBuffer;
+use super::buffer::{JoinBuffer, Link};
 use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef, batch_with_rows};
 use crate::compare;
 use crate::expr::Expr;
@@ -41,10 +41,14 @@ pub(super) struct Matcher {
     left_width: usize,
     /// Pairs of key columns that must be compared, because equal hashes do not imply equal values.
     keys_to_compare: Vec<(usize, usize)>,
+    /// The left and the right key column, if equal hashes imply identical values. Only one of them is gathered.
+    pub(super) shared_key: Option<[usize; 2]>,
     condition: Option<Expr>,
     /// For each probing row whose hash chain is not exhausted: its index in the batch, and the index of the next
     /// buffered row to test.
     candidates: Vec<(u32, u32)>,
+    /// The links of the candidates.
+    links: Vec<Link>,
     hash_matches: Vec<(u32, u32)>,
 }
 
@@ -56,8 +60,10 @@ impl Matcher {
             schema: Arc::clone(schema),
             left_width: left.fields().len(),
             keys_to_compare: Vec::new(),
+            shared_key: None,
             condition: condition.cloned(),
             candidates: Vec::new(),
+            links: Vec::new(),
             hash_matches: Vec::new(),
         }
     }
@@ -69,6 +75,8 @@ impl Matcher {
         if left != right || !matches!(&left[..], [key] if has_injective_hash(key)) {
             let keys = spec.keys[0].iter().zip(&spec.keys[1]);
             matcher.keys_to_compare = keys.map(|(left, right)| (*left, matcher.left_width + right)).collect();
+        } else if left != [DataType::Float64] {
+            matcher.shared_key = Some([spec.keys[0][0], spec.keys[1][0]]);
         }
         matcher
     }
@@ -82,36 +90,77 @@ impl Matcher {
         matched: &mut [bool],
         output: &mut Output,
     ) -> Result<(), OperatorError> {
-        let newest = probe.hashes.iter().map(|&hash| other_side.newest(hash));
-        let mut candidates = std::mem::take(&mut self.candidates);
-        candidates.clear();
-        candidates.extend((0..).zip(newest).filter(|(_, row)| other_side.contains(*row)));
-        // Advance all chains in lockstep, so that their cache misses overlap.
-        while !candidates.is_empty() {
-            // Prefetch the links. No branch depends on these loads, so the CPU can issue them in parallel.
-            let links = candidates.iter().map(|(_, row)| other_side.link(*row));
-            std::hint::black_box(links.fold(0, |sum, link| sum ^ link.hash ^ link.time as u64));
-            candidates.retain_mut(|(probe_row, row)| {
-                let link = other_side.link(*row);
-                let index = *probe_row as usize;
-                if link.hash == probe.hashes[index] && !other_side.is_expired(link.time, probe.watermark) {
-                    let is_in_bounds = probe.time_bounds.is_none_or(|(times, min_offset, max_offset)| {
-                        let offset = link.time.saturating_sub(times[index]);
-                        min_offset <= offset && offset <= max_offset
-                    });
-                    if is_in_bounds {
-                        self.hash_matches.push((*probe_row, *row));
-                    }
-                }
-                *row = other_side.older(*row);
-                other_side.contains(*row)
-            });
+        if other_side.len() == 0 {
+            return Ok(());
+        }
+        if let (Some(sealed), Some(key)) = (&other_side.sealed, self.shared_key)
+            && sealed.find(probe.batch.column(key[probe.side]), &mut self.hash_matches)
+        {
+            return self.emit(probe, other_side, matched, output);
+        }
+        self.start_chains(probe, other_side);
+        while !self.candidates.is_empty() {
+            match probe.time_bounds {
+                None => self.advance_chains(probe, other_side, |_, _| true),
+                Some((times, min_offset, max_offset)) => self.advance_chains(probe, other_side, |row, time| {
+                    let offset = time.saturating_sub(times[row]);
+                    (min_offset <= offset) & (offset <= max_offset) & !other_side.is_expired(time, probe.watermark)
+                }),
+            }
             if self.hash_matches.len() >= ROWS_MAX {
                 self.emit(probe, other_side, matched, output)?;
             }
         }
-        self.candidates = candidates;
         self.emit(probe, other_side, matched, output)
+    }
+
+    /// Makes the newest row of each bucket that may hold a match a candidate.
+    fn start_chains(&mut self, probe: &ProbeBatch<'_>, other_side: &JoinBuffer) {
+        let rows = (0..).zip(probe.hashes);
+        self.candidates.clear();
+        if let Some((times, min_offset, max_offset)) = probe.time_bounds {
+            for ((row, &hash), time) in rows.zip(times) {
+                let [first, last] =
+                    [min_offset, max_offset].map(|offset| other_side.slice_of(time.saturating_add(offset)));
+                self.candidates
+                    .extend((first..=last).map(|slice| (row, other_side.newest(hash, slice))));
+            }
+        } else {
+            self.candidates
+                .extend(rows.map(|(row, &hash)| (row, other_side.newest(hash, 0))));
+        }
+        let mut kept = 0;
+        for index in 0..self.candidates.len() {
+            let candidate = self.candidates[index];
+            self.candidates[kept] = candidate;
+            kept += usize::from(other_side.contains(candidate.1));
+        }
+        self.candidates.truncate(kept);
+    }
+
+    /// Tests one row of every chain. No branch depends on a loaded link, so the cache misses of many chains overlap.
+    fn advance_chains(
+        &mut self,
+        probe: &ProbeBatch<'_>,
+        other_side: &JoinBuffer,
+        is_in_bounds: impl Fn(usize, EventTime) -> bool,
+    ) {
+        self.links.clear();
+        self.links
+            .extend(self.candidates.iter().map(|(_, row)| *other_side.link(*row)));
+        let (mut found, mut kept) = (self.hash_matches.len(), 0);
+        self.hash_matches.resize(found + self.candidates.len(), (0, 0));
+        for (index, link) in self.links.iter().enumerate() {
+            let (probe_row, row) = self.candidates[index];
+            let is_match =
+                (link.hash == probe.hashes[probe_row as usize]) & is_in_bounds(probe_row as usize, link.time);
+            self.hash_matches[found] = (probe_row, row);
+            found += usize::from(is_match);
+            self.candidates[kept] = (probe_row, link.older);
+            kept += usize::from(other_side.contains(link.older));
+        }
+        self.hash_matches.truncate(found);
+        self.candidates.truncate(kept);
     }
 
     /// Emits the candidate pairs that satisfy the join condition.
@@ -127,7 +176,10 @@ impl Matcher {
         }
         let rows = UInt32Array::from_iter_values(self.hash_matches.iter().map(|(probe_row, _)| *probe_row));
         let mut columns = take_columns(probe.batch.columns(), &rows)?;
-        let build_columns = other_side.columns(self.hash_matches.iter().map(|(_, row)| *row));
+        let build_columns = other_side.columns_or(self.hash_matches.iter().map(|(_, row)| *row), |column| {
+            let key = self.shared_key.filter(|key| key[1 - probe.side] == column)?;
+            Some(Arc::clone(&columns[key[probe.side]]))
+        });
         if probe.side == LEFT {
             columns.extend(build_columns);
         } else {
@@ -135,6 +187,9 @@ impl Matcher {
         }
         let batch = self.batch(columns, self.hash_matches.len())?;
         let mask = self.filter_mask(&batch)?;
+        if matched.is_empty() && !other_side.is_outer() {
+            self.hash_matches.clear();
+        }
         for (pair, (probe_row, row)) in self.hash_matches.drain(..).enumerate() {
             if mask.as_ref().is_none_or(|mask| mask.value(pair)) {
                 other_side.set_matched(row);

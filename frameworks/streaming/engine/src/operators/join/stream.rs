@@ -6,7 +6,7 @@
 //!
 //! Late rows (older than the watermark) match the rows that are still buffered. An outer join emits every row of its
 //! outer side, late or not. It emits an unmatched row when the row expires, or at once if the row has already expired
-//! on arrival.
+//! on arrival. Every late row is counted, because it may have missed matches.
 //!
 //! Snapshots store a row number with each row of an outer side. A later incremental snapshot uses these numbers to list
 //! the rows that have matched in the meantime.
@@ -14,7 +14,8 @@
 use std::collections::HashMap;
 
 use arrow_array::RecordBatch;
-use arrow_buffer::ScalarBuffer;
+use arrow_buffer::{BooleanBuffer, ScalarBuffer};
+use arrow_select::filter::filter_record_batch;
 
 use super::JoinSpec;
 use super::buffer::JoinBuffer;
@@ -26,7 +27,7 @@ use crate::key::{self, KeyGroup};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
-use crate::operators::{Operator, OperatorError, Output};
+use crate::operators::{NULL_TIME, Operator, OperatorError, Output, TOO_LATE};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 use crate::timestamp;
@@ -76,6 +77,9 @@ struct Side {
 /// lists the numbers of newly matched rows instead of whole rows.
 const MATCHED: u8 = 2;
 
+/// The warning for late rows that are not lost.
+const PARTLY_JOINED: &str = "late, and joined only with the rows that were still stored";
+
 impl Side {
     fn new(spec: &JoinSpec, side: usize, time_bounds: Option<TimeBounds>) -> Side {
         let time_bounds = time_bounds.map(|time_bounds| match side {
@@ -88,14 +92,17 @@ impl Side {
         });
         let keys = spec.keys[side].clone();
         let outer = spec.is_outer(side);
-        let retention_ms = time_bounds.map_or(EventTime::MAX, |(_, _, max_offset)| max_offset);
+        let buffer = match time_bounds {
+            Some((_, min, max)) => JoinBuffer::with_interval(max, max.saturating_sub(min), outer),
+            None => JoinBuffer::new(EventTime::MAX, outer),
+        };
         Side {
             not_null: keys.iter().copied().chain(time_bounds.map(|(time, ..)| time)).collect(),
             keys,
             time_bounds,
             outer,
             codec: RowCodec::new(&spec.inputs[side]),
-            buffer: JoinBuffer::new(retention_ms, outer),
+            buffer,
             restored_rows: HashMap::new(),
         }
     }
@@ -205,6 +212,9 @@ impl StreamJoin {
         mut matched: Vec<bool>,
         output: &mut Output,
     ) -> Result<(), OperatorError> {
+        if self.sides[port].buffer.is_stopped() && !self.sides[port].outer {
+            return Ok(());
+        }
         let expired = self.expired(port, &batch);
         if expired.contains(&true) {
             let unmatched = expired
@@ -228,6 +238,27 @@ impl StreamJoin {
         let first = side.buffer.push(batch.clone(), &self.hashes, times.as_deref())?;
         let found = (first..).zip(matched).filter(|(_, matched)| *matched);
         found.for_each(|(row, _)| side.buffer.set_matched(row));
+        Ok(())
+    }
+
+    /// Counts the late rows of a batch. `self.hashes` must belong to it.
+    fn count_late(
+        &self,
+        port: usize,
+        batch: &RecordBatch,
+        times: &[i64],
+        matched: &[bool],
+        output: &mut Output,
+    ) -> Result<(), OperatorError> {
+        let expired = self.expired(port, batch);
+        for (reason, is_lost) in [(TOO_LATE, true), (PARTLY_JOINED, false)] {
+            let is_counted = |row: usize| {
+                let watermark = self.restored_watermarks.effective(self.watermark, self.hashes[row]);
+                times[row] <= watermark && is_lost == (expired[row] && !matched[row])
+            };
+            let mask = BooleanBuffer::collect_bool(times.len(), is_counted).into();
+            output.count_dropped(reason, &filter_record_batch(batch, &mask)?);
+        }
         Ok(())
     }
 
@@ -258,9 +289,15 @@ fn times(time_bounds: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<
 impl Operator for StreamJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
-        let (batch, unmatched) = split_nulls(batch, &self.sides[port].not_null)?;
-        if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
-            self.matcher.emit_unmatched(port, &unmatched, output)?;
+        let side = &self.sides[port];
+        let (batch, unmatched) = split_nulls(batch, &side.not_null)?;
+        match (unmatched, side.time_bounds) {
+            (Some(unmatched), _) if side.outer => self.matcher.emit_unmatched(port, &unmatched, output)?,
+            (Some(unmatched), Some((time, ..))) => {
+                let (_, timeless) = split_nulls(unmatched, &[time])?;
+                timeless.iter().for_each(|rows| output.count_dropped(NULL_TIME, rows));
+            }
+            _ => {}
         }
         if batch.num_rows() == 0 {
             return Ok(());
@@ -277,9 +314,16 @@ impl Operator for StreamJoin {
             time_bounds: own.time_bounds.map(|(_, min, max)| (own_times, min, max)),
             watermark: self.watermark,
         };
-        let mut matched = vec![false; if own.outer { batch.num_rows() } else { 0 }];
+        let watermark = self.watermark.max(self.restored_watermarks.highest());
+        let may_be_late = own_times.iter().any(|time| *time <= watermark);
+        let mut matched = vec![false; if own.outer || may_be_late { batch.num_rows() } else { 0 }];
         self.matcher
             .probe(&probe, &mut other_side.buffer, &mut matched, output)?;
+        let is_outer = own.outer;
+        if may_be_late {
+            self.count_late(port, &batch, own_times, &matched, output)?;
+        }
+        matched.retain(|_| is_outer);
         self.store(port, batch, matched, output)
     }
 
@@ -311,7 +355,8 @@ impl Operator for StreamJoin {
         self.finish_restore()?;
         self.emit_expired(1 - port, END, output)?;
         self.sides[1 - port].buffer.stop_buffering();
-        self.sides[port].buffer.seal();
+        let key = self.matcher.shared_key.map(|key| key[port]);
+        self.sides[port].buffer.seal(key);
         Ok(())
     }
 
@@ -355,6 +400,10 @@ impl Operator for StreamJoin {
 
     fn state_bytes(&self) -> usize {
         self.sides.iter().map(|side| side.buffer.bytes()).sum()
+    }
+
+    fn state_entries(&self) -> usize {
+        self.sides.iter().map(|side| side.buffer.len()).sum()
     }
 }
 

@@ -486,3 +486,34 @@ proptest! {
         prop_assert_eq!(instances.rows(0), expected);
     }
 }
+
+#[test]
+fn an_interval_join_counts_every_late_row() {
+    for outer in [JoinKind::Inner, JoinKind::Full] {
+        let time_bounds = TimeBounds {
+            times: [0, 0],
+            lower_ms: 0,
+            upper_ms: 10,
+        };
+        let mut join = StreamJoin::new(&spec(&[1], outer, false), Some(time_bounds), 0);
+        let mut output = Output::default();
+        join.batch(0, rows(&[(50, 1), (95, 2)]), &mut output).unwrap();
+        join.watermark(100, &mut output).unwrap();
+        join.batch(1, rows(&[(55, 1), (56, 1), (99, 2), (101, 3)]), &mut output)
+            .unwrap();
+        let counts = output.warnings.iter().map(|warning| (warning.reason, warning.rows));
+        let partly = "late, and joined only with the rows that were still stored";
+        assert_eq!(counts.collect::<Vec<_>>(), [("late", 2), (partly, 1)]);
+    }
+}
+
+#[test]
+fn a_probe_of_an_interval_join_skips_the_rows_of_other_times() {
+    let mut buffer = buffer::JoinBuffer::with_interval(10, 10, false);
+    let times: Vec<i64> = (0..4_000).collect();
+    let stored: Vec<(i64, i64)> = times.iter().map(|time| (*time, 1)).collect();
+    buffer.push(rows(&stored), &[7; 4_000], Some(&times)).unwrap();
+    let newest = buffer.newest(7, buffer.slice_of(2_000));
+    let chain = std::iter::successors(Some(newest), |row| Some(buffer.link(*row).older));
+    assert_eq!(chain.take_while(|row| buffer.contains(*row)).count(), 16);
+}

@@ -53,7 +53,12 @@ fn restarts_before_and_after_the_end_of_the_bounded_side_change_nothing() {
         "rows = 20, rate = 100",
         "events LEFT JOIN tiers",
     );
-    let plan = sql::plan(&script).unwrap();
+    assert_eq!(with_restarts(&script), [SECOND; 6]);
+}
+
+/// Runs a job to its end, and restarts it with another number of workers after every 700 rows of `events`.
+fn with_restarts(script: &str) -> Vec<String> {
+    let plan = sql::plan(script).unwrap();
     let (store, memory) = (tempfile::tempdir().unwrap(), Memory::default());
     for workers in [1, 3, 2].into_iter().cycle().take(100) {
         let mut local = Local::new("tiers", workers);
@@ -70,7 +75,7 @@ fn restarts_before_and_after_the_end_of_the_bounded_side_change_nothing() {
             job.join().unwrap()
         });
         if outcome == Outcome::Finished {
-            return assert_eq!(memory.rows(), [SECOND; 6]);
+            return memory.rows();
         }
     }
     panic!("the job makes no progress");
@@ -107,4 +112,70 @@ fn unmatched_rows_of_a_full_join_that_no_key_tells_apart_are_both_written() {
         text.contains(r#""a":0,"b":null"#) && text.contains(r#""a":null,"b":1"#),
         "{text}"
     );
+}
+
+/// A lookup in an ended side takes another path if its keys are unique and dense, or if its texts repeat.
+#[test]
+fn every_kind_of_build_side_gives_the_same_pairs() {
+    const BUILD: i64 = 5_000;
+    type Key = fn(i64) -> i64;
+    let keys: [(&str, Key); 5] = [
+        ("id - 2000", |id| id - 2_000),
+        ("CAST(id AS INT)", |id| id),
+        ("id / 2", |id| id / 2),
+        ("id * 1000", |id| id * 1_000),
+        ("(id - 2500) * 3000000000000000", |id| {
+            (id - 2_500) * 3_000_000_000_000_000
+        }),
+    ];
+    for (key, key_of) in keys {
+        let probe_key = if key.contains("INT") {
+            "CAST(id - 3000 AS INT)"
+        } else {
+            "id - 3000"
+        };
+        let script = format!(
+            "CREATE SOURCE b (id BIGINT, k AS {key}, few AS NULLIF('t' || CAST(id % 3 AS VARCHAR), 't0'),
+                 many AS CAST(id AS VARCHAR)) WITH (connector = 'generator', kind = 'sequence', rows = {BUILD});
+             CREATE SOURCE p (id BIGINT, k AS {probe_key})
+             WITH (connector = 'generator', kind = 'sequence', rows = 7000, rate = 30000);
+             CREATE SINK out WITH (connector = 'blackhole') AS
+             SELECT p.k AS pk, b.k AS bk, few, many FROM p FULL JOIN b ON p.k = b.k"
+        );
+        let probes = -3_000..4_000;
+        let unmatched = probes.clone().filter(|k| (0..BUILD).all(|id| key_of(id) != *k));
+        let mut expected: Vec<String> = unmatched.map(|k| format!("{k} NULL NULL NULL")).collect();
+        expected.extend((0..BUILD).map(|id| {
+            let (k, few) = (key_of(id), ["NULL", "t1", "t2"][id as usize % 3]);
+            match probes.contains(&k) {
+                true => format!("{k} {k} {few} {id}"),
+                false => format!("NULL {k} {few} {id}"),
+            }
+        }));
+        expected.sort();
+        let mut found = rows(&script, 1);
+        found.sort();
+        assert!(found == expected, "{key}");
+    }
+}
+
+#[test]
+fn a_join_of_two_bounded_inputs_survives_restarts() {
+    let script =
+        "CREATE SOURCE a (id BIGINT) WITH (connector = 'generator', kind = 'sequence', rows = 1500, rate = 6000);
+         CREATE SOURCE events (id BIGINT) WITH (connector = 'generator', kind = 'sequence', rows = 6000, rate = 12000);
+         CREATE SINK out WITH (connector = 'files', path = '/nowhere') AS
+         SELECT COUNT(*) AS pairs, COUNT(a.id) AS a, COUNT(e.id) AS e
+         FROM a FULL JOIN events AS e ON a.id = e.id % 2000 + 500";
+    assert_eq!(with_restarts(script), ["6500 3500 6000"]);
+}
+
+#[test]
+fn short_texts_that_differ_only_in_length_or_in_their_last_byte_are_different_groups() {
+    let script =
+        "CREATE SOURCE n (id BIGINT, t AS REPEAT('x', CAST(id % 18 AS INT)) || REPEAT('y', CAST(id / 18 % 2 AS INT)))
+         WITH (connector = 'generator', kind = 'sequence', rows = 18000);
+         CREATE SINK out WITH (connector = 'blackhole') AS
+         SELECT COUNT(*), MIN(n), MAX(n) FROM (SELECT t, COUNT(*) AS n FROM n GROUP BY t) AS g";
+    assert_eq!(rows(script, 1), ["36 500 500"]);
 }
