@@ -22,9 +22,9 @@ struct Descriptor {
     version: u32,
     /// The script without credentials. A Rust job has none, and neither has a job whose scheduler records its scripts.
     origin: Option<PlanOrigin>,
-    /// A hash of the plan's text, which identifies an omitted script if the scheduler has lost its record.
+    /// A hash of `origin`, which identifies an omitted script if the scheduler has lost its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    plan_hash: Option<u64>,
+    script_hash: Option<u64>,
     steps: Layouts,
     /// The last reload request that was served for each table.
     reloads: BTreeMap<String, u64>,
@@ -67,13 +67,12 @@ impl Graph {
     pub fn migrate(mut self, restore: &mut Restore) -> Result<Graph, String> {
         let (plan, resume) = (self.plan.take(), std::mem::take(&mut self.resume));
         let stored = Descriptor::read(restore)?;
+        let origin = plan.as_ref().and_then(PlanOrigin::of);
+        let origin = origin.and_then(PlanOrigin::without_credentials);
         let mut descriptor = Descriptor {
             version: VERSION,
-            origin: plan
-                .as_ref()
-                .and_then(PlanOrigin::of)
-                .and_then(PlanOrigin::without_credentials),
-            plan_hash: plan.as_ref().map(|plan| key::hash_bytes(plan.explain().as_bytes())),
+            script_hash: origin.as_ref().map(|origin| key::hash_bytes(origin.script.as_bytes())),
+            origin,
             steps: std::mem::take(&mut self.layouts),
             ..stored.clone().unwrap_or_default()
         };
@@ -133,7 +132,9 @@ fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &Plan
     });
     let fits = |steps: &Layouts| stored.is_none_or(|stored| stored.steps == *steps);
     let Some(old) = stored.and_then(|stored| stored.origin.clone()).or(previous) else {
-        let is_same = stored.map_or(!resume.allow_state_loss, |stored| stored.plan_hash == current.plan_hash);
+        let is_same = stored.map_or(!resume.allow_state_loss, |stored| {
+            stored.script_hash == current.script_hash
+        });
         return match is_same && fits(&current.steps) {
             true => Writing::Same,
             false => Writing::Unknown,
@@ -149,8 +150,10 @@ fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &Plan
 
 /// A requested reload was checked when it was requested.
 fn check_consent(old: Option<&Plan>, new: &Plan, resume: &Resume) -> Result<(), String> {
+    if resume.allow_state_loss {
+        return Ok(());
+    }
     match old.map(|old| super::compare(old, new)) {
-        _ if resume.allow_state_loss => Ok(()),
         Some(update) if update.loses_state() => {
             Err(format!("the new script loses state: {}; {REMEDY}", update.losses()))
         }
