@@ -74,18 +74,18 @@ pub(super) async fn wait_for_change(
     let Some(timeout) = timeout else { return Ok(()) };
     let deadline = Instant::now() + Duration::from_secs(timeout);
     // Rebuilt sinks are up to date only if the sources work.
-    let mut steps = response["steps"].as_array().into_iter().flatten();
-    let is_rebuild = steps.any(|step| step["action"] == "rebuild");
+    let steps = response["steps"].as_array();
+    let is_rebuild = steps.into_iter().flatten().any(|step| step["action"] == "rebuild");
     let mut settled_at = None;
     loop {
         let status = status(client, name).await;
         if let Ok((status, migration)) = &status {
-            if is_replaced(status, response) {
+            if steps.is_some() && is_replaced(status, response) {
                 let text = format!("a later update of {name} has replaced this one, which may not have taken effect");
                 return Err(Failure::failed(text));
             }
             if let Some(outcome) = &status.outcome {
-                let is_abandoned = migration.is_some() && *outcome == Outcome::Stopped && response["steps"].is_array();
+                let is_abandoned = migration.is_some() && *outcome == Outcome::Stopped && steps.is_some();
                 return match is_abandoned {
                     true => Err(Failure::failed(format!(
                         "{name} was stopped before the change was done; `proffer stream restart {name}` repeats it"
