@@ -38,7 +38,7 @@ pub(crate) struct DroppedCount {
 #[serde(default)]
 pub(crate) struct MemoryNeed {
     pub(crate) worker: usize,
-    /// Its recent peak or, if that is more, the peak that a full snapshot of its state will cause.
+    /// The expected peak, at its next full snapshot.
     pub(crate) bytes: u64,
     /// The largest step that grows or, if none does, the largest. `None` if the state is a small part of the memory.
     pub(crate) vertex: Option<String>,

@@ -32,24 +32,24 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
     // With planner version 2, the OVER emits at the end of its input.
     let script = format!(
         "SET planner_version = 2;
-         CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 2000, rows = 9000);
+         CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 6000, rows = 18000);
          CREATE SINK seen WITH (connector = 'blackhole') AS
-         SELECT DISTINCT CAST(n AS VARCHAR) || REPEAT('x', 6000) AS k FROM keys;
+         SELECT DISTINCT CAST(n AS VARCHAR) || REPEAT('x', 2000) AS k FROM keys;
          CREATE SOURCE lines (n BIGINT) WITH (connector = 'files', path = '{}');
          CREATE SINK totals WITH (connector = 'blackhole') AS SELECT n, SUM(n) OVER () AS total FROM lines;",
         input.display()
     );
     std::fs::write(&file, &script)?;
     let file = file.to_str().context("a path in UTF-8")?;
-    let run = ["run", file, "--mem", "140MiB", "--detach"];
+    let run = ["run", file, "--mem", "224MiB", "--detach"];
     let error = String::from_utf8(jobs.command(&run).await?.stderr)?;
     ensure!(error.contains("would never emit"), "{error}");
     std::fs::write(file, format!("SET {}{script}", quoted(&error, "add `SET ")?))?;
     jobs.ask(&run).await?;
 
-    let warning = shown(&jobs, "step seen.").await?;
+    let warning = shown(&jobs, "seen.distinct").await?;
     ensure!(
-        warning.contains("and is growing") && !warning.contains("restarts"),
+        warning.contains("\nwarning ") && !warning.contains("restarts"),
         "{warning}"
     );
     ensure!(warning.contains("dropped       lines: 1 row rejected"), "{warning}");

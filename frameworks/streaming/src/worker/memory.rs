@@ -31,9 +31,9 @@ impl MemoryMeter {
 
     /// `heap_bytes` is the memory that the kernel cannot reclaim.
     pub(super) fn sample(&mut self, now: Instant, heap_bytes: u64, vertices: &[Vertex]) -> MemoryNeed {
-        // A full snapshot is a copy of the state.
+        // State grows by doubling its capacity, and a full snapshot is a copy of it.
         let state_bytes: u64 = vertices.iter().map(|vertex| vertex.state_bytes).sum();
-        let bytes = heap_bytes.max(2 * state_bytes);
+        let bytes = heap_bytes.max(2 * state_bytes) + state_bytes;
         if bytes >= self.peak.0 || now >= self.peak.1 + PEAK_LIFETIME {
             self.peak = (bytes, now);
         }
@@ -90,9 +90,9 @@ mod tests {
             (need.bytes, need.vertex.unwrap_or_default(), need.is_growing)
         };
         assert_eq!(sample(1, 900, [0, 0]), (900, String::new(), false));
-        assert_eq!(sample(2, 900, [800, 0]), (1_600, "table".to_owned(), true));
-        assert_eq!(sample(10, 3_000, [800, 200]), (3_000, "counts".to_owned(), true));
-        assert_eq!(sample(30, 1_100, [800, 200]), (3_000, "table".to_owned(), false));
-        assert_eq!(sample(70, 1_100, [800, 200]), (2_000, "table".to_owned(), false));
+        assert_eq!(sample(2, 900, [800, 0]), (2_400, "table".to_owned(), true));
+        assert_eq!(sample(10, 3_000, [800, 200]), (4_000, "counts".to_owned(), true));
+        assert_eq!(sample(30, 1_100, [800, 200]), (4_000, "table".to_owned(), false));
+        assert_eq!(sample(70, 1_100, [800, 200]), (3_000, "table".to_owned(), false));
     }
 }

@@ -154,7 +154,7 @@ impl Job {
         });
         let (_, message) = self.handle.permanent_problem().unwrap();
         assert!(
-            message.contains(text) && message.contains("`proffer stream reload "),
+            message.contains(text) && message.contains("`proffer stream reload ") && !message.contains("JOB TABLE"),
             "{message}"
         );
     }
