@@ -153,7 +153,7 @@ struct RunMonitor<'a> {
     paused: BTreeSet<String>,
     /// The number of rows processed, and when it last changed.
     progress: (u64, Instant),
-    /// When the progress of a rebuild or reload was last printed.
+    /// The time of the last progress line of a rebuild or reload.
     progress_printed: Option<Instant>,
     interrupted: Option<Instant>,
     fatal_problem: Option<String>,

@@ -22,7 +22,7 @@ pub(crate) const DESCRIPTOR: &str = "/descriptor";
 /// For each step with state, by name: the names and types of its columns.
 pub(crate) type Layouts = BTreeMap<String, Vec<(String, String)>>;
 
-/// How a job continues from a snapshot.
+/// The options with which a job continues from a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -56,7 +56,7 @@ impl Script {
     }
 }
 
-/// What a worker does besides running the graph. The default is nothing.
+/// The work of a worker besides running the graph. By default there is none.
 #[derive(Debug, Default)]
 pub(crate) struct Migration {
     /// The descriptor for the job's snapshots.

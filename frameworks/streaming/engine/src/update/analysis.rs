@@ -56,7 +56,7 @@ pub(super) struct Side<'a> {
     pub(super) is_replayable: Vec<bool>,
 }
 
-/// What happens to a node of the new plan.
+/// The decision about a node of the new plan.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Fate {
     /// The old node whose state fits or, for a sink, that wrote to the same place.

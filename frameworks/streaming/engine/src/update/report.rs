@@ -9,7 +9,7 @@ use super::is_captured;
 use super::sinks::Removal;
 use crate::plan::SourceSpec;
 
-/// What an update does to the sources, the steps with state, and the sinks of a job.
+/// The effects of an update on the sources, the steps with state, and the sinks of a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Update {
@@ -17,7 +17,7 @@ pub struct Update {
     pub steps: Vec<StepChange>,
 }
 
-/// What an update does to one step.
+/// The effect of an update on one step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StepChange {

@@ -30,7 +30,7 @@ const BEGIN: &str = "
     SET LOCAL tcp_keepalives_interval = 10;
     SET LOCAL tcp_keepalives_count = 3;
     SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
-/// How long a row that violates a foreign key is retried before it becomes a dead letter. Another sink may be about to
+/// The retry period of a row that violates a foreign key, before it becomes a dead letter. Another sink may be about to
 /// write the row that it refers to.
 const FOREIGN_KEY_TIMEOUT: Duration = Duration::from_secs(10);
 const FOREIGN_KEY_BACKOFF: Duration = Duration::from_millis(500);
