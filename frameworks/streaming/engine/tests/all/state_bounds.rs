@@ -80,6 +80,15 @@ fn run_period(driver: &mut Driver<'_>, period: i64) -> BTreeMap<String, Sizes> {
     peaks
 }
 
+/// Distinguishes a leak from a hash table that has doubled once, by a run that is three times as long.
+fn memory_triples(case: &Case, step: &str) -> bool {
+    let mut driver = Driver::new(case);
+    let bytes: Vec<usize> = (0..3 * PERIODS)
+        .map(|period| run_period(&mut driver, period)[step][1])
+        .collect();
+    bytes[bytes.len() - 1] * 10 > bytes[PERIODS as usize - 1] * 22
+}
+
 #[test]
 fn state_levels_off_under_new_keys_unless_explain_marks_it_as_unbounded() {
     check_all(|case, problems| {
@@ -108,7 +117,8 @@ fn state_levels_off_under_new_keys_unless_explain_marks_it_as_unbounded() {
                     problems.extend((late[1] * 4 < early[1] * 5).then(|| format!("{} only", describe(1))));
                     problems.extend(case.is_bounded.then(|| describe(0)));
                 } else {
-                    problems.extend((1..SIZES.len()).filter(|size| has_grown(*size)).map(describe));
+                    let is_leak = |size: &usize| has_grown(*size) && (*size != 1 || memory_triples(case, step));
+                    problems.extend((1..SIZES.len()).filter(is_leak).map(describe));
                 }
             }
             if !case.is_bounded && growing.is_empty() {
