@@ -6,7 +6,7 @@
 mod values;
 
 use self::values::{constants, projected_keys};
-use super::{JoinKind, Kind, Node, Step, Window, any_join};
+use super::{JoinKind, Kind, Node, OverFunction, Step, Window, any_join};
 use crate::capabilities;
 use crate::changes;
 use crate::expr::{Expr, compat};
@@ -230,8 +230,7 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
         Kind::Filter(_) => inputs[0].keys.clone(),
         Kind::Over { partition, calls, .. } => {
             let columns = calls.iter().zip(width(node).saturating_sub(calls.len())..);
-            let numbers =
-                columns.filter(|(call, _)| call.function == super::OverFunction::Number && node.emits_changelog());
+            let numbers = columns.filter(|(call, _)| call.function == OverFunction::Number && node.emits_changelog());
             let numbers = numbers.map(|(_, column)| [&partition[..], &[column]].concat());
             inputs[0].row_keys().iter().cloned().chain(numbers).collect()
         }

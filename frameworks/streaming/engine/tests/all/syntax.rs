@@ -6,9 +6,10 @@ mod refusals;
 
 use std::fmt::Write;
 
+use proffer_stream_engine::local::Local;
 use proffer_stream_engine::sql::{self, PlanVersion};
 
-use crate::sql_run::run;
+use crate::sql_run::{run, start};
 
 const TABLES: &str = "
 CREATE VIEW a (x, k) AS VALUES (10, 1), (20, 2);
@@ -158,6 +159,18 @@ fn planner_version_2_keeps_its_columns_and_values() {
         ("SELECT FALSE = FALSE IN (FALSE, TRUE), 2 * 1_000, 3_", "true 2 3"),
     ];
     check(PlanVersion::V2, &cases);
+}
+
+#[test]
+fn a_local_job_finds_the_planner_version_of_its_state() {
+    let (store, mut local) = (tempfile::tempdir().unwrap(), Local::new("sql", 1));
+    local.store = Some(store.path().to_owned());
+    assert_eq!(local.planner_version().unwrap(), None);
+    let script = format!("{TABLES} INSERT INTO o SELECT 1L AS one FROM s");
+    start(&sql::pin(&script, PlanVersion::V2), 1, Some(store.path())).end();
+    assert!(sql::plan(&script).is_err());
+    let (plan, version) = sql::with_version(local.planner_version().unwrap(), || sql::plan(&script)).unwrap();
+    assert_eq!((plan.is_ok(), version), (true, PlanVersion::V2));
 }
 
 #[test]
