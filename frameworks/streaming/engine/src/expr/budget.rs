@@ -20,6 +20,8 @@ pub(crate) const LIVE_BYTES_MAX: usize = 48 << 20;
 const TOTAL_BYTES_MAX: usize = 256 << 20;
 /// Limit on the fields of an expression's type, including nested ones.
 pub(crate) const TYPE_FIELDS_MAX: usize = 10_000;
+/// Limit on the length of a name. Columns and steps copy their names, and not all copies are counted.
+pub(crate) const NAME_BYTES_MAX: usize = 255;
 
 thread_local! {
     static BUDGET: Cell<Option<Budget>> = const { Cell::new(None) };
@@ -41,6 +43,7 @@ pub(crate) struct Exceeded {
 pub(crate) enum Limit {
     Memory,
     TypeFields,
+    NameLength,
 }
 
 /// An amount of memory that counts against the budget until this value is dropped. A clone counts again. All
@@ -108,6 +111,17 @@ pub(crate) fn retain(bytes: usize) {
     });
     if budget.is_some_and(|budget| budget.live_bytes > LIVE_BYTES_MAX || budget.total_bytes > TOTAL_BYTES_MAX) {
         exceed(Limit::Memory);
+    }
+}
+
+/// Counts the copies that planning makes of a name. A short name is covered by the expression of its column.
+pub(crate) fn retain_name(name: &str) {
+    retain(4 * name.len().saturating_sub(64));
+}
+
+pub(crate) fn check_name(name: &str) {
+    if name.len() > NAME_BYTES_MAX {
+        exceed(Limit::NameLength);
     }
 }
 

@@ -91,6 +91,12 @@ impl Expr {
         if let Some(result) = bytes::call(&name, &arguments).or_else(|| time_of_day::call(&name, &arguments)) {
             return result;
         }
+        if let ("CONCAT_WS", [separator, list]) = (&*name, &arguments[..])
+            && matches!(list.data_type(), crate::batch::DataType::List(_))
+            && !super::compat::is_before_version_3()
+        {
+            return Expr::call("ARRAY_JOIN", vec![list.clone(), separator.clone()]);
+        }
         if let Some(found) = SIGNATURES.iter().find(|signature| signature.name == name) {
             return found.call(arguments);
         }

@@ -103,6 +103,15 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         self.collect(&mut output);
     }
 
+    /// The least output watermark of the instances, if all have got `watermark`.
+    pub(crate) fn output_watermark(&self, watermark: EventTime) -> EventTime {
+        let watermarks = self.operators.iter().map(|operator| match operator.watermark_delay_ms() {
+            i64::MAX => EventTime::MIN,
+            delay_ms => watermark.saturating_sub(delay_ms).min(operator.watermark_hold()),
+        });
+        watermarks.min().unwrap_or(watermark)
+    }
+
     /// Ends the epoch on all instances.
     pub(crate) fn end_epoch(&mut self) {
         for index in 0..self.operators.len() {
@@ -117,8 +126,10 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
 
     /// Advances processing time on all instances.
     pub(crate) fn clock(&mut self, now_ms: i64) {
-        for operator in &mut self.operators {
-            operator.clock(now_ms, &mut Output::default()).unwrap();
+        for index in 0..self.operators.len() {
+            let mut output = Output::default();
+            self.operators[index].clock(now_ms, &mut output).unwrap();
+            self.collect(&mut output);
         }
     }
 

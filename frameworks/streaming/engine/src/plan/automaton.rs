@@ -1,15 +1,16 @@
-//! Row patterns, and their translation to a position automaton whose transitions are ordered by preference.
+//! Row patterns, and their translation to a Thompson automaton whose transitions are ordered by preference.
 //!
 //! A pattern is a regular expression over *variables*, each of which stands for the rows that satisfy its condition.
-//! Each occurrence of a variable becomes a state. Preference follows the SQL standard and Perl: `|` prefers its left
-//! side, a greedy quantifier prefers another iteration, and an optional iteration without rows ends the repetition.
+//! The size of the automaton is linear in that of the pattern with its quantifiers and permutations expanded.
+//! Preference follows the SQL standard and Perl: `|` prefers its left side, a greedy quantifier prefers another
+//! iteration, and an optional iteration without rows ends the repetition.
 
-use std::collections::HashSet;
+use crate::expr::budget::MemoryReservation;
 
 /// Limit on the variables of a pattern, so that a set of them fits into [`Variables`].
 pub(crate) const VARIABLES_MAX: usize = 64;
-/// Limit on the states of an automaton. A bounded quantifier copies the states of its operand.
-const STATES_MAX: u64 = 1_000;
+/// Limit on the occurrences of variables, anchors and empty patterns. A bounded quantifier copies its operand.
+const OCCURRENCES_MAX: u64 = 1_000;
 
 /// A set of variables, with one bit for each.
 pub(crate) type Variables = u64;
@@ -18,8 +19,16 @@ pub(crate) type Variables = u64;
 #[derive(Debug, Clone)]
 pub(crate) enum Regex {
     Variable(usize),
+    /// `^`
+    PartitionStart,
+    /// `$`
+    PartitionEnd,
     Sequence(Vec<Regex>),
     Alternatives(Vec<Regex>),
+    /// The parts in any order. The orders are preferred lexicographically.
+    Permutation(Vec<Regex>),
+    /// `{- ... -}`: rows that ALL ROWS PER MATCH does not emit.
+    Exclusion(Box<Regex>),
     Repeat(Box<Regex>, Quantifier),
 }
 
@@ -30,39 +39,69 @@ pub(crate) struct Quantifier {
     pub(crate) is_greedy: bool,
 }
 
-/// The target of a transition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Target {
-    State(u32),
-    /// The end of the pattern or, during construction, of a subexpression.
-    End,
+/// A state of the automaton. Each `u32` is the index of a following state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Consumes a row that satisfies the condition of the variable.
+    Row {
+        variable: u8,
+        is_excluded: bool,
+        next: u32,
+    },
+    /// Continues in both states, and prefers the first.
+    Split(u32, u32),
+    PartitionStart(u32),
+    PartitionEnd(u32),
+    /// Starts an optional iteration that can be empty.
+    Enter(u32),
+    /// Finishes such an iteration. It continues with `again` if the iteration has rows, and otherwise with `exit`.
+    Leave {
+        again: u32,
+        exit: u32,
+    },
+    Accept,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct State {
-    /// The variable whose condition a row must satisfy in this state.
-    pub(crate) variable: usize,
-    /// The transitions after such a row, best first.
-    pub(crate) next: Vec<Target>,
+/// The static properties of the matches of a pattern.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Shape {
+    /// The variables that the first row can have.
+    pub(crate) first: Variables,
+    /// The variables that the other rows can have.
+    pub(crate) later: Variables,
+    /// The variables that the last row can have.
+    pub(crate) last: Variables,
+    /// The least number of rows.
+    pub(crate) rows_min: usize,
+    /// True if there is no limit on the number of rows.
+    pub(crate) has_loop: bool,
+    /// True if every match ends with its partition.
+    pub(crate) requires_end: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Automaton {
     pub(crate) states: Vec<State>,
-    /// The initial states, best first. Never contains [`Target::End`].
-    pub(crate) first: Vec<Target>,
+    pub(crate) initial: u32,
+    pub(crate) shape: Shape,
+    /// For each variable, a lower bound on the rows that a match has before a row of that variable.
+    offsets: Vec<usize>,
+    memory: MemoryReservation,
 }
 
 impl Regex {
-    /// Returns an upper bound on the number of states.
+    /// Returns the number of occurrences in the expanded pattern.
     fn size(&self) -> Result<u64, String> {
+        let sum = |parts: &[Regex]| {
+            let add = |sum: u64, part: &Regex| part.size().map(|size| sum.saturating_add(size));
+            parts.iter().try_fold(0, add).map(|sum| sum.max(1))
+        };
         match self {
             Regex::Variable(VARIABLES_MAX..) => Err(format!("a pattern can have at most {VARIABLES_MAX} variables")),
-            Regex::Variable(_) => Ok(1),
-            Regex::Sequence(parts) | Regex::Alternatives(parts) => {
-                let add = |sum: u64, part: &Regex| Ok(sum.saturating_add(part.size()?));
-                parts.iter().try_fold(0, add)
-            }
+            Regex::Variable(_) | Regex::PartitionStart | Regex::PartitionEnd => Ok(1),
+            Regex::Sequence(parts) | Regex::Alternatives(parts) => sum(parts),
+            Regex::Permutation(parts) => Ok((1..=parts.len() as u64).fold(sum(parts)?, u64::saturating_mul)),
+            Regex::Exclusion(operand) => operand.size(),
             Regex::Repeat(
                 _,
                 Quantifier {
@@ -77,165 +116,208 @@ impl Regex {
             }
         }
     }
+
+    /// Also lowers the `offsets` of the variables, given that at least `before` rows precede this subexpression.
+    fn shape(&self, before: usize, offsets: &mut [usize]) -> Shape {
+        match self {
+            Regex::Variable(variable) => {
+                offsets[*variable] = offsets[*variable].min(before);
+                Shape {
+                    first: 1 << variable,
+                    last: 1 << variable,
+                    rows_min: 1,
+                    ..Shape::default()
+                }
+            }
+            Regex::PartitionStart | Regex::Repeat(_, Quantifier { max: Some(0), .. }) => Shape::default(),
+            Regex::PartitionEnd => Shape {
+                requires_end: true,
+                ..Shape::default()
+            },
+            Regex::Sequence(parts) => parts.iter().fold(Shape::default(), |shape, part| {
+                shape.then(part.shape(before + shape.rows_min, offsets))
+            }),
+            Regex::Alternatives(parts) => {
+                let shapes = parts.iter().map(|part| part.shape(before, offsets));
+                shapes.reduce(Shape::or).unwrap_or_default()
+            }
+            Regex::Permutation(parts) => {
+                let shapes = parts.iter().map(|part| part.shape(before, offsets));
+                let both_orders = |one: Shape, other: Shape| one.then(other).or(other.then(one));
+                shapes.reduce(both_orders).unwrap_or_default()
+            }
+            Regex::Exclusion(operand) => operand.shape(before, offsets),
+            Regex::Repeat(operand, Quantifier { min, max, .. }) => {
+                let once = operand.shape(before, offsets);
+                Shape {
+                    rows_min: once.rows_min * *min as usize,
+                    has_loop: once.has_loop || max.is_none() && once.first != 0,
+                    requires_end: once.requires_end && *min > 0,
+                    ..if *max == Some(1) { once } else { once.then(once) }
+                }
+            }
+        }
+    }
+}
+
+impl Shape {
+    fn then(self, next: Shape) -> Shape {
+        let only_if = |condition: bool, variables: Variables| if condition { variables } else { 0 };
+        Shape {
+            first: self.first | only_if(self.rows_min == 0, next.first),
+            later: self.later | next.later | only_if(self.first != 0, next.first),
+            last: next.last | only_if(next.rows_min == 0, self.last),
+            rows_min: self.rows_min + next.rows_min,
+            has_loop: self.has_loop || next.has_loop,
+            requires_end: self.requires_end || next.requires_end,
+        }
+    }
+
+    fn or(self, other: Shape) -> Shape {
+        Shape {
+            first: self.first | other.first,
+            later: self.later | other.later,
+            last: self.last | other.last,
+            rows_min: self.rows_min.min(other.rows_min),
+            has_loop: self.has_loop || other.has_loop,
+            requires_end: self.requires_end && other.requires_end,
+        }
+    }
 }
 
 impl Automaton {
-    /// Compiles a pattern. Fails if it is too large, or can match without any row.
+    /// Compiles a pattern. Fails if it is too large.
     pub(crate) fn new(regex: &Regex) -> Result<Automaton, String> {
-        if regex.size()? > STATES_MAX {
+        if regex.size()? > OCCURRENCES_MAX {
             return Err(format!(
-                "pattern is too large: with its quantifiers expanded, it has more than {STATES_MAX} variables"
+                "pattern is too large: with its quantifiers and permutations expanded, it has more than \
+                 {OCCURRENCES_MAX} variables"
             ));
         }
-        let mut states = Vec::new();
-        let first = compile(regex, &mut states);
-        if first.contains(&Target::End) {
-            return Err("pattern can match without any row; make at least one variable mandatory".to_owned());
-        }
-        Ok(Automaton { states, first })
-    }
-
-    /// The variables of the states among `targets`.
-    fn variables<'a>(&self, targets: impl IntoIterator<Item = &'a Target>) -> Variables {
-        targets.into_iter().fold(0, |variables, target| match target {
-            Target::State(state) => variables | 1 << self.states[*state as usize].variable,
-            Target::End => variables,
+        let mut compiler = Compiler {
+            states: vec![State::Accept],
+            is_excluded: false,
+        };
+        let initial = compiler.compile(regex, 0);
+        let mut offsets = vec![usize::MAX; VARIABLES_MAX];
+        Ok(Automaton {
+            initial,
+            shape: regex.shape(0, &mut offsets),
+            offsets,
+            memory: MemoryReservation::new(size_of_val(&compiler.states[..])),
+            states: compiler.states,
         })
     }
 
-    /// The variables that the first row of a match can have.
-    pub(crate) fn first_variables(&self) -> Variables {
-        self.variables(&self.first)
+    /// A lower bound on the rows that a match has before a row of one of `variables`.
+    pub(crate) fn rows_before(&self, variables: Variables) -> usize {
+        let offsets = self.offsets.iter().enumerate();
+        let offsets = offsets.filter(|(variable, _)| variables >> variable & 1 == 1);
+        offsets.map(|(_, offset)| *offset).min().unwrap_or(usize::MAX)
     }
 
-    /// The variables that the other rows of a match can have.
-    pub(crate) fn later_variables(&self) -> Variables {
-        self.variables(self.states.iter().flat_map(|state| &state.next))
+    pub(crate) fn has_start_anchor(&self) -> bool {
+        self.states
+            .iter()
+            .any(|state| matches!(state, State::PartitionStart(_)))
     }
 
-    /// The variables that the last row of a match can have.
-    pub(crate) fn last_variables(&self) -> Variables {
-        let last = self.states.iter().filter(|state| state.next.contains(&Target::End));
-        last.fold(0, |variables, state| variables | 1 << state.variable)
+    pub(crate) fn has_end_anchor(&self) -> bool {
+        self.states.iter().any(|state| matches!(state, State::PartitionEnd(_)))
     }
 
-    /// Returns true if a match can have any number of rows. States are numbered so that only loops lead backwards.
-    pub(crate) fn has_loop(&self) -> bool {
-        (0..).zip(&self.states).any(|(number, state): (u32, _)| {
-            let leads_back = |target: &Target| matches!(target, Target::State(next) if *next <= number);
-            state.next.iter().any(leads_back)
-        })
+    pub(crate) fn has_exclusion(&self) -> bool {
+        let is_excluded = |state: &State| matches!(state, State::Row { is_excluded: true, .. });
+        self.states.iter().any(is_excluded)
+    }
+}
+
+/// Builds the states from the end of the pattern to its start.
+struct Compiler {
+    states: Vec<State>,
+    /// True inside an exclusion.
+    is_excluded: bool,
+}
+
+impl Compiler {
+    fn push(&mut self, state: State) -> u32 {
+        self.states.push(state);
+        self.states.len() as u32 - 1
     }
 
-    /// The least number of rows that a match has before a row of one of `variables`, counted up to `limit`.
-    pub(crate) fn rows_before(&self, variables: Variables, limit: usize) -> usize {
-        let mut seen: HashSet<Target> = self.first.iter().copied().collect();
-        let mut level = self.first.clone();
-        for rows in 0..limit {
-            if self.variables(&level) & variables != 0 {
-                return rows;
+    /// Adds the states of a subexpression that is followed by `next`. Returns its initial state.
+    fn compile(&mut self, regex: &Regex, next: u32) -> u32 {
+        match regex {
+            Regex::Variable(variable) => self.push(State::Row {
+                variable: *variable as u8,
+                is_excluded: self.is_excluded,
+                next,
+            }),
+            Regex::PartitionStart => self.push(State::PartitionStart(next)),
+            Regex::PartitionEnd => self.push(State::PartitionEnd(next)),
+            Regex::Sequence(parts) => self.sequence(parts.iter(), next),
+            Regex::Alternatives(parts) => {
+                let branches = parts.iter().map(|part| self.compile(part, next)).collect();
+                self.choice(branches)
             }
-            let next = level.iter().flat_map(|target| match target {
-                Target::State(state) => &self.states[*state as usize].next[..],
-                Target::End => &[],
-            });
-            level = next.copied().filter(|target| seen.insert(*target)).collect();
-        }
-        limit
-    }
-}
-
-/// Appends the states of a subexpression, and returns its initial transitions.
-fn compile(regex: &Regex, states: &mut Vec<State>) -> Vec<Target> {
-    match regex {
-        Regex::Variable(variable) => {
-            states.push(State {
-                variable: *variable,
-                next: vec![Target::End],
-            });
-            vec![Target::State(states.len() as u32 - 1)]
-        }
-        Regex::Alternatives(parts) => distinct(parts.iter().flat_map(|part| compile(part, states))),
-        Regex::Sequence(parts) => {
-            let pieces = parts
-                .iter()
-                .map(|part| CompiledElement::compile(part, None, states))
-                .collect();
-            chain(pieces, vec![Target::End], states)
-        }
-        Regex::Repeat(operand, Quantifier { min, max, is_greedy }) => {
-            let optional = |copy: u32| (copy >= *min).then_some(*is_greedy);
-            let copies = (0..max.unwrap_or(*min)).map(|copy| CompiledElement::compile(operand, optional(copy), states));
-            let pieces = copies.collect();
-            let mut rest = vec![Target::End];
-            if max.is_none() {
-                let body = CompiledElement::compile(operand, Some(*is_greedy), states);
-                body.connect(&body.first, states);
-                rest = body.first;
+            Regex::Permutation(parts) => {
+                let branch = |order: Vec<usize>| self.sequence(order.iter().map(|index| &parts[*index]), next);
+                let branches = permutations(parts.len()).into_iter().map(branch).collect();
+                self.choice(branches)
             }
-            chain(pieces, rest, states)
-        }
-    }
-}
-
-/// A compiled element of a sequence, or an iteration of a repetition.
-struct CompiledElement {
-    states: std::ops::Range<usize>,
-    first: Vec<Target>,
-    /// True for an optional iteration. If it has no rows, the further iterations are skipped too.
-    is_optional: bool,
-}
-
-impl CompiledElement {
-    /// `is_greedy` is `None` for a mandatory piece.
-    fn compile(regex: &Regex, is_greedy: Option<bool>, states: &mut Vec<State>) -> CompiledElement {
-        let start = states.len();
-        let mut first = compile(regex, states);
-        match is_greedy {
-            Some(true) => first.push(Target::End),
-            Some(false) => first.insert(0, Target::End),
-            None => {}
-        }
-        CompiledElement {
-            states: start..states.len(),
-            first: distinct(first),
-            is_optional: is_greedy.is_some(),
+            Regex::Exclusion(operand) => {
+                let outer = std::mem::replace(&mut self.is_excluded, true);
+                let initial = self.compile(operand, next);
+                self.is_excluded = outer;
+                initial
+            }
+            Regex::Repeat(operand, quantifier) => self.repeat(operand, *quantifier, next),
         }
     }
 
-    /// Redirects the transitions that leave this piece to `next`.
-    fn connect(&self, next: &[Target], states: &mut [State]) {
-        for state in &mut states[self.states.clone()] {
-            state.next = replace_end(&state.next, next);
+    fn sequence<'a>(&mut self, parts: impl DoubleEndedIterator<Item = &'a Regex>, next: u32) -> u32 {
+        parts.rfold(next, |next, part| self.compile(part, next))
+    }
+
+    /// Joins branches, of which the first is preferred.
+    fn choice(&mut self, branches: Vec<u32>) -> u32 {
+        let branches = branches.into_iter().rev();
+        let joined = branches.reduce(|others, branch| self.push(State::Split(branch, others)));
+        joined.expect("a choice has a branch")
+    }
+
+    fn repeat(&mut self, operand: &Regex, Quantifier { min, max, is_greedy }: Quantifier, exit: u32) -> u32 {
+        let optional_count = max.map_or(1, |max| max - min);
+        let can_be_empty = optional_count > 0 && operand.shape(0, &mut [0; VARIABLES_MAX]).rows_min == 0;
+        let mut rest = exit;
+        for _ in 0..optional_count {
+            let split = self.push(State::Accept);
+            let again = if max.is_none() { split } else { rest };
+            let iteration = match can_be_empty {
+                true => {
+                    let leave = self.push(State::Leave { again, exit });
+                    let body = self.compile(operand, leave);
+                    self.push(State::Enter(body))
+                }
+                false => self.compile(operand, again),
+            };
+            self.states[split as usize] = match is_greedy {
+                true => State::Split(iteration, exit),
+                false => State::Split(exit, iteration),
+            };
+            rest = split;
         }
+        (0..min).fold(rest, |rest, _| self.compile(operand, rest))
     }
 }
 
-/// Connects each piece to the next, and the last one to `rest`. Returns the initial transitions.
-fn chain(pieces: Vec<CompiledElement>, rest: Vec<Target>, states: &mut [State]) -> Vec<Target> {
-    pieces.into_iter().rfold(rest, |rest, piece| {
-        piece.connect(&rest, states);
-        match piece.is_optional {
-            true => piece.first,
-            false => replace_end(&piece.first, &rest),
-        }
+/// All orders of `0..count`, sorted lexicographically.
+fn permutations(count: usize) -> Vec<Vec<usize>> {
+    (0..count).fold(vec![Vec::new()], |prefixes, _| {
+        let extensions = prefixes.iter().flat_map(|prefix: &Vec<usize>| {
+            let unused = (0..count).filter(|index| !prefix.contains(index));
+            unused.map(|index| [&prefix[..], &[index]].concat())
+        });
+        extensions.collect()
     })
-}
-
-fn replace_end(targets: &[Target], next: &[Target]) -> Vec<Target> {
-    match targets.iter().position(|target| *target == Target::End) {
-        Some(end) => distinct([&targets[..end], next, &targets[end + 1..]].concat()),
-        None => targets.to_vec(),
-    }
-}
-
-/// Removes duplicate targets. Keeps the first occurrence, which has the highest preference.
-fn distinct(targets: impl IntoIterator<Item = Target>) -> Vec<Target> {
-    let mut seen = [false; STATES_MAX as usize + 1];
-    let index = |target: &Target| match target {
-        Target::State(state) => *state as usize + 1,
-        Target::End => 0,
-    };
-    let is_new = |target: &Target| !std::mem::replace(&mut seen[index(target)], true);
-    targets.into_iter().filter(is_new).collect()
 }

@@ -8,21 +8,22 @@ use super::{Aggregate, ChangelogNode, Descending, Kind, Step};
 use crate::batch::Field;
 use crate::expr::Expr;
 
-/// A search for a pattern in the rows of each partition. Output: the partition's columns, then the values that MEASURES
-/// reads from the match, then the event time of the match's last row.
+/// A search for a pattern in the rows of each partition. Output: the partition's columns, then the values that the
+/// result reads from the match, then the event time of the current row: the last one of the match or, with ALL ROWS PER
+/// MATCH, the one that is emitted.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pattern {
     pub(crate) partition: Vec<usize>,
-    /// The event time column.
-    pub(crate) time: usize,
-    /// The sort keys of rows with equal event times.
+    /// The time column: the event time or, in bounded input, the first sort key if WITHIN needs it.
+    pub(crate) time: Option<usize>,
+    /// The sort keys of rows with equal times.
     pub(crate) order: Vec<(usize, Descending)>,
     /// The input columns that [`Term`]s read. They are stored for each row.
     pub(crate) arguments: Vec<usize>,
     pub(crate) variables: Vec<Variable>,
     pub(crate) measures: Vec<Term>,
     pub(crate) rules: Rules,
-    /// The PATTERN and SKIP clauses, for EXPLAIN.
+    /// The PATTERN, PER MATCH and SKIP clauses, for EXPLAIN.
     pub(crate) text: String,
 }
 
@@ -30,7 +31,9 @@ pub struct Pattern {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Variable {
     pub(crate) name: String,
-    /// The condition that reads only the row and its predecessors in the partition.
+    /// The value of CLASSIFIER.
+    pub(crate) classifier: String,
+    /// The condition that reads only the row and its neighbours in the partition.
     pub(crate) row_condition: Option<Condition>,
     /// The condition that depends on the partial match, that is, on which earlier rows matched which variables.
     pub(crate) match_condition: Option<Condition>,
@@ -49,20 +52,52 @@ pub(crate) struct Term {
     /// The variables whose rows are read.
     pub(crate) variables: Variables,
     pub(crate) access: Access,
-    /// An index into [`Pattern::arguments`], or `None` for a count of rows.
-    pub(crate) argument: Option<usize>,
+    /// True for FINAL, which also reads the rows of the match after the current one.
+    pub(crate) is_final: bool,
+    /// `None` for a count of rows, and for [`Access::IsMatched`].
+    pub(crate) argument: Option<Operand>,
+    /// The FILTER of an aggregate.
+    pub(crate) filter: Option<Operand>,
     pub(crate) field: Field,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Access {
-    /// The row at this offset from the first one.
-    First(usize),
-    /// The row at this offset from the last one.
-    Last(usize),
-    /// The row that lies this many rows before the last one in the partition, whether or not it is part of the match.
-    Previous(usize),
+    /// One row of the variables. PREV and NEXT then move by `shift` rows of the partition, also out of the match.
+    Row {
+        index: Index,
+        shift: Option<isize>,
+    },
+    /// The current row. In an empty match, it is the row at which the match was found.
+    Current,
+    /// False for an unmatched row.
+    IsMatched,
     Aggregate(Aggregate),
+}
+
+/// An offset from the first or the last row of some variables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Index {
+    First(usize),
+    Last(usize),
+}
+
+/// A value that each row of a match has.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Operand {
+    /// An index into [`Pattern::arguments`].
+    Stored(usize),
+    Classifier,
+    MatchNumber,
+    /// An expression with one input column for each operand.
+    Computed(Expr, Vec<Operand>),
+}
+
+impl Operand {
+    /// Returns true if this is `part`, or is computed from it.
+    pub(crate) fn contains(&self, part: &Operand) -> bool {
+        self == part || matches!(self, Operand::Computed(_, operands) if operands.contains(part))
+    }
 }
 
 /// The `AFTER MATCH SKIP` strategy. If the target row is missing or is the first row of the match, the search resumes
@@ -75,19 +110,44 @@ pub(crate) enum Skip {
     ToLast(Variables),
 }
 
+/// The rows that the search emits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RowsPerMatch {
+    One,
+    AllShowEmpty,
+    AllOmitEmpty,
+    AllWithUnmatched,
+}
+
+/// The progress that makes the order of rows final, so that they can be searched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Watermark,
+    ProcessingTime,
+    EndOfInput,
+}
+
 /// The matcher's configuration for one pattern.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Rules {
     pub(crate) automaton: Automaton,
     pub(crate) skip: Skip,
+    pub(crate) rows_per_match: RowsPerMatch,
+    pub(crate) progress: Progress,
     /// The maximum time from the first row of a match to its last.
     pub(crate) within_ms: Option<i64>,
-    /// The variables with a *row condition*, which reads only the row and its predecessors in the partition.
+    /// The variables with a *row condition*, which reads only the row and its neighbours in the partition.
     pub(crate) row_conditions: Variables,
     /// The variables with a *match condition*, which depends on the partial match.
     pub(crate) match_conditions: Variables,
     /// The number of rows before the start of a match that can be read.
     pub(crate) lookback: usize,
+    /// The number of rows after the current one that can be read.
+    pub(crate) lookahead: usize,
+    /// True if MATCH_NUMBER is read, so that each partition counts its matches.
+    pub(crate) numbers_matches: bool,
+    /// True if the output watermark stays before the earliest row that may still be the current row of a result.
+    pub(crate) holds_watermark: bool,
 }
 
 impl Rules {
@@ -95,8 +155,8 @@ impl Rules {
     pub(crate) fn new(automaton: Automaton, skip: Skip, within_ms: Option<i64>) -> Result<Rules, String> {
         let is_endless = match skip {
             Skip::PastLastRow | Skip::ToNextRow => false,
-            Skip::ToFirst(variables) => automaton.first_variables() & variables != 0,
-            Skip::ToLast(variables) => automaton.later_variables() & variables == 0,
+            Skip::ToFirst(variables) => automaton.shape.first & variables != 0,
+            Skip::ToLast(variables) => automaton.shape.later & variables == 0,
         };
         if is_endless {
             let message = "cannot skip to the first row of a match, which would find the same match forever; skip \
@@ -104,23 +164,42 @@ impl Rules {
             return Err(message.to_owned());
         }
         Ok(Rules {
+            // The first row of a partition is the only one without a predecessor.
+            lookback: usize::from(automaton.has_start_anchor()),
             automaton,
             skip,
+            rows_per_match: RowsPerMatch::One,
+            progress: Progress::Watermark,
             within_ms,
             row_conditions: 0,
             match_conditions: 0,
-            lookback: 0,
+            lookahead: 0,
+            numbers_matches: false,
+            holds_watermark: false,
         })
     }
 
-    /// The maximum lag of the rows of a match behind the watermark at which it is emitted.
+    /// Returns true if a match can wait for rows after its last one, however late they come.
+    fn awaits_later_rows(&self) -> bool {
+        self.lookahead > 0 || self.automaton.has_end_anchor()
+    }
+
+    /// The maximum lag of the rows of a match behind the watermark at which it is emitted, if there is one.
+    pub(crate) fn lag_ms(&self) -> Option<i64> {
+        let is_bounded = self.progress == Progress::Watermark && !self.awaits_later_rows();
+        self.within_ms.filter(|_| is_bounded)
+    }
+
     pub(crate) fn watermark_delay_ms(&self) -> i64 {
-        self.within_ms.unwrap_or(i64::MAX)
+        match self.holds_watermark {
+            true => 0,
+            false => self.lag_ms().unwrap_or(i64::MAX),
+        }
     }
 
     /// Records that the row `offset` rows before a row of `variables` is read.
     pub(crate) fn extend_lookback(&mut self, variables: Variables, offset: usize) {
-        let before_start = offset - self.automaton.rows_before(variables, offset);
+        let before_start = offset.saturating_sub(self.automaton.rows_before(variables));
         self.lookback = self.lookback.max(before_start);
     }
 }
@@ -140,11 +219,28 @@ impl Kind {
 impl Pattern {
     /// Returns true if rows or keys can stay in the state forever.
     pub(super) fn grows(&self) -> bool {
-        let (rules, has_keys) = (&self.rules, !self.partition.is_empty());
-        let has_partial_matches = rules.automaton.later_variables() != 0;
-        let never_expires =
-            rules.within_ms.is_none() && (rules.automaton.has_loop() || has_keys && has_partial_matches);
-        never_expires || has_keys && rules.lookback > 0
+        self.has_endless_matches() || self.keeps_idle_keys()
+    }
+
+    /// Returns true if a partial match can keep any number of rows of an unbounded input.
+    pub(super) fn has_endless_matches(&self) -> bool {
+        let rules = &self.rules;
+        rules.progress != Progress::EndOfInput && rules.within_ms.is_none() && rules.automaton.shape.has_loop
+    }
+
+    /// Returns true if a key can keep state after its last row, so that a state TTL applies.
+    pub(crate) fn keeps_idle_keys(&self) -> bool {
+        let rules = &self.rules;
+        let has_partial_matches = rules.within_ms.is_none() && rules.automaton.shape.later != 0;
+        let has_history = rules.lookback > 0 || rules.numbers_matches;
+        !self.partition.is_empty()
+            && rules.progress != Progress::EndOfInput
+            && (has_partial_matches || has_history || rules.awaits_later_rows())
+    }
+
+    /// Returns true if no row is emitted before a partition ends.
+    pub(super) fn emits_at_end(&self) -> bool {
+        self.rules.automaton.shape.requires_end && self.rules.rows_per_match != RowsPerMatch::AllWithUnmatched
     }
 }
 
@@ -155,9 +251,15 @@ impl NodeDescription<'_> {
             write!(f, " within {}", duration(within_ms))?;
         }
         self.clause(f, "per", &pattern.partition)?;
+        let time = pattern.time.filter(|_| pattern.rules.progress == Progress::Watermark);
         let ties = pattern.order.iter().map(|(column, _)| *column);
-        let order: Vec<usize> = std::iter::once(pattern.time).chain(ties).collect();
-        write!(f, " by {}", self.columns(0, &order))?;
+        let order: Vec<usize> = time.into_iter().chain(ties).collect();
+        match pattern.rules.progress {
+            Progress::Watermark => {}
+            Progress::ProcessingTime => f.write_str(" in processing time")?,
+            Progress::EndOfInput => f.write_str(" at the end of the input")?,
+        }
+        self.clause(f, "by", &order)?;
         let definitions = pattern.variables.iter().filter_map(|variable| {
             let parts = variable.row_condition.iter().chain(&variable.match_condition);
             let condition = parts.map(|part| part.expr.clone());

@@ -4,10 +4,11 @@ use crate::batch::DataType;
 use crate::expr::{Expr, Value, compat, type_name};
 use crate::plan::{Function, Statistic};
 
-const NAMES: [&str; 32] = [
+const NAMES: [&str; 33] = [
     "ANY_VALUE",
     "APPROX_COUNT_DISTINCT",
     "APPROX_PERCENTILE",
+    "ARBITRARY",
     "ARG_MAX",
     "ARG_MIN",
     "ARRAY_AGG",
@@ -149,7 +150,7 @@ fn function(name: &str, values: &mut Vec<Expr>) -> Result<Function, String> {
         "AVG" if is_version_1 => Function::Avg,
         "STDDEV" | "STDDEV_SAMP" if is_version_1 => Function::StddevSample,
         "STDDEV_POP" if is_version_1 => Function::StddevPopulation,
-        "ANY_VALUE" => Function::AnyValue,
+        "ANY_VALUE" | "ARBITRARY" => Function::AnyValue,
         "AVG" => Function::Statistic(Statistic::Mean),
         "STDDEV" | "STDDEV_SAMP" => Function::Statistic(Statistic::StddevSample),
         "STDDEV_POP" => Function::Statistic(Statistic::StddevPopulation),

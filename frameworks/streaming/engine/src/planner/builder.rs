@@ -18,7 +18,7 @@ use super::relation::{
 use super::{drain, flink_options, routines, version, volatile};
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::capabilities::Connectors;
-use crate::expr::{Expr, Function, Value, type_name};
+use crate::expr::{Expr, Function, Value, budget, type_name};
 use crate::plan::{Kind, Node, Plan, SinkSpec, Window};
 
 const NODES_MAX: usize = 2_000;
@@ -274,12 +274,9 @@ impl Planner {
                 "script is too large: its plan has more than {NODES_MAX} operators"
             );
         }
-        // The later passes copy the column names. Short ones are covered by the expressions of their columns.
-        let excess = schema
-            .fields()
-            .iter()
-            .map(|field| field.name().len().saturating_sub(64));
-        crate::expr::budget::retain(4 * excess.sum::<usize>());
+        for field in schema.fields() {
+            budget::retain_name(field.name());
+        }
         let mut unique_name = name.to_owned();
         for number in 2.. {
             if self.names.insert(unique_name.clone()) {

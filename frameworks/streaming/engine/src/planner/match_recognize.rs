@@ -1,45 +1,31 @@
 //! Planning of MATCH_RECOGNIZE: a projection of the columns that the pattern reads, and a [`Step::Pattern`]. The
-//! measures are expressions over the output of the pattern node. A *term* is a value that DEFINE or MEASURES reads from
-//! a match, such as `A.price` or `SUM(B.price)`.
+//! columns of the result are expressions over the output of the pattern node. A *term* is a value that they or DEFINE
+//! read from a match, such as `A.price` or `SUM(B.price)`.
 
+mod binding;
+mod order;
 mod syntax;
 mod terms;
 mod tokens;
 
 use std::sync::Arc;
 
-use sqlparser::ast::{Expr as Ast, Spanned};
-
+use self::binding::BoundClause;
 pub(super) use self::syntax::MatchClause;
 pub(super) use self::terms::PatternScope;
-use self::terms::{BoundTerm, FIRST_TERM_COLUMN};
+use self::terms::{BoundTerm, CLASSIFIER, FIRST_TERM_COLUMN, LAST_ROW, MATCH_NUMBER};
 pub(super) use self::tokens::{SUBQUERY, rewrite_tokens};
-use super::binder::Binder;
 use super::builder::{Planner, check_column_count, conjunction, conjuncts};
 use super::column_type::is_storable;
 use super::error::{AtPosition, PlanError};
-use super::relation::{Column, Relation, Windows, intern, is_last_millisecond, named_columns, uses};
+use super::relation::{Column, Relation, Windows, intern, named_columns, uses};
 use super::table_factor::TableRef;
 use crate::batch::{EVENT_TIME, Field, Schema, TIMESTAMP_MICROS};
-use crate::expr::{Expr, type_name};
-use crate::key::can_be_key;
+use crate::expr::{Expr, compat, type_name};
 use crate::plan::{
-    Access, Automaton, ChangelogNode, Condition, Descending, Kind, Pattern, Rules, Step, Term, Variable, Variables,
+    Access, ChangelogNode, Condition, Descending, Index, Kind, Operand, Pattern, Progress, RowsPerMatch, Rules, Step,
+    Term, Variable, Variables,
 };
-
-/// The clause after name resolution. Each column reference in a condition or measure stands for a term.
-struct BoundClause {
-    keys: Vec<Column>,
-    time: Expr,
-    /// The sort keys after the event time, which break ties.
-    tie_breakers: Vec<(Expr, Descending)>,
-    scope: PatternScope,
-    /// The condition of each variable.
-    conditions: Vec<Option<Expr>>,
-    measures: Vec<Column>,
-    rules: Rules,
-    text: String,
-}
 
 impl Planner {
     /// Plans the MATCH_RECOGNIZE clause of a FROM item, if it has one. `input` has the item's rows.
@@ -58,133 +44,27 @@ impl Planner {
         }
         let mut input = self.materialize_deferred(input, scope).at(factor.span)?;
         self.materialize_volatile(&mut input, scope)?;
-        let bound = self.bind_clause(clause, &input).at(factor.span)?;
-        check_column_count(bound.keys.len() + bound.measures.len(), factor.span)?;
+        let order = self.bind_row_order(clause, &input)?;
+        let bound = BoundClause::new(clause, &input.columns, order).at(factor.span)?;
+        check_column_count(bound.keys.len() + bound.results.len(), factor.span)?;
         self.add_pattern(bound, input.node, scope).at(factor.span)
     }
 
-    fn bind_clause(&self, clause: &MatchClause<'_>, input: &Relation) -> Result<BoundClause, PlanError> {
-        let (time, tie_breakers) = self.bind_order(clause, input)?;
-        let mut variables = Vec::new();
-        let regex = syntax::regex(clause.pattern, &mut variables);
-        let automaton = regex
-            .and_then(|regex| Automaton::new(&regex))
-            .at(clause.pattern_span())?;
-        let mut conditions = vec![None; variables.len()];
-        let mut scope = PatternScope::new(variables, input.columns.clone(), time.clone());
-        let rules = Rules::new(automaton, clause.skip(&scope)?, clause.within_ms()?).at(clause.pattern_span())?;
-        let references = scope.references();
-        for definition in clause.definitions() {
-            let name = &definition.symbol;
-            let condition = scope.bind(&references, |binder| binder.condition(&definition.definition))?;
-            if conditions[scope.variable(name)?].replace(condition).is_some() {
-                return plan_err!(name.span, "pattern variable `{name}` is defined more than once");
-            }
-        }
-        let keys = clause.partition_by.iter().map(|key| bind_key(key, input));
-        let keys: Vec<Column> = keys.collect::<Result<_, _>>()?;
-        let mut measures: Vec<Column> = Vec::new();
-        for measure in clause.measures {
-            let name = &measure.alias;
-            if keys.iter().chain(&measures).any(|other| other.name == name.value) {
-                return plan_err!(name.span, "the result of MATCH_RECOGNIZE already has a column `{name}`");
-            }
-            let expr = scope.bind(&references, |binder| binder.bind(&measure.expr))?;
-            measures.push(Column::new(&name.value, expr));
-        }
-        if keys.is_empty() && measures.is_empty() {
-            return plan_err!(
-                clause.pattern_span(),
-                "MATCH_RECOGNIZE requires PARTITION BY or MEASURES"
-            );
-        }
-        Ok(BoundClause {
-            keys,
-            time,
-            tie_breakers,
-            scope,
-            conditions,
-            measures,
-            rules,
-            text: clause.text(),
-        })
-    }
-
-    /// Returns the event time, and the further sort keys.
-    fn bind_order(
-        &self,
-        clause: &MatchClause<'_>,
-        input: &Relation,
-    ) -> Result<(Expr, Vec<(Expr, Descending)>), PlanError> {
-        let span = clause
-            .order_by
-            .first()
-            .map_or(clause.pattern_span(), |by| by.expr.span());
-        let Some(column) = self.nodes[input.node].event_time else {
-            return plan_err!(
-                span,
-                "the input of MATCH_RECOGNIZE has no event time; declare one on the source with WATERMARK FOR ts AS \
-                 ts - INTERVAL '4' SECOND"
-            );
-        };
-        let is_time = |expr: &Expr| {
-            expr.as_column() == Some(column)
-                || self.window_ends.contains(&input.node) && is_last_millisecond(expr, column)
-        };
-        let mut order = Vec::new();
-        for by in clause.order_by {
-            Binder::new(&input.columns).bind_sort_key(by, &mut order)?;
-        }
-        match order.split_first() {
-            Some(((time, Descending(false)), tie_breakers)) if is_time(time) => {
-                Ok((time.clone(), tie_breakers.to_vec()))
-            }
-            _ => {
-                let schema = self.schema(input.node);
-                let named = input.columns.iter().find(|column| is_time(&column.expr));
-                let name = named.map_or(schema.field(column).name(), |column| &column.name);
-                plan_err!(
-                    span,
-                    "the ORDER BY of MATCH_RECOGNIZE must start with the event time column, `{name}`, ascending"
-                )
-            }
-        }
-    }
-
     fn add_pattern(&mut self, mut bound: BoundClause, input: usize, scope: &str) -> Result<Relation, PlanError> {
-        let last_variables = bound.rules.automaton.last_variables();
-        let is_match_time = |term: &BoundTerm| bound.scope.is_match_time(term, last_variables);
-        let mut measured = terms_of(bound.measures.iter().map(|measure| &measure.expr));
-        let is_match_time = |term: &usize| is_match_time(&bound.scope.terms[*term].0);
+        let mut measured = terms_of(bound.results.iter().map(|result| &result.expr));
+        let first_time = measured.iter().copied().find(|term| bound.is_match_time(*term));
         // The operator keeps time in milliseconds. So a finer time is measured and sorted like any other value.
-        let has_micros = *bound.time.data_type() == TIMESTAMP_MICROS;
-        let measured_time = measured.iter().copied().find(|term| has_micros && is_match_time(term));
-        measured.retain(|term| Some(*term) == measured_time || !is_match_time(term));
-        if has_micros {
-            bound.tie_breakers.insert(0, (bound.time.clone(), Descending(false)));
-        }
-        let arguments = bound.arguments(&measured);
+        let is_event_time = bound.order.progress == Progress::Watermark;
+        let micros = bound.order.time.clone();
+        let micros = micros.filter(|time| is_event_time && *time.data_type() == TIMESTAMP_MICROS);
+        let measured_time = first_time.filter(|_| micros.is_some());
+        measured.retain(|term| Some(*term) == measured_time || !bound.is_match_time(*term));
+        bound
+            .order
+            .keys
+            .splice(..0, micros.map(|time| (time, Descending(false))));
 
-        let mut inputs: Vec<Expr> = Vec::new();
-        let mut index = |expr: &Expr| intern(&mut inputs, expr);
-        let variables = (0..bound.conditions.len()).map(|variable| bound.variable(variable, &arguments));
-        let mut pattern = Pattern {
-            variables: variables.collect(),
-            partition: bound.keys.iter().map(|key| index(&key.expr)).collect(),
-            time: index(&bound.time),
-            order: bound
-                .tie_breakers
-                .iter()
-                .map(|(expr, descending)| (index(expr), *descending))
-                .collect(),
-            arguments: arguments.iter().map(index).collect(),
-            measures: measured.iter().map(|term| bound.term(*term, &arguments)).collect(),
-            rules: bound.rules,
-            text: bound.text,
-        };
-        for term in &pattern.measures {
-            extend_lookback(&mut pattern.rules, term, last_variables);
-        }
+        let (mut pattern, inputs) = bound.pattern(&measured);
         if let Some(expr) = inputs.iter().find(|expr| !is_storable(expr.data_type())) {
             let found = type_name(expr.data_type());
             return Err(format!("MATCH_RECOGNIZE does not support the type {found} of {expr}").into());
@@ -208,26 +88,74 @@ impl Planner {
         };
         let keys = named_columns(&schema).take(key_count);
         let mut columns: Vec<Column> = keys.map(|(name, expr)| Column::new(name, expr)).collect();
-        for measure in &bound.measures {
-            columns.push(Column::new(&measure.name, measure.expr.transform(&mut output_column)));
+        for result in &bound.results {
+            columns.push(Column::new(&result.name, result.expr.transform(&mut output_column)));
         }
-        let event_time = pattern.rules.within_ms.map(|_| match_time);
+        let rules = &mut pattern.rules;
+        let has_event_time = is_event_time && (rules.within_ms.is_some() || !compat::is_before_version_3());
+        rules.holds_watermark = has_event_time && first_time.is_some() && rules.lag_ms().is_none();
         let step = Step::Pattern(Box::new(pattern));
         let kind = Kind::Changing(ChangelogNode { step, ttl_ms: None });
+        let event_time = has_event_time.then_some(match_time);
         let node = self.push(&format!("{scope}.pattern"), vec![input], schema, event_time, kind)?;
         self.materialize_large(Relation::new(node, columns, Windows::None), scope)
     }
 }
 
 impl BoundClause {
+    /// Returns true if a term of the result is the event time of the current row.
+    fn is_match_time(&self, term: usize) -> bool {
+        let ((term, _), shape) = (&self.scope.terms[term], &self.rules.automaton.shape);
+        let is_last_row = term.access == LAST_ROW && shape.rows_min > 0;
+        let is_current_row = match self.rules.rows_per_match {
+            _ if term.access == Access::Current => true,
+            RowsPerMatch::One => is_last_row && shape.last & !term.variables == 0,
+            _ => is_last_row && !term.is_final && term.variables == Variables::MAX,
+        };
+        is_current_row && self.order.progress == Progress::Watermark && term.argument == self.order.time
+    }
+
+    /// Returns the node, which emits the terms `measured`, and its input columns.
+    fn pattern(&self, measured: &[usize]) -> (Pattern, Vec<Expr>) {
+        let (arguments, mut rules) = (self.arguments(measured), self.rules.clone());
+        let variables = (0..self.variables.len()).map(|variable| self.variable(variable, &arguments, &mut rules));
+        let variables = variables.collect();
+        let measures: Vec<Term> = measured.iter().map(|term| self.term(*term, &arguments)).collect();
+        let last = rules.automaton.shape.last;
+        for term in &measures {
+            let is_at_last_row = term.is_final || rules.rows_per_match == RowsPerMatch::One;
+            record_reads(&mut rules, term, if is_at_last_row { last } else { Variables::MAX });
+        }
+        let needs_time = self.order.progress == Progress::Watermark || rules.within_ms.is_some();
+        let mut inputs: Vec<Expr> = Vec::new();
+        let mut index = |expr: &Expr| intern(&mut inputs, expr);
+        let pattern = Pattern {
+            variables,
+            partition: self.keys.iter().map(|key| index(&key.expr)).collect(),
+            time: self.order.time.as_ref().filter(|_| needs_time).map(&mut index),
+            order: (self
+                .order
+                .keys
+                .iter()
+                .map(|(expr, descending)| (index(expr), *descending)))
+            .collect(),
+            arguments: arguments.iter().map(index).collect(),
+            measures,
+            rules,
+            text: self.text.clone(),
+        };
+        (pattern, inputs)
+    }
+
     /// The expressions to store for each row. Their order does not depend on where the clause mentions them, so that
     /// stored rows stay readable if it is edited.
     fn arguments(&self, measured: &[usize]) -> Vec<Expr> {
-        let terms = terms_of(self.conditions.iter().flatten());
-        let arguments = terms.iter().chain(measured);
+        let terms = terms_of(self.variables.iter().filter_map(|(_, condition)| condition.as_ref()));
         let mut distinct: Vec<Expr> = Vec::new();
-        for argument in arguments.filter_map(|term| self.scope.terms[*term].0.argument.as_ref()) {
-            intern(&mut distinct, argument);
+        for term in terms.iter().chain(measured) {
+            for expr in self.scope.terms[*term].0.operands() {
+                operand(expr, &mut |stored| intern(&mut distinct, stored));
+            }
         }
         distinct.sort_by_cached_key(Expr::to_string);
         distinct
@@ -235,24 +163,32 @@ impl BoundClause {
 
     fn term(&self, index: usize, arguments: &[Expr]) -> Term {
         let (term, field) = &self.scope.terms[index];
+        let mut position = |stored: &Expr| {
+            let position = arguments.iter().position(|argument| argument == stored);
+            position.expect("the operands of all terms are stored")
+        };
         Term {
             variables: term.variables,
             access: term.access.clone(),
-            argument: arguments
-                .iter()
-                .position(|argument| Some(argument) == term.argument.as_ref()),
+            is_final: term.is_final,
+            argument: term.argument.as_ref().map(|expr| operand(expr, &mut position)),
+            filter: term.filter.as_ref().map(|expr| operand(expr, &mut position)),
             field: field.clone(),
         }
     }
 
     /// Splits the condition of a variable in two, and records both parts in the rules. The row condition reads only the
-    /// current row and PREV. The match condition also reads the partial match.
-    fn variable(&mut self, variable: usize, arguments: &[Expr]) -> Variable {
-        let own: Variables = 1 << variable;
-        let parts = self.conditions[variable].clone().map_or_else(Vec::new, conjuncts);
+    /// current row and its neighbours. The match condition also reads the partial match.
+    fn variable(&self, variable: usize, arguments: &[Expr], rules: &mut Rules) -> Variable {
+        let ((name, condition), own): (_, Variables) = (&self.variables[variable], 1 << variable);
+        let parts = condition.clone().map_or_else(Vec::new, conjuncts);
         let reads_match = |column: usize| {
-            let (term, _) = &self.scope.terms[column - FIRST_TERM_COLUMN];
-            term.variables & own == 0 || !matches!(term.access, Access::Last(0) | Access::Previous(_))
+            let term: &BoundTerm = &self.scope.terms[column - FIRST_TERM_COLUMN].0;
+            let is_at_current_row = match term.access {
+                Access::Row { index, .. } => index == Index::Last(0) && term.variables & own != 0,
+                ref other => *other == Access::Current,
+            };
+            !is_at_current_row || term.operands().any(depends_on_match)
         };
         let (match_parts, row_parts) = parts.into_iter().partition(|part| uses(part, reads_match));
         let [row_condition, match_condition] = [row_parts, match_parts].map(|parts| {
@@ -263,48 +199,70 @@ impl BoundClause {
                 terms: terms.iter().map(|term| self.term(*term, arguments)).collect(),
             })
         });
-        self.rules.row_conditions |= if row_condition.is_some() { own } else { 0 };
-        self.rules.match_conditions |= if match_condition.is_some() { own } else { 0 };
-        for term in row_condition
-            .iter()
-            .chain(&match_condition)
-            .flat_map(|condition| &condition.terms)
-        {
-            extend_lookback(&mut self.rules, term, own);
+        rules.row_conditions |= if row_condition.is_some() { own } else { 0 };
+        rules.match_conditions |= if match_condition.is_some() { own } else { 0 };
+        for condition in row_condition.iter().chain(&match_condition) {
+            condition.terms.iter().for_each(|term| record_reads(rules, term, own));
         }
         Variable {
-            name: self.scope.variables[variable].clone(),
+            name: name.value.clone(),
+            classifier: match name.quote_style {
+                Some(_) => name.value.clone(),
+                None => name.value.to_uppercase(),
+            },
             row_condition,
             match_condition,
         }
     }
 }
 
-/// Adds the row that a term reads with PREV to the rules. `latest` has the variables that the latest row can have.
-fn extend_lookback(rules: &mut Rules, term: &Term, latest: Variables) {
-    if let Access::Previous(offset) = term.access {
-        let reads_latest = latest & !term.variables == 0;
-        rules.extend_lookback(if reads_latest { latest } else { term.variables }, offset);
+fn depends_on_match(expr: &Expr) -> bool {
+    uses(expr, |column| column == CLASSIFIER || column == MATCH_NUMBER)
+}
+
+/// Splits the argument of a term into the parts that are stored with each row, and those that depend on the match.
+/// `stored` returns the index of a stored part.
+fn operand(expr: &Expr, stored: &mut dyn FnMut(&Expr) -> usize) -> Operand {
+    match expr.as_column() {
+        Some(CLASSIFIER) => Operand::Classifier,
+        Some(MATCH_NUMBER) => Operand::MatchNumber,
+        _ if !depends_on_match(expr) => Operand::Stored(stored(expr)),
+        _ => {
+            let mut operands = Vec::new();
+            let computed = expr.transform(&mut |part| {
+                let is_stored = !depends_on_match(part) && part.as_literal().is_none() && is_storable(part.data_type());
+                (is_stored || part.as_column().is_some()).then(|| {
+                    let index = intern(&mut operands, &operand(part, stored));
+                    Expr::column_of(index, &part.to_string(), part.data_type().clone(), true)
+                })
+            });
+            Operand::Computed(computed, operands)
+        }
     }
 }
 
-fn bind_key(ast: &Ast, input: &Relation) -> Result<Column, PlanError> {
-    let name = match ast {
-        Ast::Identifier(name) => std::slice::from_ref(name),
-        Ast::CompoundIdentifier(path) => &path[..],
-        _ => return plan_err!(ast.span(), "PARTITION BY expects a column; compute {ast} in a subquery"),
-    };
-    let key = Binder::new(&input.columns).bind(ast)?;
-    if !can_be_key(key.data_type()) {
-        return plan_err!(
-            ast.span(),
-            "cannot partition by {ast}, which has type {}",
-            type_name(key.data_type())
-        );
+/// Records in the rules what a term reads beyond the rows of its match. `current` has the variables that the current
+/// row can have.
+fn record_reads(rules: &mut Rules, term: &Term, current: Variables) {
+    let mut operands = term.argument.iter().chain(&term.filter);
+    rules.numbers_matches |= operands.any(|operand| operand.contains(&Operand::MatchNumber));
+    match term.access {
+        Access::Row {
+            shift: Some(shift @ 1..),
+            ..
+        } => rules.lookahead = rules.lookahead.max(shift.unsigned_abs()),
+        Access::Row {
+            index,
+            shift: Some(shift),
+        } => {
+            let reads_current = index == Index::Last(0) && current & !term.variables == 0;
+            rules.extend_lookback(
+                if reads_current { current } else { term.variables },
+                shift.unsigned_abs(),
+            );
+        }
+        _ => {}
     }
-    // A column keeps its declared spelling. A field of a ROW is named as it is written.
-    let declared = super::relation::column(&input.columns, name).map(|column| &column.name);
-    Ok(Column::new(declared.unwrap_or(&name[name.len() - 1].value), key))
 }
 
 /// The indexes of the terms in expressions, in ascending order.

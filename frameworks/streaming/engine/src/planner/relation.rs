@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Span;
 
 use super::error::{PlanError, listed};
 use crate::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
-use crate::expr::{Expr, Function, Value};
+use crate::expr::{Expr, Function, Value, budget};
 use crate::plan::{Descending, Window};
 
 /// Placeholder columns for the bounds of a window that no node assigns yet: see [`Windows::Pending`].
@@ -181,6 +181,8 @@ impl Relation {
 
     pub(super) fn named(mut self, table: &str) -> Relation {
         for column in &mut self.columns {
+            budget::retain_name(table);
+            budget::retain_name(&column.name);
             column.table = Some(table.to_owned());
         }
         self

@@ -141,6 +141,9 @@ impl<T> Pattern<T> {
 
     fn rules(&self, skip: Skip, within: Option<Duration>) -> Result<Rules, String> {
         let automaton = Automaton::new(&self.regex)?;
+        if automaton.shape.rows_min == 0 {
+            return Err("pattern can match without any row; make at least one variable mandatory".to_owned());
+        }
         let named = |name| variables_named(&self.variables, name);
         let skip = match skip {
             Skip::PastLast => plan::Skip::PastLastRow,
@@ -167,8 +170,11 @@ impl<T> Pattern<T> {
 fn renumber(regex: &mut Regex, first: usize) {
     match regex {
         Regex::Variable(variable) => *variable += first,
-        Regex::Sequence(parts) | Regex::Alternatives(parts) => parts.iter_mut().for_each(|part| renumber(part, first)),
-        Regex::Repeat(operand, _) => renumber(operand, first),
+        Regex::PartitionStart | Regex::PartitionEnd => {}
+        Regex::Sequence(parts) | Regex::Alternatives(parts) | Regex::Permutation(parts) => {
+            parts.iter_mut().for_each(|part| renumber(part, first));
+        }
+        Regex::Exclusion(operand) | Regex::Repeat(operand, _) => renumber(operand, first),
     }
 }
 
@@ -243,7 +249,14 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Matches<K, T, F> {
         let closures = Closures::new(self.pattern.variables, select);
         keyed.stateful::<K, _>("pattern", side_outputs, TimeRequirement::EventTime, move |_| {
             let keys: Vec<usize> = (0..K::WIDTH).collect();
-            Box::new(PatternMatcher::new(&input, &keys, K::WIDTH, rules, closures))
+            Box::new(PatternMatcher::new(
+                &input,
+                &keys,
+                Some(K::WIDTH),
+                rules,
+                closures,
+                None,
+            ))
         })
     }
 }

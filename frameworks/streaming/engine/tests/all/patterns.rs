@@ -3,6 +3,8 @@
 mod errors;
 mod flink;
 mod jobs;
+mod results;
+mod time;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -18,6 +20,11 @@ fn source(path: &Path) -> String {
          WITH (connector = 'files', path = '{}', format = 'csv', bounded = 'true');",
         path.display()
     )
+}
+
+/// Declares `t` as an unbounded source.
+fn unbounded_source(path: &Path) -> String {
+    source(path).replace("bounded = 'true'", "bounded = 'false'")
 }
 
 /// Runs a query over rows of the key `a`, given as value and second.
@@ -157,14 +164,15 @@ fn matches_can_be_joined_and_used_in_subqueries() {
 
 #[test]
 fn explain_shows_the_pattern_and_marks_unbounded_state() {
-    let explain = |clause: &str| {
-        let query = format!("SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts MEASURES B.v AS v {clause})");
-        sql::explain(&format!("{} {query}", source(Path::new("/t.csv")))).unwrap()
+    let explain_with = |settings: &str, clause: &str| {
+        let query = format!("SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts MEASURES B.v AS w {clause})");
+        sql::explain(&format!("{settings} {} {query}", unbounded_source(Path::new("/t.csv")))).unwrap()
     };
+    let explain = |clause: &str| explain_with("", clause);
     assert_eq!(
         explain("AFTER MATCH SKIP TO NEXT ROW PATTERN (A B+) WITHIN INTERVAL '1' MINUTE DEFINE B AS v > PREV(v)"),
         "\
-query.select: project k, B.v AS v
+query.select: project k, B.v AS w
   query.pattern: match (A B+) skip to next row within 1 min per k by ts: B AS v > PREV(v)
     query.pattern.input: project k, ts, v
       t: source files (k VARCHAR, v BIGINT, ts TIMESTAMP), watermark 1 s behind ts
@@ -174,7 +182,38 @@ query.select: project k, B.v AS v
         "PATTERN (A B+)",
         "PATTERN (A B)",
         "PATTERN (B+) WITHIN INTERVAL '1' MINUTE DEFINE B AS v > PREV(v)",
+        ", MATCH_NUMBER() AS n PATTERN (B) WITHIN INTERVAL '1' MINUTE",
+        ", NEXT(v) AS n PATTERN (B) WITHIN INTERVAL '1' MINUTE",
+        "PATTERN (^ B) WITHIN INTERVAL '1' MINUTE",
+        "PATTERN (B $) WITHIN INTERVAL '1' MINUTE",
     ] {
         assert!(explain(clause).contains("(unbounded state)"), "{clause}");
+        let expiring = explain_with("SET state_ttl = '1 day';", clause);
+        assert!(
+            expiring.contains("state TTL") && !expiring.contains("unbounded state"),
+            "{expiring}"
+        );
+        let stored = explain_with("SET state_ttl = '1 day'; SET planner_version = 2;", clause);
+        assert!(stored.contains("(unbounded state)"), "{stored}");
+    }
+    let forms = explain("ALL ROWS PER MATCH PATTERN (^ {- A+ B -}? (() | PERMUTE(A, B C)) $)");
+    assert!(
+        forms.contains("match (^ {- A+ B -}? ( () | PERMUTE(A, B C) ) $) all rows per k"),
+        "{forms}"
+    );
+}
+
+#[test]
+fn partial_matches_that_no_condition_distinguishes_are_merged() {
+    for end in ["S.v + 10", "LAST(UP.v) + 10", "MAX(DOWN.v) + MIN(UP.v) - 90"] {
+        let clause = format!(
+            "ORDER BY ts MEASURES S.ts AS since, COUNT(*) AS n PATTERN (S (UP | DOWN)+ E)
+             DEFINE UP AS v >= PREV(v), DOWN AS v <= PREV(v), E AS v > {end}"
+        );
+        let rows = std::iter::repeat_n(100, 200).chain([120]).zip(0..);
+        assert_eq!(
+            query(&format!("SELECT * FROM t MATCH_RECOGNIZE ({clause})"), rows),
+            ["0 201"]
+        );
     }
 }

@@ -8,7 +8,6 @@ use std::vec;
 use arrow_array::ArrayRef;
 use krafka::ConsumerRecord;
 use parking_lot::Mutex;
-use regex::Regex;
 
 use super::cluster::{Cluster, duration, skip_lost};
 use super::key_decoder::{KeyDecoder, KeyDecoding};
@@ -20,6 +19,7 @@ use super::schema_registry::{Registry, SchemaLookups};
 use crate::connect::{
     ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
 };
+use crate::expr::compile_regex;
 use crate::format::{Batcher, BinaryFormat, Columns, DecodeError, Decoding};
 
 const BUFFER_BYTES: usize = 32 << 20;
@@ -111,6 +111,9 @@ impl SourceFactory for SourceConfig {
     }
 }
 
+/// Limit on the memory of a compiled `topic_pattern`.
+const TOPIC_PATTERN_BYTES_MAX: usize = 10 << 20;
+
 fn topics(options: &mut Options) -> Result<Topics, OptionError> {
     let expected = "the names of one or more topics, separated by commas; or topic_pattern";
     match (options.text("topic"), options.text("topic_pattern")) {
@@ -121,7 +124,7 @@ fn topics(options: &mut Options) -> Result<Topics, OptionError> {
                 false => Ok(Topics::Named(names.into_iter().collect())),
             }
         }
-        (None, Some(pattern)) => Regex::new(&format!("^(?:{pattern})$"))
+        (None, Some(pattern)) => compile_regex(&format!("^(?:{pattern})$"), TOPIC_PATTERN_BYTES_MAX)
             .map(Topics::Matching)
             .map_err(|_| OptionError::new("topic_pattern", "a regular expression")),
         _ => Err(OptionError::new("topic", expected)),

@@ -1,19 +1,20 @@
 //! One partition of a pattern search (MATCH_RECOGNIZE): the rows of one key, and the progress of the search. A row is
-//! *released* once the watermark has passed it. An *attempt* searches for a match from one start row, and its *threads*
-//! are its partial matches.
+//! *released* once its position is final, and *tested* against the row conditions once the rows that NEXT reads are
+//! released too. An *attempt* searches for a match from one start row, and its *threads* are its partial matches.
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::attempt::{Attempt, Scratch};
+use super::attempt::{Attempt, Boundary, Scratch};
 use super::rows::{MatchView, NO_RUN, Path, Records, Row, Run};
 use crate::batch::{BEGINNING, END, EventTime};
-use crate::plan::{Rules, Skip, Variables};
+use crate::operators::ttl::UNKNOWN;
+use crate::plan::{RowsPerMatch, Rules, Skip, Variables};
 use crate::state::codec::{Reader, put_bytes};
 
-/// Limit on the threads of one attempt. Threads can outnumber the automaton's states only if the pattern has match
-/// conditions, which depend on the rows matched so far.
-const THREADS_MAX: usize = 1_000;
+/// Compares the records of rows with equal times.
+pub(super) trait TieOrder: Fn(&[u8], &[u8]) -> Ordering {}
+impl<F: Fn(&[u8], &[u8]) -> Ordering> TieOrder for F {}
 
 #[derive(Debug)]
 pub(super) struct Partition {
@@ -21,8 +22,16 @@ pub(super) struct Partition {
     pub(super) rows: Vec<Row>,
     /// The position of the earliest row at which a match may still start.
     start: usize,
-    /// The number of rows that the watermark has passed. Their order is final.
+    /// The number of released rows.
     released: usize,
+    /// The number of tested rows.
+    tested: usize,
+    /// The rows from `start` up to this position belong to an earlier match, so they are not unmatched.
+    covered: u32,
+    /// No row before this position holds the watermark.
+    unheld: u32,
+    /// The number of matches so far, if the pattern numbers them.
+    matches: u64,
     pub(super) attempt: Attempt,
     /// True if the match conditions for the attempt's next row have been evaluated.
     conditions_evaluated: bool,
@@ -30,8 +39,16 @@ pub(super) struct Partition {
     is_sorted: bool,
     /// The time of the latest timer for the deadline of an attempt.
     pub(super) timer: EventTime,
+    /// The time before which the partition holds the output watermark, or [`END`].
+    pub(super) hold: EventTime,
+    /// The TTL timestamp of the latest row.
+    pub(super) touched: u32,
+    /// The number of rows of earlier snapshots that were dropped since the last one.
+    dropped: u32,
     /// True if the rows or the start have changed since the last snapshot.
-    pub(super) changed: bool,
+    changed: bool,
+    /// True if the partition had state at the last snapshot.
+    is_saved: bool,
 }
 
 /// The reason why [`Partition::search`] paused.
@@ -41,10 +58,21 @@ pub(super) enum SearchStatus {
     NeedsInput,
     /// It needs the match conditions of these variables for the attempt's next row.
     NeedsConditions(Variables),
+    /// The attempt has many threads. [`Attempt::merge`] must follow.
+    NeedsMerge,
     /// The attempt has found its match. [`Partition::take_match`] must follow.
     Matched(Path),
-    /// It has abandoned the attempt that started at this time, because of too many threads.
-    Abandoned(EventTime),
+    /// The row at this position is in no match, and must be emitted.
+    Unmatched(usize),
+}
+
+/// A match or an unmatched row that is not emitted yet.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Found {
+    pub(super) start: usize,
+    pub(super) path: Path,
+    /// The value of MATCH_NUMBER, or 0 for an unmatched row.
+    pub(super) number: u64,
 }
 
 impl Partition {
@@ -53,12 +81,24 @@ impl Partition {
             rows: Vec::new(),
             start: 0,
             released: 0,
+            tested: 0,
+            covered: 0,
+            unheld: 0,
+            matches: 0,
             attempt: Attempt::default(),
             conditions_evaluated: false,
             is_sorted: true,
             timer: BEGINNING,
+            hold: END,
+            touched: UNKNOWN,
+            dropped: 0,
             changed: false,
+            is_saved: false,
         }
+    }
+
+    pub(super) fn has_state(&self) -> bool {
+        !self.rows.is_empty() || self.matches > 0
     }
 
     pub(super) fn push(&mut self, time: EventTime, record: usize) {
@@ -71,19 +111,34 @@ impl Partition {
         });
     }
 
-    /// The rows that the watermark has not passed.
+    /// The rows that are not released.
     pub(super) fn pending(&self) -> &[Row] {
         &self.rows[self.released..]
     }
 
-    /// Releases the rows up to `watermark`, and returns their positions. Rows that compare equal keep their order.
-    pub(super) fn release(&mut self, watermark: EventTime, ties: impl Fn(&Row, &Row) -> Ordering) -> Range<usize> {
-        let first = self.released;
+    /// Sorts the pending rows. Rows that compare equal keep their order.
+    fn sort(&mut self, records: &Records, ties: impl TieOrder) {
         if !std::mem::replace(&mut self.is_sorted, true) {
-            self.rows[first..].sort_by(|one, other| one.time.cmp(&other.time).then_with(|| ties(one, other)));
+            self.rows[self.released..].sort_by(|one, other| {
+                let ties = || ties(records.get(one.record), records.get(other.record));
+                one.time.cmp(&other.time).then_with(ties)
+            });
         }
+    }
+
+    /// Releases the rows up to `watermark`. Returns the positions of the rows that must now be tested.
+    pub(super) fn release(
+        &mut self,
+        watermark: EventTime,
+        lookahead: usize,
+        records: &Records,
+        ties: impl TieOrder,
+    ) -> Range<usize> {
+        self.sort(records, ties);
         self.released += self.pending().partition_point(|row| row.time <= watermark);
-        first..self.released
+        let (first, untested) = (self.tested, if watermark == END { 0 } else { lookahead });
+        self.tested = self.released.saturating_sub(untested).max(first);
+        first..self.tested
     }
 
     /// The latest time of a row in the active attempt, or [`END`] if there is no such limit.
@@ -94,35 +149,43 @@ impl Partition {
         }
     }
 
-    /// Continues the search in the released rows. Only a row of one of `first_variables` can start a match.
-    pub(super) fn search(
-        &mut self,
-        rules: &Rules,
-        first_variables: Variables,
-        watermark: EventTime,
-        scratch: &mut Scratch,
-    ) -> SearchStatus {
-        while self.start < self.released {
-            if !self.attempt.is_active() {
-                if self.rows[self.start].variables & first_variables == 0 {
-                    self.restart(self.start + 1);
-                    continue;
+    /// Continues the search in the tested rows. The watermark [`END`] is the end of the partition.
+    pub(super) fn search(&mut self, rules: &Rules, watermark: EventTime, scratch: &mut Scratch) -> SearchStatus {
+        let automaton = &rules.automaton;
+        while self.start < self.tested {
+            if !self.attempt.is_active()
+                && (self.rows[self.start].variables & automaton.shape.first != 0 || automaton.shape.rows_min == 0)
+            {
+                let boundary = if self.start == 0 {
+                    Boundary::Start
+                } else {
+                    Boundary::None
+                };
+                self.attempt.start(boundary, automaton, scratch);
+            }
+            if !self.attempt.threads.is_empty() {
+                let (next, deadline) = (self.start + self.attempt.rows as usize, self.deadline(rules));
+                match self.rows[..self.released].get(next) {
+                    Some(row) if row.time > deadline => {}
+                    Some(_) if next == self.tested => return SearchStatus::NeedsInput,
+                    Some(&row) => match self.step(row, rules, scratch) {
+                        Some(pause) => return pause,
+                        None => continue,
+                    },
+                    None if watermark == END => self.attempt.end(automaton, scratch),
+                    None if watermark < deadline || self.attempt.awaits_end(automaton) => {
+                        return SearchStatus::NeedsInput;
+                    }
+                    None => {}
                 }
-                self.attempt.start(&rules.automaton);
             }
-            let deadline = self.deadline(rules);
-            match self.rows[..self.released].get(self.start + self.attempt.rows as usize) {
-                _ if self.attempt.threads.is_empty() => {}
-                Some(&row) if row.time <= deadline => match self.step(row, rules, scratch) {
-                    Some(pause) => return pause,
-                    None => continue,
-                },
-                None if watermark < deadline => return SearchStatus::NeedsInput,
-                _ => {}
+            if let Some(path) = self.attempt.best {
+                return SearchStatus::Matched(path);
             }
-            match self.attempt.best {
-                Some(path) => return SearchStatus::Matched(path),
-                None => self.restart(self.start + 1),
+            let start = self.start;
+            self.restart(start + 1);
+            if rules.rows_per_match == RowsPerMatch::AllWithUnmatched && start >= self.covered as usize {
+                return SearchStatus::Unmatched(start);
             }
         }
         SearchStatus::NeedsInput
@@ -132,17 +195,14 @@ impl Partition {
         let untested = row.variables & rules.match_conditions;
         if untested != 0
             && !self.conditions_evaluated
-            && self.attempt.waiting_for(untested, &rules.automaton).count() > 0
+            && self.attempt.waiting_for(untested, &rules.automaton).next().is_some()
         {
             self.conditions_evaluated = true;
             return Some(SearchStatus::NeedsConditions(untested));
         }
         self.conditions_evaluated = false;
         self.attempt.step(row.variables, rules, scratch);
-        (self.attempt.threads.len() > THREADS_MAX).then(|| {
-            self.restart(self.start + 1);
-            SearchStatus::Abandoned(self.rows[self.start - 1].time)
-        })
+        (rules.match_conditions != 0 && self.attempt.needs_merge()).then_some(SearchStatus::NeedsMerge)
     }
 
     fn restart(&mut self, start: usize) {
@@ -150,15 +210,15 @@ impl Partition {
         (self.start, self.changed) = (start, true);
     }
 
-    /// Ends the attempt, and skips to the next start. Returns the start of the match, and a copy of its path in `runs`.
-    pub(super) fn take_match(
-        &mut self,
-        path: Path,
-        skip: Skip,
-        records: &Records,
-        runs: &mut Vec<Run>,
-    ) -> (usize, Path) {
-        let (start, last_run) = (self.start, runs.len() as u32);
+    /// Drops the attempt without a result. Returns the time of its first row.
+    pub(super) fn abandon(&mut self) -> EventTime {
+        self.restart(self.start + 1);
+        self.rows[self.start - 1].time
+    }
+
+    /// Ends the attempt, and skips to the next start. Returns the match, whose path is a copy in `runs`.
+    pub(super) fn take_match(&mut self, path: Path, rules: &Rules, records: &Records, runs: &mut Vec<Run>) -> Found {
+        let last_run = if path.rows == 0 { NO_RUN } else { runs.len() as u32 };
         for run in path.runs(&self.attempt.runs) {
             let previous = if run.previous == NO_RUN {
                 NO_RUN
@@ -168,60 +228,138 @@ impl Partition {
             runs.push(Run { previous, ..*run });
         }
         let view = self.view(records, path, 0);
-        let target = match skip {
-            Skip::PastLastRow => Some(view.end()),
+        let (start, end, number) = (view.start, view.end(), view.number);
+        let target = match rules.skip {
+            Skip::PastLastRow => Some(end),
             Skip::ToNextRow => None,
             Skip::ToFirst(variables) => view.first(variables, 0),
             Skip::ToLast(variables) => view.last(variables, 0),
         };
         self.restart(target.unwrap_or(0).max(start + 1));
-        (start, Path { last_run, ..path })
+        self.covered = self.covered.max(end as u32);
+        self.matches += u64::from(rules.numbers_matches);
+        let path = Path { last_run, ..path };
+        Found { start, path, number }
     }
 
     /// A view of a path of the active attempt.
     pub(super) fn view<'a>(&'a self, records: &'a Records, path: Path, candidate: Variables) -> MatchView<'a> {
         MatchView {
             records,
-            rows: &self.rows,
+            rows: &self.rows[..self.released],
             start: self.start,
             runs: &self.attempt.runs,
             path,
+            whole: path,
+            number: self.matches + 1,
+            continues: false,
             candidate,
         }
     }
 
+    /// The time of the earliest released row that may still be the current row of a result, or [`END`].
+    pub(super) fn earliest_result(&mut self, rules: &Rules) -> EventTime {
+        let shape = &rules.automaton.shape;
+        let mut position = self.start;
+        if rules.rows_per_match == RowsPerMatch::One && shape.rows_min > 0 {
+            position = (self.start + shape.rows_min - 1).max(self.unheld as usize);
+            while position < self.tested && self.rows[position].variables & shape.last == 0 {
+                position += 1;
+            }
+            self.unheld = position as u32;
+        }
+        self.rows[..self.released].get(position).map_or(END, |row| row.time)
+    }
+
     /// Drops the rows before the start, except the last `lookback`. Returns their number.
-    pub(super) fn trim(&mut self, lookback: usize) -> usize {
+    pub(super) fn trim(&mut self, lookback: usize, records: &Records) -> usize {
         let count = self.start.saturating_sub(lookback);
-        self.rows.drain(..count);
+        self.dropped += self.rows.drain(..count).filter(|row| records.is_saved(row)).count() as u32;
         if self.rows.capacity() > 4 * self.rows.len() + 64 {
             self.rows.shrink_to(2 * self.rows.len());
             self.attempt.runs.shrink_to_fit();
+            self.attempt.threads.shrink_to_fit();
         }
+        self.changed |= count > 0;
         self.start -= count;
         self.released -= count;
+        self.tested -= count;
+        self.covered = self.covered.saturating_sub(count as u32);
+        self.unheld = self.unheld.saturating_sub(count as u32);
         count
     }
 
-    pub(super) fn serialize(&self, records: &Records, bytes: &mut Vec<u8>) {
-        bytes.extend_from_slice(&(self.start as u32).to_le_bytes());
-        bytes.extend_from_slice(&(self.rows.len() as u32).to_le_bytes());
-        for row in &self.rows {
+    /// Forgets a partition that was searched to its end, so that the key's next row starts a new one. Returns the
+    /// number of dropped rows.
+    pub(super) fn clear(&mut self, records: &Records) -> usize {
+        let count = self.trim(0, records);
+        *self = Partition {
+            dropped: self.dropped,
+            changed: true,
+            is_saved: self.is_saved,
+            ..Partition::new()
+        };
+        count
+    }
+
+    /// Returns true if a snapshot must include the partition. [`Partition::serialize`] must then follow.
+    pub(super) fn prepare_snapshot(&mut self, is_base: bool) -> bool {
+        let has_state = self.has_state();
+        let was_saved = std::mem::replace(&mut self.is_saved, has_state);
+        let changed = std::mem::take(&mut self.changed);
+        if is_base {
+            self.dropped = 0;
+            return has_state;
+        }
+        changed && (has_state || was_saved)
+    }
+
+    /// Writes the counters, and the rows that no earlier part of the snapshot has.
+    pub(super) fn serialize(&mut self, is_base: bool, records: &Records, bytes: &mut Vec<u8>) {
+        let rows = self.rows.iter().filter(|row| is_base || !records.is_saved(row));
+        let (dropped, count) = (std::mem::take(&mut self.dropped), rows.clone().count() as u32);
+        bytes.extend_from_slice(&self.matches.to_le_bytes());
+        for number in [dropped, self.covered, self.touched, self.start as u32, count] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        for row in rows {
             bytes.extend_from_slice(&row.time.to_le_bytes());
             put_bytes(bytes, records.get(row.record));
         }
     }
 
-    /// Restores a partition. Its rows from the start on are released and searched again.
-    pub(super) fn deserialize(reader: &mut Reader<'_>, records: &mut Records) -> Option<Partition> {
-        let mut partition = Partition::new();
-        let start = reader.u32()? as usize;
+    /// Applies an entry of a snapshot. In format version 1, an entry replaces all rows. [`Partition::resume`] must
+    /// follow the last entry.
+    pub(super) fn deserialize(
+        &mut self,
+        version: u8,
+        reader: &mut Reader<'_>,
+        records: &mut Records,
+        ties: impl TieOrder,
+    ) -> Option<()> {
+        let mut dropped = self.rows.len();
+        if version > 1 {
+            self.matches = reader.u64()?;
+            (dropped, self.covered, self.touched) = (reader.u32()? as usize, reader.u32()?, reader.u32()?);
+        }
+        self.start = reader.u32()? as usize;
+        if (1..self.rows.len()).contains(&dropped) {
+            self.sort(records, ties);
+        }
+        self.rows.get(..dropped)?;
+        self.rows.drain(..dropped);
         for _ in 0..reader.u32()? {
             let (time, record) = (reader.i64()?, reader.bytes()?);
-            partition.push(time, records.push(|bytes| bytes.extend_from_slice(record)));
+            self.push(time, records.push(|bytes| bytes.extend_from_slice(record)));
         }
-        (partition.start, partition.released) = (start, start);
-        (start <= partition.rows.len()).then_some(partition)
+        (self.changed, self.is_saved) = (false, self.has_state());
+        (self.start <= self.rows.len()).then_some(())
+    }
+
+    /// Prepares a restored partition for the search. Its rows from the start on are released and searched again.
+    pub(super) fn resume(&mut self, records: &Records, ties: impl TieOrder) {
+        self.sort(records, ties);
+        (self.released, self.tested) = (self.start, self.start);
     }
 
     pub(super) fn bytes(&self) -> usize {

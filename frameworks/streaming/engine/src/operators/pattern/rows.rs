@@ -14,6 +14,8 @@ pub(super) struct Records {
     pub(super) bytes: Vec<u8>,
     /// The number of records, including those of dropped rows.
     pub(super) count: usize,
+    /// The records before this offset are in a snapshot.
+    pub(super) saved: usize,
 }
 
 impl Records {
@@ -33,13 +35,17 @@ impl Records {
             .bytes()
             .expect("a stored row of the pattern search starts at this offset")
     }
+
+    pub(super) fn is_saved(&self, row: &Row) -> bool {
+        row.record < self.saved
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Row {
     pub(super) time: EventTime,
     /// The variables that this row may match: those whose *row condition* (the part of DEFINE that does not depend on
-    /// the match) is true or absent. Set when the watermark reaches the row.
+    /// the match) is true or absent. Set when the row is tested.
     pub(super) variables: Variables,
     /// The offset in [`Records`].
     pub(super) record: usize,
@@ -49,6 +55,8 @@ pub(super) struct Row {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) variable: u8,
+    /// True if the rows matched inside an exclusion.
+    pub(super) is_excluded: bool,
     /// The offset of its first row from the start of the match.
     pub(super) start: u32,
     /// The index of the run before it, or [`NO_RUN`].
@@ -84,7 +92,14 @@ pub(crate) struct MatchView<'a> {
     /// The position of the first row of the match.
     pub(super) start: usize,
     pub(super) runs: &'a [Run],
+    /// The match up to its current row.
     pub(super) path: Path,
+    /// The whole match, as far as it is known.
+    pub(super) whole: Path,
+    /// The value of MATCH_NUMBER, or 0 for an unmatched row.
+    pub(super) number: u64,
+    /// True if the view before this one in its batch has an earlier row of the same match as its current row.
+    pub(super) continues: bool,
     /// The variables for which the row after the path is being tested. That row counts as the last row of each of these
     /// variables. Empty in a complete match.
     pub(super) candidate: Variables,
@@ -94,6 +109,28 @@ impl<'a> MatchView<'a> {
     /// The position after the path: the row that is being tested, if there is one.
     pub(crate) fn end(&self) -> usize {
         self.start + self.path.rows as usize
+    }
+
+    /// The position of the current row. In an empty match, it is the row at which the match was found.
+    pub(super) fn current(&self) -> usize {
+        self.end() - usize::from(self.candidate == 0 && self.path.rows > 0)
+    }
+
+    /// The same match with its last row as the current row.
+    pub(super) fn at_last_row(self) -> MatchView<'a> {
+        let path = self.whole;
+        MatchView { path, ..self }
+    }
+
+    /// The variable of a row, if the row belongs to the match.
+    pub(super) fn variable(&self, position: usize) -> Option<usize> {
+        if self.candidate != 0 && position == self.end() {
+            return Some(self.candidate.trailing_zeros() as usize);
+        }
+        let offset = u32::try_from(position.checked_sub(self.start)?).ok()?;
+        let path = [self.path, self.whole].into_iter().find(|path| offset < path.rows)?;
+        let run = path.runs(self.runs).find(|run| run.start <= offset)?;
+        Some(usize::from(run.variable))
     }
 
     pub(crate) fn record(&self, position: usize) -> &'a [u8] {
@@ -111,14 +148,19 @@ impl<'a> MatchView<'a> {
 
     /// The positions of the rows of `variables`, latest first.
     pub(crate) fn ranges(&self, variables: Variables) -> impl Iterator<Item = Range<usize>> + use<'a> {
-        let (start, mut end) = (self.start, self.end());
-        let candidate = (self.candidate & variables != 0).then_some(end..end + 1);
-        let runs = self.path.runs(self.runs).filter_map(move |run| {
-            let range = start + run.start as usize..end;
-            end = range.start;
-            (variables >> run.variable & 1 == 1).then_some(range)
-        });
-        candidate.into_iter().chain(runs)
+        self.ranges_from(self.start, variables)
+    }
+
+    /// Like [`MatchView::ranges`], without the rows before the position `from`.
+    pub(super) fn ranges_from(&self, from: usize, variables: Variables) -> Ranges<'a> {
+        Ranges {
+            runs: self.runs,
+            run: self.path.last_run,
+            start: self.start,
+            rest: from..self.end(),
+            variables,
+            has_candidate: self.candidate & variables != 0,
+        }
     }
 
     pub(crate) fn count(&self, variables: Variables) -> usize {
@@ -139,5 +181,38 @@ impl<'a> MatchView<'a> {
     /// The row of `variables` at `offset` from their first one.
     pub(crate) fn first(&self, variables: Variables, offset: usize) -> Option<usize> {
         self.last(variables, self.count(variables).checked_sub(offset + 1)?)
+    }
+}
+
+/// The iterator of [`MatchView::ranges`].
+pub(super) struct Ranges<'a> {
+    runs: &'a [Run],
+    run: u32,
+    /// The position of the first row of the match.
+    start: usize,
+    /// The positions that are left.
+    rest: Range<usize>,
+    variables: Variables,
+    has_candidate: bool,
+}
+
+impl Iterator for Ranges<'_> {
+    type Item = Range<usize>;
+
+    fn next(&mut self) -> Option<Range<usize>> {
+        if std::mem::take(&mut self.has_candidate) {
+            return Some(self.rest.end..self.rest.end + 1);
+        }
+        while self.rest.start < self.rest.end {
+            let run = &self.runs[self.run as usize];
+            // All variables together have consecutive rows.
+            let offset = if self.variables == Variables::MAX { 0 } else { run.start };
+            let range = self.rest.start.max(self.start + offset as usize)..self.rest.end;
+            (self.run, self.rest.end) = (run.previous, range.start);
+            if self.variables >> run.variable & 1 == 1 {
+                return Some(range);
+            }
+        }
+        None
     }
 }

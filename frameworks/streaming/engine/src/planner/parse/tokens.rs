@@ -26,6 +26,9 @@ pub(super) fn charge_budget(token: TokenWithSpan) -> TokenWithSpan {
         _ => size_of::<Expr>() / 2,
     };
     budget::set_position(token.span.start);
+    if let Token::Word(word) = &token.token {
+        budget::check_name(&word.value);
+    }
     budget::retain(3 * size_of::<TokenWithSpan>() + tree_bytes);
     token
 }

@@ -69,6 +69,44 @@ fn stops_and_rescaling_lose_and_double_no_match() {
     assert!(stops >= 3, "{stops} stops");
 }
 
+/// Numbers the runs of bids whose price is above that of their predecessor, and the bids of each run.
+const RISES: restarts::Job = restarts::Job {
+    plan: |rows, rate| {
+        let rate = rate.map_or(String::new(), |rate| format!(", rate = {rate}"));
+        let script = format!(
+            "CREATE SOURCE bid (auction BIGINT, price BIGINT, ts TIMESTAMP, WATERMARK FOR ts AS ts - INTERVAL '0.04' SECOND)
+             WITH (connector = 'generator', kind = 'bids', rows = {rows}, splits = 5, keys = {KEYS}{rate});
+             SELECT * FROM bid MATCH_RECOGNIZE (
+               PARTITION BY auction ORDER BY ts, price MEASURES MATCH_NUMBER() AS m, COUNT(*) AS n
+               ALL ROWS PER MATCH PATTERN (U+) DEFINE U AS price > PREV(price))"
+        );
+        sql::query(&script).unwrap().0
+    },
+    last: "query.pattern",
+    expected: |rows| {
+        let mut bids: Vec<_> = (all_bids(KEYS, rows)
+            .into_iter()
+            .map(|(auction, price, time)| (auction, time, price)))
+        .collect();
+        bids.sort_unstable();
+        let mut found = Vec::new();
+        for bids in bids.chunk_by(|one, other| one.0 == other.0) {
+            let rises = bids.chunk_by(|one, next| next.2 > one.2).filter(|run| run.len() > 1);
+            for (number, run) in (1..).zip(rises) {
+                let rows = run.iter().enumerate().skip(1);
+                found.extend(rows.map(|(n, (auction, time, price))| format!("{auction} {time} {price} {number} {n}")));
+            }
+        }
+        found.sort();
+        found
+    },
+};
+
+#[test]
+fn stops_and_rescaling_keep_the_numbers_and_all_rows_of_matches() {
+    assert!(torment(&RISES, 0, 10_000, 25_000) > 0);
+}
+
 #[derive(Debug, Clone, Record)]
 struct Tick {
     symbol: String,
