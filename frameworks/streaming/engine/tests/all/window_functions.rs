@@ -171,7 +171,7 @@ fn append_only_results_equal_the_bounded_ones_across_restarts() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "run by .ci/run long"]
 fn results_equal_the_bounded_ones_for_many_seeds() {
     for seed in 2..12 {
         compare_with_bounded(&UPDATING, seed, true);

@@ -111,6 +111,13 @@ fn the_remedies_of_refusals_work() {
         numbered,
     );
 
+    let second = format!("SELECT k, v FROM ({numbered}) WHERE place = 2 AND v > 0");
+    assert!(refusal(APPEND_ONLY, &second).ends_with("key = 'k'"));
+    plan(
+        "connector = 'kafka', brokers = 'unused:9092', topic = 'out', key = 'k'",
+        &second,
+    );
+
     let by_arrival = "SELECT LAG(v) OVER (ORDER BY PROCTIME()) AS v FROM t";
     assert!(refusal(CHANGES, by_arrival).ends_with("order by a column"));
     plan(CHANGES, &by_arrival.replace("PROCTIME()", "ts"));
