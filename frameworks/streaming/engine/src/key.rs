@@ -217,7 +217,7 @@ mod tests {
             let mut padded = bytes[..length].to_vec();
             padded.resize(length / 8 * 8 + 8, 0);
             let words = padded.as_chunks::<8>().0.iter().map(|word| u64::from_le_bytes(*word));
-            let step = |hash: u64, word| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+            let step = |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
             let hash = words.fold(length as u64 ^ 0x5bd1_e995_9d1b_a3c7, step);
             assert_eq!(hash_bytes(&bytes[..length]), mix(hash.rotate_right(29)), "{length}");
         }

@@ -474,6 +474,8 @@ impl EncodedKeys {
 pub(crate) struct RowFormat {
     converter: RowConverter,
     types: Vec<DataType>,
+    /// The number of leading columns that are sort keys.
+    sort_keys: usize,
 }
 
 impl RowFormat {
@@ -491,6 +493,7 @@ impl RowFormat {
         RowFormat {
             converter: RowConverter::new(fields).expect("the row format supports all planned types"),
             types: types.into_iter().map(|(data_type, _)| data_type).collect(),
+            sort_keys: 0,
         }
     }
 
@@ -503,6 +506,7 @@ impl RowFormat {
     /// column order.
     pub(crate) fn sorted(schema: &SchemaRef, order: &[(usize, Descending)], width: usize) -> (RowFormat, Vec<usize>) {
         let (mut columns, mut types) = (Vec::new(), Vec::new());
+        let is_sort_key = |column: &&usize| order.iter().any(|(key, _)| key == *column);
         let order = order.iter().map(|(column, descending)| (*column, descending.0));
         for (column, descending) in order.chain((0..width).map(|column| (column, false))) {
             // Only the first mention of a column affects the order.
@@ -511,10 +515,25 @@ impl RowFormat {
                 types.push((schema.field(column).data_type().clone(), descending));
             }
         }
-        (RowFormat::new(types), columns)
+        let mut format = RowFormat::new(types);
+        format.sort_keys = columns.iter().filter(is_sort_key).count();
+        (format, columns)
     }
 
+    /// Encodes rows. DOUBLE sort keys are normalized, so that both zeros tie, and every NaN is the greatest value.
     pub(crate) fn rows(&self, columns: &[ArrayRef]) -> arrow_row::Rows {
+        let (keys, rest) = columns.split_at(self.sort_keys);
+        let columns: Vec<ArrayRef> = keys.iter().map(canonical_doubles).chain(rest.iter().cloned()).collect();
+        self.exact_rows(&columns)
+    }
+
+    /// Encodes rows as earlier releases did, if that can differ from [`RowFormat::rows`].
+    pub(crate) fn legacy_rows(&self, columns: &[ArrayRef]) -> Option<arrow_row::Rows> {
+        let has_doubles = self.types[..self.sort_keys].contains(&DataType::Float64);
+        has_doubles.then(|| self.exact_rows(columns))
+    }
+
+    fn exact_rows(&self, columns: &[ArrayRef]) -> arrow_row::Rows {
         self.converter
             .convert_columns(columns)
             .expect("the columns have the planned types")

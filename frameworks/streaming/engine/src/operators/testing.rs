@@ -105,10 +105,13 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
 
     /// The least output watermark of the instances, if all have got `watermark`.
     pub(crate) fn output_watermark(&self, watermark: EventTime) -> EventTime {
-        let watermarks = self.operators.iter().map(|operator| match operator.watermark_delay_ms() {
-            i64::MAX => EventTime::MIN,
-            delay_ms => watermark.saturating_sub(delay_ms).min(operator.watermark_hold()),
-        });
+        let watermarks = self
+            .operators
+            .iter()
+            .map(|operator| match operator.watermark_delay_ms() {
+                i64::MAX => EventTime::MIN,
+                delay_ms => watermark.saturating_sub(delay_ms).min(operator.watermark_hold()),
+            });
         watermarks.min().unwrap_or(watermark)
     }
 

@@ -90,7 +90,7 @@ pub(crate) enum Operand {
     Classifier,
     MatchNumber,
     /// An expression with one input column for each operand.
-    Computed(Expr, Vec<Operand>),
+    Computed(Box<Expr>, Vec<Operand>),
 }
 
 impl Operand {

@@ -236,7 +236,7 @@ fn operand(expr: &Expr, stored: &mut dyn FnMut(&Expr) -> usize) -> Operand {
                     Expr::column_of(index, &part.to_string(), part.data_type().clone(), true)
                 })
             });
-            Operand::Computed(computed, operands)
+            Operand::Computed(Box::new(computed), operands)
         }
     }
 }

@@ -22,9 +22,10 @@ struct Descriptor {
     version: u32,
     /// The script without credentials. A Rust job has none, and neither has a job whose scheduler records its scripts.
     origin: Option<PlanOrigin>,
-    /// A hash of `origin`, which identifies an omitted script if the scheduler has lost its record.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    script_hash: Option<u64>,
+    /// Hashes of the script and of the plan's text, for an omitted script of which the scheduler has no record. Either
+    /// identifies it: the first survives an upgrade, and the second a change of comments or options.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    hashes: Vec<u64>,
     steps: Layouts,
     /// The last reload request that was served for each table.
     reloads: BTreeMap<String, u64>,
@@ -69,9 +70,15 @@ impl Graph {
         let stored = Descriptor::read(restore)?;
         let origin = plan.as_ref().and_then(PlanOrigin::of);
         let origin = origin.and_then(PlanOrigin::without_credentials);
+        let texts = origin.as_ref().zip(plan.as_ref());
+        let texts = texts.map(|(origin, plan)| [origin.script.clone(), plan.explain()]);
         let mut descriptor = Descriptor {
             version: VERSION,
-            script_hash: origin.as_ref().map(|origin| key::hash_bytes(origin.script.as_bytes())),
+            hashes: texts
+                .iter()
+                .flatten()
+                .map(|text| key::hash_bytes(text.as_bytes()))
+                .collect(),
             origin,
             steps: std::mem::take(&mut self.layouts),
             ..stored.clone().unwrap_or_default()
@@ -133,7 +140,7 @@ fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &Plan
     let fits = |steps: &Layouts| stored.is_none_or(|stored| stored.steps == *steps);
     let Some(old) = stored.and_then(|stored| stored.origin.clone()).or(previous) else {
         let is_same = stored.map_or(!resume.allow_state_loss, |stored| {
-            stored.script_hash == current.script_hash
+            stored.hashes.iter().any(|hash| current.hashes.contains(hash))
         });
         return match is_same && fits(&current.steps) {
             true => Writing::Same,

@@ -316,7 +316,7 @@ fn a_decimal_sum_beyond_128_bits_is_null_until_it_fits_again() {
 /// Restores a fixture, whose job had emitted `results` for the keys from 1.
 fn restored(name: &str, results: &[&str]) -> Job {
     let text = std::fs::read_to_string(format!("{}/tests/fixtures/state/{name}", env!("CARGO_MANIFEST_DIR")));
-    let parts: Vec<(bool, Option<(u16, u16)>, Vec<u8>)> = serde_json::from_str(&text.unwrap()).unwrap();
+    let parts: Vec<(bool, serde_json::Value, Vec<u8>)> = serde_json::from_str(&text.unwrap()).unwrap();
     let mut job = Job::new(&sum_mean_deviation_max(), true);
     job.parts = parts.into_iter().map(|(.., bytes)| bytes).collect();
     job.restart();

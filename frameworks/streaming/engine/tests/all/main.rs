@@ -2,8 +2,8 @@
 
 mod aggregates;
 mod alignment;
-mod dropped_rows;
 mod changing_aggregates;
+mod dropped_rows;
 mod event_time;
 mod files;
 mod functions;

@@ -2,6 +2,11 @@
 //!
 //! Set `STATE_CASE` to a part of a name to run only some cases.
 
+#![allow(
+    clippy::print_stdout,
+    reason = "the output names the case, and carries a child's measurement"
+)]
+
 mod cases;
 mod driver;
 mod edge_cases;

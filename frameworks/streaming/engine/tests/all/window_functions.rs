@@ -178,3 +178,16 @@ fn results_equal_the_bounded_ones_for_many_seeds() {
         compare_with_bounded(&APPEND_ONLY, seed, false);
     }
 }
+
+#[test]
+fn both_zeros_tie_and_a_nan_of_either_sign_sorts_last() {
+    let rows = "(SELECT a * b AS x, y FROM (VALUES (0e0, -1e0, 2), (0e0, 1e0, 1), (1e0, 1e0, 3),
+        (CAST('Infinity' AS DOUBLE), 0e0, 4), (CAST('NaN' AS DOUBLE), 1e0, 5)) AS t (a, b, y)) AS u";
+    for (function, limit) in [("RANK", ""), ("ROW_NUMBER", "QUALIFY place <= 5")] {
+        let script = format!(
+            "CREATE SINK out WITH (connector = 'blackhole') AS
+             SELECT y, {function}() OVER (ORDER BY x, y) AS place FROM {rows} {limit}"
+        );
+        assert_eq!(crate::sql_run::rows(&script, 1), ["1 1", "2 2", "3 3", "4 4", "5 5"]);
+    }
+}

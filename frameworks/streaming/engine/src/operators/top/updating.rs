@@ -363,9 +363,13 @@ impl Operator for UpdatingTop {
         self.groups.slots(&keys, &self.hashes, &mut slots);
         self.grow();
         let rows = self.format.rows(&columns);
+        let legacy_rows = operations.and_then(|_| self.format.legacy_rows(&columns));
         for (index, (row, &slot)) in rows.iter().zip(&slots).enumerate() {
             let sign = operations.map_or(1, |operations| i32::from(operations.value(index).signum()));
-            self.add_row(slot, row.as_ref(), sign);
+            // A retraction must also find a row that an earlier release has stored.
+            let legacy = legacy_rows.as_ref().map(|rows| rows.row(index));
+            let legacy = legacy.filter(|old| *old != row && self.sorted.multiplicity(slot as usize, old.data()) != 0);
+            self.add_row(slot, legacy.unwrap_or(row).data(), sign);
         }
         if let Some(expiry) = &self.expiry {
             let now = expiry.now();

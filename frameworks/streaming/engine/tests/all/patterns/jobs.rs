@@ -84,10 +84,7 @@ const RISES: restarts::Job = restarts::Job {
     },
     last: "query.pattern",
     expected: |rows| {
-        let mut bids: Vec<_> = (all_bids(KEYS, rows)
-            .into_iter()
-            .map(|(auction, price, time)| (auction, time, price)))
-        .collect();
+        let mut bids: Vec<_> = (all_bids(KEYS, rows).map(|(auction, price, time)| (auction, time, price))).collect();
         bids.sort_unstable();
         let mut found = Vec::new();
         for bids in bids.chunk_by(|one, other| one.0 == other.0) {

@@ -364,11 +364,6 @@ fn results_equal_those_of_postgresql_unless_the_difference_is_documented() {
             .unwrap();
         }
     }
-    println!(
-        "{} expressions, {} rows",
-        cases.len(),
-        cases.iter().map(|case| case.rows.len()).sum::<usize>()
-    );
     assert!(failures.is_empty(), "with seed {seed}:\n{failures}");
 }
 

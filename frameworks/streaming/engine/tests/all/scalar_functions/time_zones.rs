@@ -120,8 +120,7 @@ fn check_transitions(since: i64, class: fn(&str, i64) -> i64) {
             checked += times.len();
         }
     }
-    println!("{checked} timestamps");
-    assert!(checked > 5_000);
+    assert!(checked > 5_000, "{checked} timestamps");
 }
 
 #[test]
