@@ -33,9 +33,9 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
     let script = format!(
         "SET planner_version = 2;
          CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 6000, rows = 18000);
-         CREATE SINK seen WITH (connector = 'blackhole') AS
-         SELECT DISTINCT CAST(n AS VARCHAR) || REPEAT('x', 2000) AS k FROM keys;
          CREATE SOURCE lines (n BIGINT) WITH (connector = 'files', path = '{}');
+         CREATE SINK seen WITH (connector = 'blackhole') AS
+         SELECT DISTINCT CAST(n AS VARCHAR) || REPEAT('x', 2000) AS k FROM (SELECT n FROM keys UNION ALL SELECT n FROM lines);
          CREATE SINK totals WITH (connector = 'blackhole') AS SELECT n, SUM(n) OVER () AS total FROM lines;",
         input.display()
     );
@@ -68,7 +68,7 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
     jobs.ask(&["drain", "job", "--wait", "60"]).await?;
     let finished = shown(&jobs, "finished").await?;
     ensure!(
-        finished.contains("lines: 2 rows rejected") && !finished.contains("warning"),
+        finished.contains("lines: 2 rows rejected") && !finished.contains("\nwarning "),
         "{finished}"
     );
     let job: serde_json::Value = serde_json::from_str(&jobs.ask(&["show", "job", "-o", "json"]).await?)?;

@@ -14,7 +14,7 @@ const SHARE_DIVISOR: u64 = 50;
 pub(super) struct MemoryMeter {
     worker: usize,
     started_at: Instant,
-    peak: (u64, Instant),
+    peak: (MemoryNeed, Instant),
     /// For each vertex: the size of its state when it last grew by a hundredth, and when that was.
     highs: Vec<(u64, Instant)>,
 }
@@ -24,7 +24,7 @@ impl MemoryMeter {
         MemoryMeter {
             worker,
             started_at: now,
-            peak: (0, now),
+            peak: (MemoryNeed::default(), now),
             highs: Vec::new(),
         }
     }
@@ -34,9 +34,6 @@ impl MemoryMeter {
         // State grows by doubling its capacity, and a full snapshot is a copy of it.
         let state_bytes: u64 = vertices.iter().map(|vertex| vertex.state_bytes).sum();
         let bytes = heap_bytes.max(2 * state_bytes) + state_bytes;
-        if bytes >= self.peak.0 || now >= self.peak.1 + PEAK_LIFETIME {
-            self.peak = (bytes, now);
-        }
         // The first sample has the restored state, which is no growth.
         let first_samples = vertices.iter().skip(self.highs.len());
         let first_samples = first_samples.map(|vertex| (vertex.state_bytes, self.started_at));
@@ -49,17 +46,21 @@ impl MemoryMeter {
         // Steady growth reaches a new high in the latter half of any period, even if capacities double.
         let halftime = self.started_at + (now - self.started_at) / 2;
         let steps = vertices.iter().zip(&self.highs);
-        let steps = steps.filter(|(vertex, _)| vertex.state_bytes > self.peak.0 / SHARE_DIVISOR);
+        let steps = steps.filter(|(vertex, _)| vertex.state_bytes > bytes / SHARE_DIVISOR);
         let step = steps
             .map(|(vertex, (_, grew_at))| (*grew_at > halftime, vertex.state_bytes, &vertex.name))
             .max();
-        MemoryNeed {
+        let need = MemoryNeed {
             worker: self.worker,
-            bytes: self.peak.0,
+            bytes,
             vertex: step.map(|(_, _, name)| name.clone()),
             state_bytes: step.map_or(0, |(_, bytes, _)| bytes),
             is_growing: step.is_some_and(|(is_growing, ..)| is_growing),
+        };
+        if bytes >= self.peak.0.bytes || now >= self.peak.1 + PEAK_LIFETIME {
+            self.peak = (need, now);
         }
+        self.peak.0.clone()
     }
 }
 
@@ -92,7 +93,7 @@ mod tests {
         assert_eq!(sample(1, 900, [0, 0]), (900, String::new(), false));
         assert_eq!(sample(2, 900, [800, 0]), (2_400, "table".to_owned(), true));
         assert_eq!(sample(10, 3_000, [800, 200]), (4_000, "counts".to_owned(), true));
-        assert_eq!(sample(30, 1_100, [800, 200]), (4_000, "table".to_owned(), false));
+        assert_eq!(sample(30, 1_100, [800, 200]), (4_000, "counts".to_owned(), true));
         assert_eq!(sample(70, 1_100, [800, 200]), (3_000, "table".to_owned(), false));
     }
 }

@@ -217,19 +217,14 @@ fn an_unresponsive_store_is_reported() {
 #[test]
 fn a_worker_that_restores_for_long_takes_the_rows_of_its_peers() {
     let mut job = Job::new(None, None);
-    let script = |rate: u64| {
-        format!(
-            "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', splits = 2, rate = {rate});
-             CREATE SINK o WITH (connector = 'blackhole') AS SELECT DISTINCT REPEAT('x', 1000) || CAST(n AS VARCHAR) AS x FROM s;"
-        )
-    };
-    job.sql = Some(script(10));
+    let script = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', splits = 2, rate = 4000);
+        CREATE SINK o WITH (connector = 'blackhole') AS SELECT DISTINCT REPEAT('x', 1000) || CAST(n AS VARCHAR) AS x FROM s;";
+    job.sql = Some(script.to_owned());
     job.begin(2);
     job.wait("a snapshot", |job| job.current().epoch > 0);
     kill(&mut job);
     let restored = job.current().epoch;
 
-    job.sql = Some(script(4_000));
     job.stores_apart = true;
     job.show_store(0);
     job.begin(2);
