@@ -41,7 +41,7 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
     );
     std::fs::write(&file, &script)?;
     let file = file.to_str().context("a path in UTF-8")?;
-    let run = ["run", file, "--mem", "224MiB", "--detach"];
+    let run = ["run", file, "--mem", "224MiB", "--cpus", "0.9", "--detach"];
     let error = String::from_utf8(jobs.command(&run).await?.stderr)?;
     ensure!(error.contains("would never emit"), "{error}");
     std::fs::write(file, format!("SET {}{script}", quoted(&error, "add `SET ")?))?;
@@ -59,8 +59,9 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
         Ok(status.contains("job is close to its memory limit") && status.contains("seen."))
     };
     until("the finding", is_reported).await?;
-    let memory = quoted(&warning, "`proffer stream update FILE --mem ")?;
-    jobs.ask(&["update", file, "--mem", memory, "--wait", "60"]).await?;
+    let flags: Vec<&str> = quoted(&warning, "`proffer stream update FILE ")?.split(' ').collect();
+    jobs.ask(&[&["update", file, "--wait", "60"], &flags[..]].concat())
+        .await?;
     until("the finding to clear", async || Ok(!is_reported().await?)).await?;
 
     // The reasons outlast the job, and its last step emits.
@@ -72,6 +73,7 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
         "{finished}"
     );
     let job: serde_json::Value = serde_json::from_str(&jobs.ask(&["show", "job", "-o", "json"]).await?)?;
+    ensure!(job["spec"]["cpus"] == 0.9, "{job:#}");
     let mut steps = job["report"]["vertices"].as_array().into_iter().flatten();
     ensure!(
         steps.any(|step| step["name"] == "totals" && step["rows_in"] == 2),

@@ -12,7 +12,7 @@ use super::cells::Cells;
 use super::json_scan::{Items, Malformed, Scanner, Text};
 use super::json_write::put;
 use super::rows::build_column;
-use super::text::Timestamps;
+use super::text::{Timestamps, parse_decimal};
 use crate::batch::{DataType, Field};
 
 pub(crate) fn is_nested(data_type: &DataType) -> bool {
@@ -112,6 +112,29 @@ impl<'a> Node<'a> {
         }
     }
 
+    /// Returns true if this value, or one inside it, is a number beyond the range of its type.
+    fn overflows(&self, data_type: &DataType) -> bool {
+        let text = self.scalar().unwrap_or_default();
+        let digits = text.strip_prefix('-').unwrap_or(text);
+        let is_integer = || !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+        match (data_type, &self.kind) {
+            (DataType::List(item), Kind::List(elements)) => {
+                elements.iter().any(|node| node.overflows(item.data_type()))
+            }
+            (DataType::Struct(fields), _) => fields.iter().any(|field| {
+                self.member(field.name())
+                    .is_some_and(|node| node.overflows(field.data_type()))
+            }),
+            (DataType::Int32, _) => text.parse::<i32>().is_err() && is_integer(),
+            (DataType::Int64, _) => text.parse::<i64>().is_err() && is_integer(),
+            (DataType::Decimal128(precision, scale), _) => {
+                parse_decimal(text.as_bytes(), *precision, *scale).is_none()
+                    && text.parse::<f64>().is_ok_and(f64::is_finite)
+            }
+            _ => false,
+        }
+    }
+
     fn has_type(&self, data_type: &DataType) -> bool {
         match data_type {
             DataType::List(_) => matches!(self.kind, Kind::List(_)),
@@ -129,10 +152,42 @@ fn string<'a>(scanner: &mut Scanner<'a>, unescaped: &mut Vec<u8>) -> Result<Cow<
     }
 }
 
-/// Returns true if `text` is a JSON array for an ARRAY type, or a JSON object for a ROW type.
+/// Returns true if `text` is a JSON array for an ARRAY type, or a JSON object for a ROW type, and its
+/// numbers are in range.
 pub(crate) fn matches_type(text: &[u8], data_type: &DataType) -> bool {
     let node = std::str::from_utf8(text).ok().and_then(Node::parse);
-    node.is_some_and(|node| node.has_type(data_type))
+    node.is_some_and(|node| node.has_type(data_type) && !node.overflows(data_type))
+}
+
+/// Returns true if a JSON text has a number beyond the range of its element or field.
+pub(crate) fn has_overflow(text: &[u8], data_type: &DataType) -> bool {
+    // Only a text with a long number or an exponent needs parsing.
+    let Some(digits_min) = digits_of_overflow(data_type) else {
+        return false;
+    };
+    let mut digits = 0;
+    let is_suspect = text.iter().any(|byte| {
+        let is_exponent = digits > 0 && byte.eq_ignore_ascii_case(&b'e');
+        digits = if byte.is_ascii_digit() { digits + 1 } else { 0 };
+        is_exponent || digits >= digits_min
+    });
+    let node = is_suspect.then(|| Node::parse(std::str::from_utf8(text).ok()?));
+    node.flatten().is_some_and(|node| node.overflows(data_type))
+}
+
+/// The least number of digits with which a number can be out of range somewhere in this type.
+fn digits_of_overflow(data_type: &DataType) -> Option<i32> {
+    match data_type {
+        DataType::List(item) => digits_of_overflow(item.data_type()),
+        DataType::Struct(fields) => fields
+            .iter()
+            .filter_map(|field| digits_of_overflow(field.data_type()))
+            .min(),
+        DataType::Int32 => Some(10),
+        DataType::Int64 => Some(19),
+        DataType::Decimal128(precision, scale) => Some(i32::from(*precision) - i32::from(*scale)),
+        _ => None,
+    }
 }
 
 /// Parses JSON texts into a column. Values of another type become NULL.

@@ -310,6 +310,17 @@ impl Column {
         }
     }
 
+    /// Appends a valid JSON array or object. Returns false if it does not fit the column's type.
+    pub(crate) fn put_json(&mut self, text: &[u8]) -> bool {
+        match &mut self.values {
+            Values::Texts(texts) => texts.put(text),
+            Values::Nested { texts, is_list } if *is_list == text.starts_with(b"[") => {
+                !json_nested::has_overflow(text, &self.data_type) && texts.put(text)
+            }
+            _ => false,
+        }
+    }
+
     /// Parses and appends UTF-8 text. Returns false if it is not a valid value of the column's type.
     #[inline]
     pub(crate) fn put_text(&mut self, text: &[u8], timestamps: Timestamps) -> bool {

@@ -18,6 +18,7 @@ use super::types::{is_integer, is_number, is_widening};
 use super::value::type_name;
 use super::{Expr, Numeric, Operand};
 use crate::batch::{DataType, RecordBatch, row_text};
+use crate::encoding::json_nested::{has_overflow, is_nested};
 
 /// Stands for a sum beyond 128 bits. It fits no type.
 pub(crate) const OVERFLOWED: i128 = i128::MAX;
@@ -87,6 +88,16 @@ impl<'a> Overflows<'a> {
             let (from, to) = (operands[0].to_array(rows), result.to_array(rows));
             let overflowed = |row| has_lost_number(&from.slice(row, 1), &to.slice(row, 1));
             return self.calls.push((call, BooleanBuffer::collect_bool(rows, overflowed)));
+        }
+        if *function == Function::Cast && *operands[0].array.data_type() == DataType::Utf8 && is_nested(&call.data_type)
+        {
+            let texts = operands[0].to_array(rows);
+            let overflows =
+                |text: Option<&str>| text.is_some_and(|text| has_overflow(text.as_bytes(), &call.data_type));
+            let overflowed: BooleanBuffer = texts.as_string::<i32>().iter().map(overflows).collect();
+            return self
+                .calls
+                .extend((overflowed.count_set_bits() > 0).then_some((call, overflowed)));
         }
         if result.array.null_count() == 0 || !can_overflow(function, arguments, &call.data_type) {
             return;

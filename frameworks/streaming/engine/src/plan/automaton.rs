@@ -186,6 +186,35 @@ impl Shape {
 }
 
 impl Automaton {
+    /// Returns true if every match passes a greedy loop over a variable without a condition. Another iteration is then
+    /// always possible and preferred, so no match is final before its partition ends.
+    pub(crate) fn always_prefers_more_rows(&self, defined: Variables) -> bool {
+        let takes_every_row = |split: u32, first: u32| {
+            let state = self.states[first as usize];
+            matches!(state, State::Row { variable, next, .. } if next == split && defined & 1 << variable == 0)
+        };
+        let (mut is_seen, mut pending) = (vec![false; self.states.len()], vec![self.initial]);
+        while let Some(index) = pending.pop() {
+            match self.states[index as usize] {
+                _ if std::mem::replace(&mut is_seen[index as usize], true) => {}
+                State::Accept => return false,
+                State::Split(first, _) if takes_every_row(index, first) => {}
+                State::Split(one, other)
+                | State::Leave {
+                    again: one,
+                    exit: other,
+                } => pending.extend([one, other]),
+                State::Row { next, .. }
+                | State::PartitionStart(next)
+                | State::PartitionEnd(next)
+                | State::Enter(next) => {
+                    pending.push(next);
+                }
+            }
+        }
+        true
+    }
+
     /// Compiles a pattern. Fails if it is too large.
     pub(crate) fn new(regex: &Regex) -> Result<Automaton, String> {
         if regex.size()? > OCCURRENCES_MAX {

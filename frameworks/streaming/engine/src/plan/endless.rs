@@ -112,7 +112,7 @@ fn remedy_for_end(node: &Node) -> Option<&'static str> {
         Kind::Changing(ChangelogNode {
             step: Step::Pattern(pattern),
             ttl_ms: None,
-        }) if pattern.emits_at_end() => "remove the anchor $, or end the partitions of idle keys with state_ttl",
+        }) => return pattern.remedy_for_end(),
         Kind::Over { .. } if node.emits_changelog() => return None,
         kind if !kind.emits_at_end() => return None,
         Kind::Over { .. } => "order by the event time, or partition by the window",

@@ -238,9 +238,19 @@ impl Pattern {
             && (has_partial_matches || has_history || rules.awaits_later_rows())
     }
 
-    /// Returns true if no row is emitted before a partition ends.
-    pub(super) fn emits_at_end(&self) -> bool {
-        self.rules.automaton.shape.requires_end && self.rules.rows_per_match != RowsPerMatch::AllWithUnmatched
+    /// Returns the remedy if no row is emitted before a partition ends.
+    pub(super) fn remedy_for_end(&self) -> Option<&'static str> {
+        let (rules, automaton) = (&self.rules, &self.rules.automaton);
+        let defined = rules.row_conditions | rules.match_conditions;
+        if rules.rows_per_match == RowsPerMatch::AllWithUnmatched {
+            None
+        } else if automaton.shape.requires_end {
+            Some("remove the anchor $, or end the partitions of idle keys with PARTITION BY and state_ttl")
+        } else if rules.within_ms.is_none() && automaton.always_prefers_more_rows(defined) {
+            Some("a greedy loop without a condition takes every row; make it reluctant as in X*?, or add WITHIN")
+        } else {
+            None
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //! assumed not to accumulate, and neither does the result of a step with a TTL.
 
 use super::over::{OverSettings, keeps_partitions, stores_all_values};
-use super::{Aggregate, ChangelogNode, Function, Kind, Node, OverTrigger, Plan, Step, Window};
+use super::{Aggregate, ChangelogNode, Function, Kind, Node, OverFunction, OverTrigger, Plan, Step, Window};
 use crate::capabilities::{self, ChangelogMode};
 
 /// How the state of a node grows.
@@ -14,6 +14,8 @@ pub(super) enum StateGrowth {
     Bounded,
     /// Idle keys are removed, but a key that keeps getting rows keeps all its values.
     WhileActive,
+    /// A bound on RANK or DENSE_RANK keeps all rows that tie.
+    WithTies,
     Unbounded,
 }
 
@@ -23,6 +25,7 @@ impl StateGrowth {
         match self {
             StateGrowth::Bounded => None,
             StateGrowth::WhileActive => Some("keeps all values of an active key"),
+            StateGrowth::WithTies => Some("keeps all ties"),
             StateGrowth::Unbounded => Some("unbounded state"),
         }
     }
@@ -102,7 +105,13 @@ impl Plan {
                 let OverSettings { ttl_ms, limit } = OverSettings::of(node);
                 match due {
                     OverTrigger::Window(_) => false,
-                    OverTrigger::End => retracts || ttl_ms.is_none() && (limit.is_none() || !partition.is_empty()),
+                    OverTrigger::End if retracts || ttl_ms.is_none() && (limit.is_none() || !partition.is_empty()) => {
+                        true
+                    }
+                    OverTrigger::End => match limit {
+                        Some(limit) if limit.function != OverFunction::Number => return StateGrowth::WithTies,
+                        _ => false,
+                    },
                     _ if calls.iter().any(|call| stores_all_values(call.function)) => match ttl_ms {
                         Some(_) => return StateGrowth::WhileActive,
                         None => true,

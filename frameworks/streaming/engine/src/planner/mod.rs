@@ -108,7 +108,10 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         }
         let script = parse::parse(script)?;
         if let Some(at) = script.explain {
-            return plan_err!(at, "a script with EXPLAIN cannot be run; remove EXPLAIN to run the job");
+            return plan_err!(
+                at,
+                "a script with EXPLAIN cannot be run; remove it, or use `proffer stream plan`"
+            );
         }
         let sinkless = if mode == Mode::Printed {
             SinklessQuery::Printed

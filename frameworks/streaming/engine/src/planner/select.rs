@@ -122,7 +122,8 @@ impl Planner {
         let (Some(rows), Some(skipped), false) = (rows, offset(query), order.is_empty()) else {
             return plan_err!(
                 query.span(),
-                "LIMIT requires a positive integer, and an ORDER BY if the query can have more rows"
+                "LIMIT requires a positive integer, and an ORDER BY if the query can have more rows. For WITH TIES, \
+                 use QUALIFY RANK()"
             );
         };
         let relation = self.materialize_deferred(relation, scope)?;

@@ -336,3 +336,41 @@ fn stored_jobs_keep_their_types_and_values() {
         ],
     );
 }
+
+#[test]
+fn a_sum_that_leaves_128_bits_and_returns_is_exact() {
+    let values = "(SELECT huge * sign AS x, i FROM (SELECT DISTINCT huge FROM t) AS h,
+        (VALUES (1, 1), (1, 2), (1, 3), (-1, 4), (-1, 5)) AS v (sign, i)) AS u";
+    let exact = "90000000000000000000000000000000000000";
+    assert_eq!(run("", &format!("SELECT SUM(x) FROM {values}")).0, exact);
+    let running = format!("SELECT SUM(x) OVER (ORDER BY i) AS total FROM {values} QUALIFY total IS NOT NULL AND i > 1");
+    assert_eq!(run("", &running).0, exact);
+}
+
+#[test]
+fn a_number_out_of_range_in_nested_json_is_counted() {
+    for (cast, count) in [("CAST", 2), ("TRY_CAST", 0)] {
+        let (_, overflows) = run(
+            "",
+            &format!("SELECT {cast}('[1, ' || digits || ']' AS ARRAY<INT>) AS a FROM t"),
+        );
+        assert_eq!(overflows.iter().map(|rows| rows.rows).sum::<u64>(), count, "{cast}");
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("t.json");
+    let lines = [
+        r#"{"a":[1,9000000000]}"#,
+        r#"{"r":{"x":123.4}}"#,
+        r#"{"a":[2,"b"],"r":{"x":1.5}}"#,
+    ];
+    std::fs::write(&path, lines.join("\n")).unwrap();
+    let script = format!(
+        "CREATE SOURCE t (a ARRAY<INT>, r ROW<x DECIMAL(4, 2)>) WITH (connector = 'files', path = '{}', bounded = TRUE);
+         CREATE SINK o WITH (connector = 'print') AS SELECT a[1] AS first, r.x FROM t;",
+        path.display()
+    );
+    let job = start(&script, 1, None);
+    let handle = job.handle.clone();
+    assert_eq!(job.end()["o"], ["2 1.50"]);
+    assert_eq!(handle.dropped_rows().iter().map(|rows| rows.rows).sum::<u64>(), 2);
+}

@@ -191,3 +191,12 @@ fn both_zeros_tie_and_a_nan_of_either_sign_sorts_last() {
         assert_eq!(crate::sql_run::rows(&script, 1), ["1 1", "2 2", "3 3", "4 4", "5 5"]);
     }
 }
+
+#[test]
+fn explain_says_that_a_bound_on_rank_keeps_all_ties() {
+    for (function, keeps_ties) in [("RANK", true), ("DENSE_RANK", true), ("ROW_NUMBER", false)] {
+        let query = format!("SELECT price FROM bid QUALIFY {function}() OVER (ORDER BY price) = 2");
+        let plan = sql::plan(&script(&[&query], "rate = 1")).unwrap();
+        assert_eq!(plan.explain().contains("keeps all ties"), keeps_ties, "{function}");
+    }
+}

@@ -50,12 +50,20 @@ impl Job {
             (None, _) => "little of that is state".to_owned(),
         };
         let mebibytes = (2 * limit.max(need.bytes)).div_ceil(64 << 20) * 64;
-        let remedy = match self.options.resources(self.record.spec()).limits.mem {
-            Some(_) => format!("set `limits.mem` to {mebibytes}MiB, and run `proffer stream update FILE`"),
-            None => format!("run `proffer stream update FILE --mem {mebibytes}MiB`"),
+        // An update replaces the whole specification, and would otherwise reset the number of workers.
+        let spec = self.record.spec();
+        let mut update = format!("proffer stream update FILE --workers {}", spec.workers);
+        for (flag, workers) in [("min", spec.workers_min), ("max", spec.workers_max)] {
+            update.extend(workers.map(|workers| format!(" --workers-{flag} {workers}")));
+        }
+        let update = format!("{update} --cpus {}", spec.cpus);
+        let remedy = match self.options.resources(spec).limits.mem {
+            Some(_) => format!("set `limits.mem` to {mebibytes}MiB, and run `{update}`"),
+            None => format!("run `{update} --mem {mebibytes}MiB`"),
         };
         Some(format!(
-            "worker {} needs up to {} of memory, and is killed at {}: {cause}; to give it more, {remedy}",
+            "worker {} needs up to {} of memory, and is killed at {}: {cause}; to give it more, {remedy} with the \
+             job's other flags",
             need.worker,
             format_bytes(need.bytes),
             format_bytes(limit)

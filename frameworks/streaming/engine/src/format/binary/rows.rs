@@ -123,11 +123,7 @@ impl RowBuilder {
         write: impl FnOnce(&mut JsonWriter) -> Result<(), InvalidValue>,
     ) -> Result<(), DecodeError> {
         let text = self.json.build(write)?;
-        let fits = match &mut self.builder.column(index).values {
-            Values::Texts(texts) => texts.put(text),
-            Values::Nested { texts, is_list } if *is_list == text.starts_with(b"[") => texts.put(text),
-            _ => false,
-        };
+        let fits = self.builder.column(index).put_json(text);
         fits.then_some(()).ok_or_else(|| self.builder.mistyped(index))
     }
 

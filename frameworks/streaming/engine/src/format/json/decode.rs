@@ -211,11 +211,7 @@ impl JsonDecoder {
             // An array or object is kept as raw JSON text.
             _ => {
                 let text = scanner.value(&mut self.unescaped)?;
-                match &mut column.values {
-                    Values::Texts(texts) => texts.put(text),
-                    Values::Nested { texts, is_list } if *is_list == (next == b'[') => texts.put(text),
-                    _ => false,
-                }
+                column.put_json(text)
             }
         };
         if fits {

@@ -15,8 +15,19 @@ use crate::state::codec::Reader;
 pub(super) struct Decimals {
     function: Function,
     data_type: DataType,
-    values: Vec<Option<i128>>,
+    values: Vec<Total>,
 }
+
+/// The number `low + carry * 2^128`. A sum may leave 128 bits and return, so that the order of rows does not matter.
+#[derive(Debug, Clone, Copy, Default)]
+struct Total {
+    is_set: bool,
+    low: i128,
+    carry: i64,
+}
+
+/// The first byte of a stored total that is followed by a carry.
+const WITH_CARRY: u8 = 2;
 
 impl Decimals {
     /// `data_type` is the type of the result.
@@ -28,52 +39,74 @@ impl Decimals {
         }
     }
 
-    fn accumulate(&mut self, slot: usize, value: i128) {
-        let current = &mut self.values[slot];
-        *current = Some(match (*current, self.function) {
-            (None, _) => value,
-            (Some(current), Function::Min) => current.min(value),
-            (Some(current), Function::Max) => current.max(value),
-            (Some(current), _) if current == OVERFLOWED || value == OVERFLOWED => OVERFLOWED,
-            (Some(current), _) => current.checked_add(value).unwrap_or(OVERFLOWED),
-        });
+    fn accumulate(&mut self, slot: usize, value: i128, carry: i64) {
+        let total = &mut self.values[slot];
+        total.low = match self.function {
+            _ if !std::mem::replace(&mut total.is_set, true) => value,
+            Function::Min => total.low.min(value),
+            Function::Max => total.low.max(value),
+            _ => {
+                let (sum, wraps) = total.low.overflowing_add(value);
+                total.carry = total.carry.saturating_add(i64::from(wraps) * value.signum() as i64);
+                sum
+            }
+        };
+        total.carry = total.carry.saturating_add(carry);
     }
 }
 
 impl Accumulator for Decimals {
     fn resize(&mut self, groups: usize) {
-        self.values.resize(groups, None);
+        self.values.resize(groups, Total::default());
     }
 
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = argument.as_primitive::<Decimal128Type>().values();
-        rows.for_each(slots, |row, slot| self.accumulate(slot, values[row]));
+        rows.for_each(slots, |row, slot| self.accumulate(slot, values[row], 0));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = downcast::<Decimals>(accumulator).values[from] {
-            self.accumulate(slot, value);
+        let total = downcast::<Decimals>(accumulator).values[from];
+        if total.is_set {
+            self.accumulate(slot, total.low, total.carry);
         }
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let values = slots.iter().map(|&slot| self.values[slot as usize]);
+        let totals = slots.iter().map(|&slot| self.values[slot as usize]);
+        let values = totals.map(|total| {
+            total
+                .is_set
+                .then_some(if total.carry == 0 { total.low } else { OVERFLOWED })
+        });
         overflow::exact_sums(&self.data_type, values)
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        bytes.push(u8::from(self.values[slot].is_some()));
-        bytes.extend_from_slice(&self.values[slot].unwrap_or(0).to_le_bytes());
+        let Total { is_set, low, carry } = self.values[slot];
+        let has_carry = carry != 0 || low == OVERFLOWED;
+        bytes.push(if has_carry { WITH_CARRY } else { u8::from(is_set) });
+        bytes.extend_from_slice(&low.to_le_bytes());
+        if has_carry {
+            bytes.extend_from_slice(&carry.to_le_bytes());
+        }
     }
 
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let is_some = reader.u8()? == 1;
-        self.values[slot] = is_some.then_some(reader.i128()?);
+        let (tag, low) = (reader.u8()?, reader.i128()?);
+        let carry = match tag {
+            WITH_CARRY => reader.i64()?,
+            // An earlier release has lost this sum.
+            _ if low == OVERFLOWED => i64::MAX,
+            _ => 0,
+        };
+        let is_set = tag != 0;
+        self.values[slot] = Total { is_set, low, carry };
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.values.capacity() * size_of::<Option<i128>>()
+        self.values.capacity() * size_of::<Total>()
     }
 }

@@ -58,5 +58,14 @@ fn a_pattern_that_waits_for_the_end_of_unbounded_input_is_reported() {
     };
     assert_eq!(endless("", "A B $"), 1);
     assert_eq!(endless("", "A (B | $)"), 0);
+    for (pattern, count) in [
+        ("A X* B", 1),
+        ("A B X+", 1),
+        ("A X*? B", 0),
+        ("A (X+ | B)", 0),
+        ("A X{1,3} B", 0),
+    ] {
+        assert_eq!(endless("", pattern), count, "{pattern}");
+    }
     assert_eq!(endless("SET state_ttl = '1 hour';", "A B $"), 0);
 }
