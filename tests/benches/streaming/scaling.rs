@@ -1,4 +1,4 @@
-//! How the CPU time and the memory of stateful steps grow from N to 10 N rows.
+//! The growth of the CPU time and the memory of stateful steps from N to 10 N rows.
 
 use std::path::Path;
 

@@ -67,7 +67,7 @@ pub(super) struct Stage {
     is_blocked: bool,
     next_timer: Option<i64>,
     scheduled_timer: Option<i64>,
-    /// When the size of the state is measured next.
+    /// The time of the next measurement of the state's size.
     measure_at: Instant,
     output: Output,
 }

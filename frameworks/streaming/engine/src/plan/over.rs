@@ -246,8 +246,8 @@ impl OverSettings {
     }
 }
 
-/// How far before a row its frames can start, in the smallest unit of the event time. `None` if a row of any age can
-/// affect the result, or if the rows are not emitted in event time or in arrival order.
+/// The greatest distance from a row back to the start of its frames, in the smallest unit of the event time. `None`
+/// if a row of any age can affect the result, or if the rows are not emitted in event time or in arrival order.
 pub(crate) fn lookbehind(due: OverTrigger, calls: &[OverCall]) -> Option<i64> {
     let distance = |function: OverFunction| match (function.aggregate().map(|(_, frame)| frame.bounds().0), due) {
         (_, OverTrigger::Window(_) | OverTrigger::End) => None,

@@ -8,7 +8,7 @@ use super::over::{OverSettings, keeps_partitions, stores_all_values};
 use super::{Aggregate, ChangelogNode, Function, Kind, Node, OverFunction, OverTrigger, Plan, Step, Window};
 use crate::capabilities::{self, ChangelogMode};
 
-/// How the state of a node grows.
+/// The growth of a node's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StateGrowth {
     Bounded,

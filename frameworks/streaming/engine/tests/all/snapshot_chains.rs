@@ -50,7 +50,7 @@ fn attempt(
         .unwrap()
 }
 
-/// What the instances of [`Log`] have done.
+/// The counters of all instances of [`Log`].
 #[derive(Debug, Clone, Copy, Default)]
 struct Seen {
     bases: u32,

@@ -110,3 +110,23 @@ impl Accumulator for Decimals {
         self.values.capacity() * size_of::<Total>()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_sum_keeps_its_carry() {
+        // 2^128 + 5, as it is stored.
+        let stored = [&[2, 5][..], &[0; 15], &[1], &[0; 7]].concat();
+        let mut sums = Decimals::new(Function::Sum, &DataType::Decimal128(38, 0));
+        sums.resize(1);
+        sums.deserialize(0, &mut Reader(&stored)).unwrap();
+        let mut written = Vec::new();
+        sums.serialize(0, &mut written);
+        assert_eq!(written, stored);
+        assert_eq!(sums.finish(&[0]).null_count(), 1);
+        (0..4).for_each(|_| sums.accumulate(0, -(1 << 126), 0));
+        assert_eq!(sums.finish(&[0]).as_primitive::<Decimal128Type>().value(0), 5);
+    }
+}

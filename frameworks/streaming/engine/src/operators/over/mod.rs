@@ -49,7 +49,7 @@ pub struct Over {
     key_types: Vec<DataType>,
     due: OverTrigger,
     evaluator: Evaluator,
-    /// How long a row can be in the frames of later rows, in event time. `None` if there is no limit.
+    /// The span of event time in which a row can be in the frames of later rows. `None` if there is no limit.
     lookbehind_ms: Option<i64>,
     expiry: Option<Expiry>,
     /// The delay of the output watermark, if no call reads ahead.

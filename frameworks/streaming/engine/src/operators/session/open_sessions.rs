@@ -24,7 +24,7 @@ struct Session {
     since_snapshot: Change,
 }
 
-/// How a session differs from its last snapshot.
+/// The change of a session since its last snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Change {
     Unchanged,
