@@ -152,11 +152,10 @@ fn string<'a>(scanner: &mut Scanner<'a>, unescaped: &mut Vec<u8>) -> Result<Cow<
     }
 }
 
-/// Returns true if `text` is a JSON array for an ARRAY type, or a JSON object for a ROW type, and its
-/// numbers are in range.
+/// Returns true if `text` is a JSON array for an ARRAY type, or a JSON object for a ROW type.
 pub(crate) fn matches_type(text: &[u8], data_type: &DataType) -> bool {
     let node = std::str::from_utf8(text).ok().and_then(Node::parse);
-    node.is_some_and(|node| node.has_type(data_type) && !node.overflows(data_type))
+    node.is_some_and(|node| node.has_type(data_type))
 }
 
 /// Returns true if a JSON text has a number beyond the range of its element or field.

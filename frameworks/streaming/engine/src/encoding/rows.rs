@@ -310,11 +310,20 @@ impl Column {
         }
     }
 
+    /// Like [`Column::put_text`], but a number that is out of range in an ARRAY or ROW becomes NULL.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn put_text_or_null_parts(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
+        match &mut self.values {
+            Values::Nested { texts, .. } => json_nested::matches_type(text, &self.data_type) && texts.put(text),
+            _ => self.put_text(text, timestamps),
+        }
+    }
+
     /// Appends a valid JSON array or object. Returns false if it does not fit the column's type.
     pub(crate) fn put_json(&mut self, text: &[u8]) -> bool {
         match &mut self.values {
             Values::Texts(texts) => texts.put(text),
-            Values::Nested { texts, is_list } if *is_list == text.starts_with(b"[") => {
+            Values::Nested { texts, is_list } if *is_list == text.trim_ascii_start().starts_with(b"[") => {
                 !json_nested::has_overflow(text, &self.data_type) && texts.put(text)
             }
             _ => false,
@@ -378,7 +387,7 @@ impl Column {
                 values,
                 std::str::from_utf8(text).ok().and_then(|text| pattern.read(text)),
             ),
-            Values::Nested { texts, .. } => json_nested::matches_type(text, &self.data_type) && texts.put(text),
+            Values::Nested { .. } => json_nested::matches_type(text, &self.data_type) && self.put_json(text),
         }
     }
 

@@ -262,7 +262,7 @@ fn memory_growth(case: &Case) -> [usize; 2] {
 }
 
 #[test]
-#[ignore = "takes a minute, and needs Linux with glibc"]
+#[ignore = "run by .ci/run measure"]
 fn state_bytes_are_near_the_resident_memory() {
     const SLACK_BYTES: usize = 256 << 10;
     if let Ok(name) = env::var("MEASURED_CASE") {

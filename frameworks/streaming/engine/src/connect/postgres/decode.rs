@@ -197,7 +197,7 @@ impl ColumnDecoder {
         if self.delimiter.is_some() || self.shape.is_some() {
             let json = if self.delimiter.is_some() { &self.json } else { value };
             let fits = self.shape.as_mut().is_none_or(|shape| shape.fits(json));
-            return (fits && column.put_text(json, Timestamps::Iso)).then_some(());
+            return (fits && column.put_text_or_null_parts(json, Timestamps::Iso)).then_some(());
         }
         let cell = self.scalar.read(value, &mut self.bytes)?;
         let is_valid = match (cell, &mut column.values) {
@@ -209,7 +209,7 @@ impl ColumnDecoder {
                 put(values, Some(value))
             }
             (Cell::Bytes(value), Values::Bytes(values)) => values.put(value),
-            (Cell::Text(value), _) => column.put_text(value.as_bytes(), Timestamps::Iso),
+            (Cell::Text(value), _) => column.put_text_or_null_parts(value.as_bytes(), Timestamps::Iso),
             (Cell::Timestamp(_) | Cell::TimestampMicros(_), _) if self.scalar.target != DataType::Utf8 => {
                 column.put_timestamp(cell.timestamp_nanos()?)
             }
