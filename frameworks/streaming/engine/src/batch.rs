@@ -30,6 +30,14 @@ pub const TIMESTAMP_MICROS: DataType = DataType::Timestamp(TimeUnit::Microsecond
 /// The type TIME: microseconds since midnight, up to and including 24:00:00.
 pub const TIME: DataType = DataType::Time64(TimeUnit::Microsecond);
 
+/// The memory of a batch's rows. It counts only the sliced range of a buffer, which other batches may share.
+pub(crate) fn sliced_bytes(batch: &RecordBatch) -> usize {
+    let columns = batch.columns().iter();
+    columns
+        .map(|column| column.to_data().get_slice_memory_size().unwrap_or(0))
+        .sum()
+}
+
 /// Returns the SQL name of a type.
 pub fn type_name(data_type: &DataType) -> String {
     match data_type {

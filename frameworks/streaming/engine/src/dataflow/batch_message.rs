@@ -81,7 +81,7 @@ impl BatchMessage {
 
     /// Sets the sender, and computes the size.
     pub(super) fn set_origin(&mut self, origin: u32) {
-        self.size_bytes = self.batch.as_ref().map_or(0, batch_bytes);
+        self.size_bytes = self.batch.as_ref().map_or(0, crate::batch::sliced_bytes) as u64;
         self.origin = origin;
     }
 
@@ -96,15 +96,6 @@ impl BatchMessage {
             data: encode(batch),
         })
     }
-}
-
-fn batch_bytes(batch: &RecordBatch) -> u64 {
-    // Count only the sliced range, or shared buffers would be counted many times.
-    let columns = batch.columns().iter();
-    let bytes: usize = columns
-        .map(|column| column.to_data().get_slice_memory_size().unwrap_or(0))
-        .sum();
-    bytes as u64
 }
 
 fn encode(batch: &RecordBatch) -> EncodedData {

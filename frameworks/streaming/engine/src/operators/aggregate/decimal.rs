@@ -5,6 +5,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Decimal128Type;
 
 use super::accumulator::{Accumulator, AccumulatorInput, downcast};
+use super::wide_sum::WideSum;
 use crate::batch::DataType;
 use crate::expr::overflow::{self, OVERFLOWED};
 use crate::plan::Function;
@@ -15,15 +16,7 @@ use crate::state::codec::Reader;
 pub(super) struct Decimals {
     function: Function,
     data_type: DataType,
-    values: Vec<Total>,
-}
-
-/// The number `low + carry * 2^128`. A sum may leave 128 bits and return, so that the order of rows does not matter.
-#[derive(Debug, Clone, Copy, Default)]
-struct Total {
-    is_set: bool,
-    low: i128,
-    carry: i64,
+    values: Vec<Option<WideSum>>,
 }
 
 /// The first byte of a stored total that is followed by a carry.
@@ -39,52 +32,41 @@ impl Decimals {
         }
     }
 
-    fn accumulate(&mut self, slot: usize, value: i128, carry: i64) {
-        let total = &mut self.values[slot];
-        total.low = match self.function {
-            _ if !std::mem::replace(&mut total.is_set, true) => value,
-            Function::Min => total.low.min(value),
-            Function::Max => total.low.max(value),
-            _ => {
-                let (sum, wraps) = total.low.overflowing_add(value);
-                total.carry = total.carry.saturating_add(i64::from(wraps) * value.signum() as i64);
-                sum
-            }
-        };
-        total.carry = total.carry.saturating_add(carry);
+    fn accumulate(&mut self, slot: usize, value: WideSum) {
+        match (&mut self.values[slot], &self.function) {
+            (None, _) => self.values[slot] = Some(value),
+            (Some(total), Function::Min) => total.low = i128::min(total.low, value.low),
+            (Some(total), Function::Max) => total.low = i128::max(total.low, value.low),
+            (Some(total), _) => total.add(value),
+        }
     }
 }
 
 impl Accumulator for Decimals {
     fn resize(&mut self, groups: usize) {
-        self.values.resize(groups, Total::default());
+        self.values.resize(groups, None);
     }
 
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = argument.as_primitive::<Decimal128Type>().values();
-        rows.for_each(slots, |row, slot| self.accumulate(slot, values[row], 0));
+        rows.for_each(slots, |row, slot| self.accumulate(slot, values[row].into()));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let total = downcast::<Decimals>(accumulator).values[from];
-        if total.is_set {
-            self.accumulate(slot, total.low, total.carry);
+        if let Some(total) = downcast::<Decimals>(accumulator).values[from] {
+            self.accumulate(slot, total);
         }
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let totals = slots.iter().map(|&slot| self.values[slot as usize]);
-        let values = totals.map(|total| {
-            total
-                .is_set
-                .then_some(if total.carry == 0 { total.low } else { OVERFLOWED })
-        });
+        let values = slots.iter().map(|&slot| self.values[slot as usize].map(WideSum::value));
         overflow::exact_sums(&self.data_type, values)
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let Total { is_set, low, carry } = self.values[slot];
+        let is_set = self.values[slot].is_some();
+        let WideSum { low, high: carry } = self.values[slot].unwrap_or_default();
         let has_carry = carry != 0 || low == OVERFLOWED;
         bytes.push(if has_carry { WITH_CARRY } else { u8::from(is_set) });
         bytes.extend_from_slice(&low.to_le_bytes());
@@ -101,13 +83,12 @@ impl Accumulator for Decimals {
             _ if low == OVERFLOWED => i64::MAX,
             _ => 0,
         };
-        let is_set = tag != 0;
-        self.values[slot] = Total { is_set, low, carry };
+        self.values[slot] = (tag != 0).then_some(WideSum { low, high: carry });
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.values.capacity() * size_of::<Total>()
+        self.values.capacity() * size_of::<Option<WideSum>>()
     }
 }
 
@@ -126,7 +107,7 @@ mod tests {
         sums.serialize(0, &mut written);
         assert_eq!(written, stored);
         assert_eq!(sums.finish(&[0]).null_count(), 1);
-        (0..4).for_each(|_| sums.accumulate(0, -(1 << 126), 0));
+        (0..4).for_each(|_| sums.accumulate(0, (-(1_i128 << 126)).into()));
         assert_eq!(sums.finish(&[0]).as_primitive::<Decimal128Type>().value(0), 5);
     }
 }

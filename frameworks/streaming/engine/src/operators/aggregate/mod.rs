@@ -30,6 +30,7 @@ mod statistic;
 #[cfg(test)]
 mod tests;
 pub mod updating;
+mod wide_sum;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

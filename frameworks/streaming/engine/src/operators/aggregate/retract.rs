@@ -11,8 +11,9 @@ use super::float_moments::FloatMoments;
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::ExactMoments;
+use super::wide_sum::WideSum;
 use crate::batch::DataType;
-use crate::expr::overflow::{self, OVERFLOWED};
+use crate::expr::overflow;
 use crate::plan::{Aggregate, Function};
 use crate::state::codec::Reader;
 
@@ -61,34 +62,15 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
 #[derive(Debug)]
 struct ExactSum {
     data_type: DataType,
-    sums: Vec<WideSum>,
+    /// The number of values of each group, and their sum.
+    sums: Vec<(i64, WideSum)>,
 }
 
 const WIDE: i64 = i64::MIN;
 
-/// The sum `high * 2^128 + low` of `count` values. It cannot overflow, so any retraction restores an earlier sum.
-#[derive(Debug, Clone, Copy, Default)]
-struct WideSum {
-    count: i64,
-    high: i64,
-    low: i128,
-}
-
-impl WideSum {
-    #[inline]
-    fn add(&mut self, count: i64, value: i128) {
-        let (low, has_wrapped) = self.low.overflowing_add(value);
-        self.count += count;
-        self.low = low;
-        if has_wrapped {
-            self.high += value.signum() as i64;
-        }
-    }
-}
-
 impl Accumulator for ExactSum {
     fn resize(&mut self, groups: usize) {
-        self.sums.resize(groups, WideSum::default());
+        self.sums.resize(groups, Default::default());
     }
 
     fn update(&mut self, slots: &[u32], rows: &AccumulatorInput<'_>) {
@@ -96,26 +78,28 @@ impl Accumulator for ExactSum {
         let values = digits(argument);
         rows.for_each(slots, |row, slot| {
             let sign = rows.sign(row);
-            self.sums[slot].add(sign, values(row).wrapping_mul(sign.into()));
+            let (count, sum) = &mut self.sums[slot];
+            *count += sign;
+            sum.add(values(row).wrapping_mul(sign.into()));
         });
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let other = downcast::<ExactSum>(accumulator).sums[from];
-        self.sums[slot].add(other.count, other.low);
-        self.sums[slot].high += other.high;
+        let (count, sum) = downcast::<ExactSum>(accumulator).sums[from];
+        self.sums[slot].0 += count;
+        self.sums[slot].1.add(sum);
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
         let sum = |&slot: &u32| {
-            let WideSum { count, high, low } = self.sums[slot as usize];
-            (count != 0).then_some(if high == 0 { low } else { OVERFLOWED })
+            let (count, sum) = self.sums[slot as usize];
+            (count != 0).then_some(sum.value())
         };
         overflow::exact_sums(&self.data_type, slots.iter().map(sum))
     }
 
     fn serialize(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let WideSum { count, high, low } = self.sums[slot];
+        let (count, WideSum { high, low }) = self.sums[slot];
         if high != 0 {
             bytes.extend_from_slice(&WIDE.to_le_bytes());
             bytes.extend_from_slice(&high.to_le_bytes());
@@ -130,12 +114,12 @@ impl Accumulator for ExactSum {
             count => (0, count),
         };
         let low = reader.i128()?;
-        self.sums[slot] = WideSum { count, high, low };
+        self.sums[slot] = (count, WideSum { high, low });
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.sums.capacity() * size_of::<WideSum>()
+        self.sums.capacity() * size_of::<(i64, WideSum)>()
     }
 }
 

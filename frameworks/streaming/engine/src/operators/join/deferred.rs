@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use super::stream::StreamJoin;
-use crate::batch::{EventTime, RecordBatch};
+use crate::batch::{EventTime, RecordBatch, sliced_bytes};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::state::{Part, Writer};
 
@@ -114,7 +114,11 @@ impl Operator for DeferredJoin {
     }
 
     fn state_bytes(&self) -> usize {
-        self.join.state_bytes()
+        let queued = self.queue.iter().map(|call| match call {
+            Call::Batch(_, batch) => sliced_bytes(batch),
+            Call::EndInput(_) | Call::Watermark(_) => 0,
+        });
+        self.join.state_bytes() + queued.sum::<usize>()
     }
 
     fn state_entries(&self) -> usize {

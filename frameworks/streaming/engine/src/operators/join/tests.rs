@@ -517,3 +517,18 @@ fn a_probe_of_an_interval_join_skips_the_rows_of_other_times() {
     let chain = std::iter::successors(Some(newest), |row| Some(buffer.link(*row).older));
     assert_eq!(chain.take_while(|row| buffer.contains(*row)).count(), 16);
 }
+
+#[test]
+fn rows_that_wait_for_the_choice_of_a_build_side_count_as_state() {
+    let spec = spec(&[1], JoinKind::Inner, false);
+    let mut join = super::deferred::DeferredJoin::new(StreamJoin::with_bounded(&spec, [true; 2]));
+    let row = Row {
+        time: 0,
+        key: Some(1),
+        id: 0,
+        ok: None,
+    };
+    let empty = join.state_bytes();
+    join.batch(0, batch(&[row; 1_000]), &mut Output::default()).unwrap();
+    assert!(join.state_bytes() >= empty + 1_000 * 5 * size_of::<i64>());
+}

@@ -50,7 +50,7 @@ impl Evaluator {
     }
 
     /// The sort columns, in which peers have equal bits.
-    pub(super) fn sort_keys(&self, columns: &[ArrayRef]) -> Vec<ArrayRef> {
+    fn sort_keys(&self, columns: &[ArrayRef]) -> Vec<ArrayRef> {
         let keys = self.order.iter();
         keys.map(|(column, _)| canonical_doubles(&columns[*column])).collect()
     }

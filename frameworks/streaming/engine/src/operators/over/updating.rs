@@ -5,9 +5,9 @@
 //! the input is append-only, stored.
 //!
 //! ```text
-//! common block:    format version u8 (1)
+//! common block:    format version u8 (2)
 //! key group block: for each partition, key · update time u32 · count u32 · rows
-//! row:             sort key and columns · length of the sort key u32 · arrival time u32 · multiplicity i64
+//! row:             columns, sort key first · length of the sort key u32 · arrival time u32 · multiplicity i64
 //!                  (a delta has only the rows whose multiplicity changed)
 //! ```
 
@@ -31,7 +31,7 @@ use crate::plan::{Descending, OverCall, OverFunction, OverSettings, RankLimit};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-const FORMAT_VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 2;
 /// The number of rows to evaluate before yielding to other operators.
 const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 /// The memory of a stored row without its bytes: its share of a tree node, and the overhead of its allocation.
@@ -56,7 +56,9 @@ pub(crate) struct UpdatingOver {
     schema: SchemaRef,
     partition: Vec<usize>,
     evaluator: Evaluator,
+    /// The format of the sort columns, with which the evaluator's format begins.
     key_format: RowFormat,
+    key_columns: Vec<usize>,
     /// The encoding in which output rows are compared.
     output_format: RowFormat,
     limit: Option<RankLimit>,
@@ -73,7 +75,7 @@ pub(crate) struct UpdatingOver {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
-    /// The sort key, followed by the columns.
+    /// The columns, beginning with the sort key.
     bytes: Box<[u8]>,
     key_length: u32,
     /// Set only for [`Retention::All`].
@@ -98,10 +100,6 @@ struct Partition {
 impl Row {
     fn key(&self) -> &[u8] {
         &self.bytes[..self.key_length as usize]
-    }
-
-    fn columns(&self) -> &[u8] {
-        &self.bytes[self.key_length as usize..]
     }
 }
 
@@ -216,13 +214,12 @@ impl UpdatingOver {
         calls: &[OverCall],
         OverSettings { ttl_ms, limit }: OverSettings,
     ) -> UpdatingOver {
-        let key_type = |&(column, Descending(descending)): &(usize, Descending)| {
-            (input.field(column).data_type().clone(), descending)
-        };
+        let (key_format, key_columns) = RowFormat::sorted(input, order, 0);
         UpdatingOver {
+            key_format,
+            key_columns,
             partition: partition.to_vec(),
             evaluator: Evaluator::new(&changes::without(input), order, calls),
-            key_format: RowFormat::new(order.iter().map(key_type)),
             output_format: RowFormat::for_schema(&changes::without(&schema)),
             schema,
             limit,
@@ -269,7 +266,7 @@ impl UpdatingOver {
     fn evaluate(&self, slots: &[u32]) -> Result<Option<Vec<ArrayRef>>, OperatorError> {
         let rows = |slot: &u32| {
             let rows = self.partitions[*slot as usize].first_rows(self.limit);
-            rows.flat_map(|(row, copies)| std::iter::repeat_n(row.columns(), copies))
+            rows.flat_map(|(row, copies)| std::iter::repeat_n(&*row.bytes, copies))
         };
         Ok(self.evaluator.evaluate(slots.iter().map(rows))?)
     }
@@ -316,7 +313,7 @@ impl Operator for UpdatingOver {
         let partition_keys = columns_of(&batch, &self.partition);
         self.groups.slots(&partition_keys, &hashes, &mut slots);
         self.partitions.resize_with(self.groups.len(), Partition::default);
-        let keys = self.key_format.rows(&self.evaluator.sort_keys(batch.columns()));
+        let keys = self.key_format.rows(&columns_of(&batch, &self.key_columns));
         let rows = self.evaluator.encode(&batch);
         let (_, operations) = changes::split(batch);
         let (arrived_at, updated_at) = match self.retention {
@@ -334,7 +331,7 @@ impl Operator for UpdatingOver {
                 self.pending.push(slot);
             }
             let row = Row {
-                bytes: [key, encoded_row(&rows, index)].concat().into(),
+                bytes: encoded_row(&rows, index).into(),
                 key_length: key.len() as u32,
                 arrived_at,
             };

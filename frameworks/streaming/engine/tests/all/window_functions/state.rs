@@ -271,7 +271,7 @@ fn recorded_state_is_restored() {
         ("over-1", running, &totals[..]),
         ("over-2", running, &totals),
         (
-            "over-changes-1",
+            "over-changes-2",
             "SELECT *, RANK() OVER (PARTITION BY k ORDER BY v) FROM s",
             &["1 4 15 2 1", "1 5 1 2 -1", "1 5 1 3 1", "1 7 20 3 -1", "1 7 20 4 1"],
         ),
