@@ -115,10 +115,14 @@ pub struct Args {
     )]
     pub allow_plaintext: Option<PlainHttp>,
     /// Audit log file for changes, scoped tokens and denied calls; by default these go to the master's log
-    ///
-    /// The file is rotated to `FILE.1` at 64 MiB.
     #[arg(long, env = "PROFFER_MASTER_AUDIT_FILE", value_name = "FILE")]
     pub audit_file: Option<PathBuf>,
+    /// Rotate the audit file to `FILE.1` at 64 MiB
+    ///
+    /// With `false`, the master deletes no line, and another program can rotate the file.
+    #[arg(long, env = "PROFFER_MASTER_AUDIT_ROTATION", value_name = "BOOL", value_parser = BoolishValueParser::new(),
+        action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true")]
+    pub audit_rotation: bool,
     /// Highest registry format to use; defaults to the newest supported
     ///
     /// Set it during an upgrade to allow a rollback to the previous version.
@@ -247,12 +251,12 @@ pub struct Args {
         value_parser = count::<u64>
     )]
     pub snapshot_entries: u64,
-    /// Limit on the total replicated state of all frameworks; at least 1MiB
+    /// Limit on the total replicated state, of which one team may use 7/16; at least 1MiB
     #[arg(
         long,
         env = "PROFFER_MASTER_STATE_BYTES_MAX",
         value_name = "SIZE",
-        default_value = "128MiB",
+        default_value = "300MiB",
         value_parser = state_bytes
     )]
     pub state_bytes_max: u64,
@@ -382,6 +386,8 @@ pub struct Config {
     pub plaintext: Option<PlainHttp>,
     /// The audit log file; the master's log if unset.
     pub audit_file: Option<PathBuf>,
+    /// True if the master rotates the audit file.
+    pub audit_rotation: bool,
     /// The settings of the state machine. The server adds the description of this master.
     pub core: proffer_master_core::Config,
     pub cluster: String,
@@ -467,6 +473,7 @@ impl Config {
             ca_cert: args.ca_cert,
             plaintext: args.allow_plaintext,
             audit_file: args.audit_file,
+            audit_rotation: args.audit_rotation,
             core,
             cluster: args.cluster,
             domain: args.domain,
@@ -623,7 +630,7 @@ mod tests {
         assert_eq!(durations, [3600, 60, 10, 15, 600, 60].map(Duration::from_secs));
         assert_eq!(config.core.contended_offer_timeout, Some(Duration::from_secs(1)));
         assert_eq!((config.core.ping_misses, config.snapshot_entries), (5, 100_000));
-        assert_eq!((config.core.state_bytes_max, config.core.level), (128 << 20, LEVEL));
+        assert_eq!((config.core.state_bytes_max, config.core.level), (300 << 20, LEVEL));
         assert_eq!((&*config.cluster, &*config.log_level), ("proffer", "info"));
         let plaintext = Config {
             listen: config.listen,

@@ -33,6 +33,7 @@ pub mod reply_queue;
 pub mod secrets;
 pub mod server;
 pub mod stream_queue;
+mod team_lanes;
 pub mod transport;
 pub mod view;
 pub mod work_directory;

@@ -227,6 +227,19 @@ tests:
             exp_annotations:
               summary: 'The schedulers of 2 tasks are not connected'
               description: 'The tasks are killed when the failover timeout of their framework expires.'
+  - name: 'team-at-share'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_team_shares_reached{instance="n1:5050",job="proffer-master",team="web"}', values: _x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: team-at-share, exp_alerts: []}
+      - eval_time: 35m
+        alertname: team-at-share
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master, team: web}
+            exp_annotations:
+              summary: 'Team web has reached its share of a limit'
+              description: '`proffer status` names the limit.'
   - name: 'role-starved'
     interval: 1m
     input_series:
@@ -425,6 +438,19 @@ tests:
             exp_annotations:
               summary: '2 instances of service web have outdated addresses'
               description: '`proffer service show web` shows what to do.'
+  - name: 'service-labels'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_labels_ignored{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-labels, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-labels
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'A label of service web is ignored'
+              description: '`proffer service show web` shows why.'
   - name: 'service-restarts'
     interval: 1m
     input_series:
@@ -562,6 +588,19 @@ tests:
             exp_annotations:
               summary: 'Job bids restarts frequently, or reports a problem'
               description: '`proffer stream show bids` shows the reason.'
+  - name: 'batch-stopped'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_jobs_schedule_stopped{instance="n1:5054",job="proffer-schedulers",name="nightly"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: batch-stopped, exp_alerts: []}
+      - eval_time: 35m
+        alertname: batch-stopped
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5054', job: proffer-schedulers, name: nightly}
+            exp_annotations:
+              summary: 'The schedule of batch job nightly is stopped'
+              description: '`proffer status` names the permission that its owner has lost.'
   - name: 'batch-failed'
     interval: 1m
     input_series:

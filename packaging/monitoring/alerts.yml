@@ -170,6 +170,14 @@ groups:
           summary: The schedulers of {{ $value }} tasks are not connected
           description: The tasks are killed when the failover timeout of their framework expires.
 
+      - alert: team-at-share
+        expr: proffer_master_team_shares_reached > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Team {{ $labels.team }} has reached its share of a limit'
+          description: '`proffer status` names the limit.'
+
       - alert: role-starved
         expr: |
           (
@@ -264,6 +272,15 @@ groups:
           summary: '{{ $value }} instances of service {{ $labels.service }} have outdated addresses'
           description: '`proffer service show {{ $labels.service }}` shows what to do.'
 
+      - alert: service-labels
+        expr: proffer_services_labels_ignored > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A label of service {{ $labels.service }} is ignored'
+          description: '`proffer service show {{ $labels.service }}` shows why.'
+
       - alert: service-restarts
         # Three restarts in ten minutes. The loss of one agent does not reach half of the instances of a large service.
         expr: increase(proffer_services_restarts_total[10m]) >= clamp_min(proffer_services_instances_wanted / 2, 3)
@@ -323,6 +340,14 @@ groups:
         annotations:
           summary: Job {{ $labels.exported_job }} has a step that never emits
           description: '`proffer stream show {{ $labels.exported_job }}` names the step.'
+
+      - alert: batch-stopped
+        expr: proffer_jobs_schedule_stopped > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The schedule of batch job {{ $labels.name }} is stopped
+          description: '`proffer status` names the permission that its owner has lost.'
 
       - alert: batch-failed
         expr: proffer_jobs_failed > 0

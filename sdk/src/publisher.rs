@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use proffer_proto::internal::shares;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::scheduler::call::publish::Name;
 use proffer_proto::v1::scheduler::{Call, Subject, call};
@@ -23,6 +24,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(20 * 60);
 const SUBJECT_BYTES_MAX: usize = 64 << 10;
 /// The approximate size limit of one PUBLISH call.
 const CALL_BYTES: usize = 1 << 20;
+/// The minimum interval between reports of one team at its share of one limit.
+const SHARE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The most reports of teams at their shares in that interval.
+const SHARE_REPORTS_MAX: usize = 1024;
 
 /// Publishes a scheduler's workloads, called subjects, to the masters. Get one from
 /// [`Driver::publisher`](crate::Driver::publisher) or [`Context::publisher`](crate::Context::publisher). Cheap to
@@ -63,6 +68,10 @@ struct State {
     is_announced: bool,
     /// True if the master does not support publishing.
     is_unsupported: bool,
+    /// The time of the last report, by team and limit.
+    shares_reported: BTreeMap<(String, String), Instant>,
+    /// The reports that are not sent yet, by team and limit.
+    share_reports: BTreeMap<(String, String), Call>,
 }
 
 #[derive(Debug)]
@@ -117,6 +126,28 @@ impl Publisher {
         }
     }
 
+    /// Reports a refusal because a team has used its share of a limit, so that `proffer status` names the team for
+    /// five minutes. Call it at each refusal: it sends at most one report a minute for each team and limit.
+    ///
+    /// `team` is a role, and `limit` completes "its share of", such as `the instances`. Everyone who may list the team
+    /// sees `refusal`.
+    pub fn report_share(&self, team: &str, limit: &str, refusal: &str) {
+        let (now, key) = (Instant::now(), (team.to_owned(), limit.to_owned()));
+        let mut state = self.lock();
+        let reported = &mut state.shares_reported;
+        reported.retain(|_, at| now < *at + SHARE_REPORT_INTERVAL);
+        if team.is_empty() || reported.contains_key(&key) || reported.len() >= SHARE_REPORTS_MAX {
+            return;
+        }
+        reported.insert(key.clone(), now);
+        if state.share_reports.len() < SHARE_REPORTS_MAX {
+            let call = build::report(shares::REPORT_KIND, team, &format!("{limit}: {refusal}"));
+            state.share_reports.insert(key, call);
+        }
+        drop(state);
+        self.0.changed.notify_one();
+    }
+
     /// Returns the role of the subject that a request path refers to.
     #[cfg(feature = "program")]
     pub(crate) fn role_at(&self, path: &str) -> Option<String> {
@@ -134,6 +165,7 @@ impl Publisher {
     pub(crate) fn subscribed(&self) {
         let mut state = self.lock();
         state.removed.clear();
+        state.shares_reported.clear();
         (state.is_announced, state.is_unsupported) = (false, false);
         for entry in state.subjects.values_mut() {
             (entry.is_dirty, entry.sent) = (true, None);
@@ -224,6 +256,9 @@ impl State {
                 takes_requests,
                 ..call::Publish::default()
             })));
+        }
+        if let Some((_, report)) = self.share_reports.pop_first() {
+            return Due::Now(Box::new(report));
         }
         let (mut subjects, mut bytes, mut next) = (Vec::new(), 0, None::<Instant>);
         for entry in self.subjects.values_mut() {
@@ -336,6 +371,20 @@ mod tests {
         publisher.on_rejected(&next(&publisher).await, "no such call");
         let more = tokio::time::timeout(Duration::from_secs(5), publisher.next());
         assert!(more.await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_team_at_its_share_is_reported_once_a_minute() {
+        let publisher = Publisher::default();
+        for _ in 0..2 {
+            for _ in 0..1000 {
+                publisher.report_share("web", "the instances", "too many");
+            }
+            let report = publisher.next().await.report.unwrap();
+            assert_eq!((&*report.subject, report.message()), ("web", "the instances: too many"));
+            let more = tokio::time::timeout(SHARE_REPORT_INTERVAL, publisher.next());
+            assert!(more.await.is_err());
+        }
     }
 
     #[test]

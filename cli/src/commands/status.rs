@@ -78,7 +78,10 @@ pub(super) fn format_report(report: &Report) -> String {
         let reason = plain(&finding.reason);
         text += format!("\n{sign} {sentence} {reason}").trim_end();
         let command = suggestion::command(&finding.command);
-        text += &format!("\n  {}\n", plain(&command));
+        text += &match finding.command.is_empty() {
+            true => "\n".to_owned(),
+            false => format!("\n  {}\n", plain(&command)),
+        };
     }
     match report.ignored {
         0 => {}

@@ -23,7 +23,8 @@ const CHECKED_PAIRS_MAX: usize = 500;
 pub fn check(master: &Master) -> Result<(), String> {
     check_framework_state(master)?;
     let Some(leader) = &master.leader else { return Ok(()) };
-    check_pending_writes(leader)?;
+    check_pending_writes(master, leader)?;
+    leader.forwarded.check()?;
     check_resources_conserved(leader)?;
     check_offers(leader)?;
     check_quota_limits(master, leader)?;
@@ -56,21 +57,21 @@ fn check_framework_state(master: &Master) -> Result<(), String> {
 }
 
 /// Checks the recorded count and size of the pending writes to the framework state.
-fn check_pending_writes(leader: &LeaderState) -> Result<(), String> {
+fn check_pending_writes(master: &Master, leader: &LeaderState) -> Result<(), String> {
     let writes = leader.pending.values().filter_map(|pending| match pending {
         Pending::Write(write) => Some(write.growth),
         _ => None,
     });
     let (count, growth) = writes.fold((0, 0), |(count, sum), growth| (count + 1, sum + growth));
     let pending_writes = &leader.state.pending_writes;
-    if (count, growth) != (pending_writes.len(), pending_writes.growth) {
+    if (count, growth) != (pending_writes.len(), pending_writes.growth.total()) {
         return Err(format!(
             "the framework state has {count} pending writes that add up to {growth} bytes, but the cached count or \
              size ({} bytes) differs",
-            pending_writes.growth
+            pending_writes.growth.total()
         ));
     }
-    leader.state.check()
+    leader.state.check(&master.registry)
 }
 
 /// Checks that offered + allocated + free = total on every agent, and that each framework role's recorded allocation is

@@ -47,12 +47,13 @@ pub use allocation::waiting::{Stall, StallKind};
 pub use calls::view;
 pub use master::Master;
 pub use proffer_proto::Rejection;
+pub use state::at_share::{ReachedShare, SharedLimit};
 pub use state::caller::{Caller, TaskScope};
 #[cfg(feature = "planted-bugs")]
 pub use state::config::PlantedBug;
 pub use state::config::{Config, LEVEL};
 pub use state::effect::{Answer, Effect, Effects};
-pub use state::input::{ConnectionId, Dialect, Input, ProposalId, ReadId, RequestId, StreamId};
+pub use state::input::{ConnectionId, Dialect, Input, ProposalId, QuotaCall, ReadId, RequestId, StreamId};
 pub use state::registry::{
     Access, OWNED_PREFIX, REMOVED_MEMBERS_MAX, RegistrySnapshot, WEIGHT_DEFAULT, is_past_retention, spend,
 };

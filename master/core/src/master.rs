@@ -18,7 +18,7 @@ use crate::allocation::{
 use crate::calls::view::View;
 use crate::calls::{
     LeaderState, agent_messages, authorization, credential_revocation, framework_state, operator, operator_events,
-    pending_calls, publish, request_forwarding, scheduler,
+    pending_calls, publish, request_forwarding, roles, scheduler,
 };
 use crate::cluster::frameworks::{self, StreamState};
 use crate::cluster::{Cluster, agents, drain, maintenance, pending_updates, proposals, update_replay};
@@ -71,7 +71,7 @@ impl Master {
 
     /// Adds the event of an already applied change to the history.
     pub fn restore_event(&mut self, index: u64, change: &wire::Change) {
-        self.history.add(index, change);
+        self.history.add(index, change, &self.registry);
     }
 
     /// Returns the sequence number of the latest event in the history, or 0.
@@ -236,16 +236,18 @@ impl Master {
         if is_disconnection && self.leader.is_none() && self.config.has_planted_bug(PlantedBug::FollowersSkipChanges) {
             return;
         }
+        let removed = match &change.body {
+            Some(Body::SetPrincipals(set)) => credential_revocation::holders(&self.registry.access, &set.removed),
+            _ => Vec::new(),
+        };
         let applied = self.registry.apply(index, change);
-        self.history.add(index, change);
+        self.history.add(index, change, &self.registry);
         let Some((leader, mut step)) = self.handler_args(effects) else {
             return;
         };
         framework_state::on_applied(leader, &mut step, index, change, &applied);
-        match &change.body {
-            Some(Body::SetAccess(_)) => credential_revocation::enforce(leader, &mut step, &[]),
-            Some(Body::SetPrincipals(set)) => credential_revocation::enforce(leader, &mut step, &set.removed),
-            _ => {}
+        if matches!(change.body, Some(Body::SetAccess(_) | Body::SetPrincipals(_))) {
+            credential_revocation::enforce(leader, &mut step, &removed);
         }
         if let Some(pending) = proposal.and_then(|id| leader.pending.remove(&id)) {
             pending_calls::on_committed(leader, &mut step, pending, (index, &applied));
@@ -344,6 +346,7 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::InverseOffer(agent, framework) => evacuation::on_filter_expired(leader, agent, framework),
             Timer::Filters => offers::expire_filters(leader, step.now),
             Timer::Workloads(framework) => publish::expire(leader, step, framework),
+            Timer::PrivatePorts => crate::cluster::private_ports::flush(leader, step),
             Timer::ForwardedRequests => request_forwarding::expire(leader, step),
         }
     }
@@ -393,6 +396,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             caller,
             stream,
         } => operator_events::subscribe(leader, step, request, &caller, stream),
+        Input::Quotas { request, caller, call } => roles::quota_call(leader, step, request, &caller, *call),
         Input::OperatorDisconnected { stream } => operator_events::unsubscribe(leader, stream),
         Input::Access { request, caller, call } => authorization::call(leader, step, request, &caller, *call),
         Input::State { request, caller, call } => framework_state::call(leader, step, request, &caller, *call),
@@ -402,6 +406,7 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             stream,
             watch,
         } => framework_state::watch(leader, step, request, (&caller, stream), *watch),
+        Input::AtShare { tenant, limit, refusal } => leader.at_share.note(step.now, &tenant, limit, &refusal),
         Input::Resumed => leader.suspend_timeouts(step.now),
         Input::WatchEnded { stream } => framework_state::on_stream_closed(leader, stream),
         Input::Readable { read } => framework_state::on_read_confirmed(leader, step, read),
@@ -423,6 +428,7 @@ fn handle_on_follower(registry: &Registry, input: Input, effects: &mut Effects) 
         Input::Subscribe { request, .. }
         | Input::SchedulerCall { request, .. }
         | Input::Operator { request, .. }
+        | Input::Quotas { request, .. }
         | Input::OperatorSubscribe { request, .. }
         | Input::State { request, .. }
         | Input::Watch { request, .. } => {

@@ -35,6 +35,8 @@ pub struct ClusterMetrics {
     pub agent_problems: BTreeMap<problem::Kind, u64>,
     /// The work that should have started.
     pub stalls: Vec<crate::Stall>,
+    /// The shares that were reached recently.
+    pub reached_shares: Vec<crate::ReachedShare>,
     pub frameworks: FrameworkCounts,
     /// The frameworks counted in [`FrameworkCounts::throttled`].
     pub throttled: Vec<FrameworkId>,
@@ -158,6 +160,7 @@ impl Master {
         let mut metrics = ClusterMetrics {
             at: now,
             stalls: leader.waiting.stalls.reported.clone(),
+            reached_shares: leader.at_share.recent(now).cloned().collect(),
             tasks_launched: leader.counters.tasks,
             tasks_ended: leader.counters.ended_tasks.clone(),
             offers: leader.offers.len() as u64,

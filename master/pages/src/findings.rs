@@ -10,6 +10,7 @@ mod agents;
 mod frameworks;
 mod masters;
 mod roles;
+mod shares;
 mod stalls;
 #[cfg(test)]
 mod tests;
@@ -34,7 +35,7 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 37] = [
+pub const KINDS: [(&str, Severity); 40] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
@@ -60,16 +61,19 @@ pub const KINDS: [(&str, Severity); 37] = [
     ("role-waits", Severity::Note),
     ("offers-held", Severity::Warn),
     ("space-low", Severity::Warn),
+    ("team-at-share", Severity::Warn),
     ("service-short", Severity::Warn),
     ("service-failing", Severity::Bad),
     ("service-held", Severity::Bad),
     ("service-outdated", Severity::Warn),
+    ("service-labels", Severity::Warn),
     ("service-restarts", Severity::Warn),
     ("job-failed", Severity::Bad),
     ("job-behind", Severity::Bad),
     ("job-restarts", Severity::Warn),
     ("job-memory", Severity::Warn),
     ("job-no-output", Severity::Warn),
+    ("batch-stopped", Severity::Warn),
     ("batch-failed", Severity::Warn),
     ("batch-waiting", Severity::Note),
 ];
@@ -97,7 +101,7 @@ pub struct Finding {
     /// The text of the link to that page.
     #[serde(skip)]
     pub link: &'static str,
-    /// The CLI command that shows details.
+    /// The CLI command that shows details; may be empty.
     pub command: String,
 }
 
@@ -198,6 +202,7 @@ pub fn evaluate(model: &Model, now: Millis, rules: &[IgnoreRule]) -> Findings {
         frameworks::check(model, now, &mut filter, &mut list);
         roles::check(model, now, &mut filter, &mut list);
         stalls::check(model, &mut filter, &mut list);
+        shares::check(model, &mut filter, &mut list);
         workloads::check(model, now, &mut filter, &mut list);
     }
     list.sort_by_key(|finding| (finding.severity, finding.since.unwrap_or(Millis::MAX)));

@@ -1,6 +1,7 @@
 //! The cluster model behind the pages: plain rows, built from the operator API's responses.
 
 mod masters;
+mod reached_share;
 mod stall;
 mod statuses;
 mod stored_task;
@@ -14,6 +15,7 @@ use proffer_proto::task_labels;
 use proffer_proto::v1::TaskState;
 
 pub use masters::Master;
+pub use reached_share::ReachedShare;
 pub use stall::{Stall, StallKind};
 pub use statuses::Statuses;
 pub use stored_task::StoredTask;
@@ -57,6 +59,7 @@ pub struct Model {
     /// The leader's request queues that are overloaded.
     pub queue_delays: Vec<QueueDelay>,
     pub stalls: Vec<Stall>,
+    pub reached_shares: Vec<ReachedShare>,
     /// The resources that are held for waiting tasks, by role. `None` stands for the roles that the viewer cannot see.
     pub held: Vec<(Option<String>, Amounts)>,
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
 
 use proffer_proto::internal::link::Problem;
-use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
+use proffer_proto::internal::private_ports::refusals;
 use proffer_proto::masters::MastersList;
 use proffer_proto::v1::allocator::inverse_offer_status::Status as InverseOfferStatus;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
@@ -22,7 +22,7 @@ use proffer_proto::{permissions, task_labels};
 
 use crate::model::{
     Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model, Offer,
-    QueueDelay, Stall, Status, Task, TaskList, Workload, WorkloadMetric,
+    QueueDelay, ReachedShare, Stall, Status, Task, TaskList, Workload, WorkloadMetric,
 };
 use crate::roles;
 use crate::task_source::{ActiveTaskCount, TaskSource, role_of};
@@ -58,6 +58,8 @@ pub struct Responses {
     pub agent_problems: Vec<(String, Problem)>,
     /// The stalls of allocation. Only the leader has them.
     pub stalls: Vec<Stall>,
+    /// The teams at their shares. Only the leader has them.
+    pub reached_shares: Vec<ReachedShare>,
     /// The resources that are held for waiting tasks, by role. Only the leader has them.
     pub held: Vec<(Option<String>, Amounts)>,
     /// True if the caller cannot list all roles, so that fair shares cannot be computed.
@@ -157,6 +159,7 @@ impl Model {
             events: responses.events.iter().map(event).collect(),
             masters: Master::read_all(now, &responses.masters, &metrics),
             stalls: responses.stalls.clone(),
+            reached_shares: responses.reached_shares.clone(),
             held: responses.held.clone(),
             ..Self::from_masters(now, &responses.masters)
         };
@@ -494,11 +497,8 @@ pub(crate) fn task(task: &v1::Task) -> Task {
         container.is_some_and(|container| container.parent.is_some())
     };
     let labels = task.labels.iter().flat_map(|labels| &labels.labels);
-    let status_labels = task.statuses.iter().rev().flat_map(|status| &status.labels);
-    let mut status_labels = status_labels.flat_map(|labels| &labels.labels);
-    let refused_binds = status_labels.find(|label| label.key == REFUSED_BINDS_LABEL);
     Task {
-        refused_binds: refused_binds.and_then(|label| label.value.clone()),
+        refused_binds: (task.statuses.iter().rev()).find_map(|status| refusals(status.labels.as_ref())),
         id: task.task_id.value.clone(),
         name: task.name.clone(),
         framework_id: task.framework_id.value.clone(),

@@ -18,6 +18,8 @@ use super::credentials::CallerIdentity;
 /// How long a code can be used.
 const CODE_TTL: Duration = Duration::from_secs(60);
 const CODE_BYTES: usize = 16;
+/// The most unused codes of one token. A further one replaces the oldest.
+const CODES_PER_TOKEN_MAX: usize = 64;
 
 type Hash = [u8; 32];
 
@@ -61,6 +63,11 @@ impl LoginCodes {
         let expires_at = now + CODE_TTL;
         let mut issued = self.0.issued.lock();
         issued.retain(|_, issued| issued.expires_at > now);
+        let own = issued.iter().filter(|(_, issued)| issued.user.token == user.token);
+        let own = Vec::from_iter(own.map(|(hash, issued)| (issued.expires_at, *hash)));
+        if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= CODES_PER_TOKEN_MAX) {
+            issued.remove(oldest);
+        }
         issued.insert(hash(&code), IssuedCode { user, expires_at });
         code
     }
@@ -71,7 +78,7 @@ impl LoginCodes {
         if self.0.reusable == Some(hash) {
             let caller = Caller::Administrator;
             return Some(LoginUser {
-                owner: CallerIdentity { caller, ends_ms: None },
+                owner: CallerIdentity::permanent(caller),
                 token: Vec::new(),
             });
         }
@@ -91,10 +98,7 @@ mod tests {
     #[test]
     fn a_code_works_once_and_not_after_a_minute() {
         let anna = LoginUser {
-            owner: CallerIdentity {
-                caller: Caller::Principal("anna".into()),
-                ends_ms: None,
-            },
+            owner: CallerIdentity::permanent(Caller::Principal("anna".into())),
             token: b"1".to_vec(),
         };
         let codes = LoginCodes::new(None);

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use proffer_http::metrics::Histogram;
 use proffer_master_core::metrics::PendingMetrics;
 use proffer_master_core::view::View;
-use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, RegistrySnapshot, StreamId};
+use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, QuotaCall, RegistrySnapshot, StreamId};
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::internal::{link, raft, registry};
 use proffer_proto::{access, masters, state, v1};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
@@ -81,6 +83,12 @@ pub enum Request {
     Operator {
         caller: Caller,
         call: Box<v1::master::Call>,
+        reply: Reply,
+    },
+    /// A call about task bounds.
+    Quotas {
+        caller: Caller,
+        call: Box<QuotaCall>,
         reply: Reply,
     },
     /// The first message of an agent's stream.
@@ -175,6 +183,12 @@ pub enum Request {
     },
     /// Sends a message to all connected agents, bypassing the core.
     BroadcastToAgents(Box<link::MasterMessage>),
+    /// A refusal because a tenant has reached its share of a limit.
+    AtShare {
+        tenant: Box<Tenant>,
+        limit: &'static str,
+        refusal: String,
+    },
     /// A probe that the driver sends to itself. It advances the clock for offer timeouts.
     Probe,
     /// Shuts the driver down gracefully.
@@ -197,6 +211,21 @@ impl Request {
             // A probe must wait as long as a scheduler's response to an offer.
             Self::Probe => Queue::Schedulers,
             _ => Queue::Operators,
+        }
+    }
+
+    fn caller(&self) -> Option<&Caller> {
+        match self {
+            Self::Subscribe { caller, .. }
+            | Self::SchedulerCall { caller, .. }
+            | Self::SchedulerCalls { caller, .. }
+            | Self::OperatorSubscribe { caller, .. }
+            | Self::Operator { caller, .. }
+            | Self::State { caller, .. }
+            | Self::StateCalls { caller, .. }
+            | Self::Access { caller, .. }
+            | Self::Watch { caller, .. } => Some(caller),
+            _ => None,
         }
     }
 
@@ -298,7 +327,9 @@ impl Handle {
     /// The driver has stopped.
     pub async fn send(&self, mut request: Request) -> Result<(), Stopped> {
         audit_events::record_request(&mut request);
-        request.enqueue(&self.requests).await
+        let tenant = request.caller().map_or(Tenant::System, |caller| self.tenant(caller));
+        let (queue, cost) = (request.queue(), request.cost());
+        self.requests.send_for(tenant, queue, cost, request).await
     }
 
     /// Sends a request that has a reply channel, and waits for the reply.
@@ -322,6 +353,26 @@ impl Handle {
         let request = Request::Closed(ended);
         // A stopped driver has no streams.
         let _ = self.requests.force(request.queue(), request);
+    }
+
+    /// Returns the tenant whose shares a caller uses.
+    pub fn tenant(&self, caller: &Caller) -> Tenant {
+        self.access.borrow().tenant(caller)
+    }
+
+    /// Makes `proffer status` name a tenant that has reached its share of a limit. It never waits: the note is dropped
+    /// if the queue is full.
+    pub fn note_share(&self, tenant: &Tenant, limit: &'static str, refusal: &str) {
+        let (tenant, refusal) = (Box::new(tenant.clone()), refusal.to_owned());
+        let request = Request::AtShare {
+            tenant: tenant.clone(),
+            limit,
+            refusal,
+        };
+        let _ = self
+            .requests
+            .send_for(*tenant, request.queue(), 1, request)
+            .now_or_never();
     }
 
     /// Returns the leader's `host:port`, if known.

@@ -6,18 +6,21 @@
 //! delays the others by one turn at most. Senders wait while their queue is full, and HTTP/2 flow control passes that
 //! backpressure on to the peer.
 //!
-//! Each queue is FIFO. There is no order between queues.
+//! Each queue is FIFO. There is no order between queues. One team's requests may fill half of a queue, and its further
+//! requests wait behind those of all other teams.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, watch};
+use proffer_proto::internal::shares::Tenant;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::coalescing::Coalescing;
 use super::queue_delay::QueueDelay;
+use crate::team_lanes::TeamLanes;
 
 /// The maximum total cost of the requests in one queue.
 const CAPACITY: u32 = 8192;
@@ -93,6 +96,7 @@ struct Fifo<T> {
     entries: Mutex<VecDeque<Entry<T>>>,
     /// The unused capacity. It is closed when the receiver is dropped.
     free_capacity: Semaphore,
+    lanes: TeamLanes,
     delay: QueueDelay,
 }
 
@@ -103,6 +107,8 @@ struct Entry<T> {
     cost: u32,
     /// The time at which the sender began to wait for room.
     arrived: Instant,
+    /// Counts against its team's part of the queue.
+    _lane: Option<OwnedSemaphorePermit>,
 }
 
 pub(super) fn queues<T>() -> (Sender<T>, Receiver<T>) {
@@ -110,6 +116,7 @@ pub(super) fn queues<T>() -> (Sender<T>, Receiver<T>) {
         queues: Queue::ALL.map(|_| Fifo {
             entries: Mutex::default(),
             free_capacity: Semaphore::new(CAPACITY as usize),
+            lanes: TeamLanes::new(CAPACITY / 2),
             delay: QueueDelay::default(),
         }),
         raft_delay: QueueDelay::default(),
@@ -132,16 +139,42 @@ pub(super) fn queues<T>() -> (Sender<T>, Receiver<T>) {
 impl<T> Sender<T> {
     /// Queues a request, and waits while the queue has no room for its cost. Cancel safe.
     pub(super) async fn send(&self, queue: Queue, cost: usize, request: T) -> Result<(), Stopped> {
+        self.send_for(Tenant::System, queue, cost, request).await
+    }
+
+    /// Like [`send`](Self::send), but also waits while a team has filled its part of the queue.
+    pub(super) async fn send_for(&self, tenant: Tenant, queue: Queue, cost: usize, request: T) -> Result<(), Stopped> {
         let (cost, arrived) = (cost.clamp(1, CAPACITY as usize) as u32, Instant::now());
-        let permits = self.shared.fifo(queue).free_capacity.acquire_many(cost).await;
+        let fifo = self.shared.fifo(queue);
+        let _lane = match tenant {
+            Tenant::System => None,
+            tenant => fifo.lanes.enter(tenant, cost).await,
+        };
+        let permits = fifo.free_capacity.acquire_many(cost).await;
         permits.map_err(|_| Stopped)?.forget();
-        self.push(queue, Entry { request, cost, arrived })
+        self.push(
+            queue,
+            Entry {
+                request,
+                cost,
+                arrived,
+                _lane,
+            },
+        )
     }
 
     /// Queues a request even if the queue is full. The caller must bound the number of such requests.
     pub(super) fn force(&self, queue: Queue, request: T) -> Result<(), Stopped> {
-        let (cost, arrived) = (0, Instant::now());
-        self.push(queue, Entry { request, cost, arrived })
+        let (cost, arrived, _lane) = (0, Instant::now(), None);
+        self.push(
+            queue,
+            Entry {
+                request,
+                cost,
+                arrived,
+                _lane,
+            },
+        )
     }
 
     fn push(&self, queue: Queue, entry: Entry<T>) -> Result<(), Stopped> {
@@ -329,6 +362,20 @@ mod tests {
         assert_eq!(turn(&mut receiver), ["call", "large"]);
         blocked.await.unwrap();
         assert_eq!(turn(&mut receiver), ["closed", "blocked"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_team_fills_only_half_of_a_queue() {
+        let (sender, mut receiver) = queues();
+        let send = |team: &'static str, cost| sender.send_for(Tenant::of_role(team), Queue::Schedulers, cost, team);
+        send("b", CAPACITY as usize / 2).await.unwrap();
+        let mut blocked = pin!(send("b", 1));
+        assert!(blocked.as_mut().now_or_never().is_none());
+        send("a", 1).await.unwrap();
+        sender.send(Queue::Schedulers, 1, "administrator").await.unwrap();
+        assert_eq!(turn(&mut receiver), ["b"]);
+        blocked.await.unwrap();
+        assert_eq!(turn(&mut receiver), ["a", "administrator", "b"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -71,6 +71,10 @@ impl Driver {
                 let request = self.register_reply(PendingReply::Single(reply));
                 self.inputs.push_back(Input::Operator { request, caller, call });
             }
+            Request::Quotas { caller, call, reply } => {
+                let request = self.register_reply(PendingReply::Single(reply));
+                self.inputs.push_back(Input::Quotas { request, caller, call });
+            }
             Request::AgentRegister {
                 connection,
                 register,
@@ -108,13 +112,15 @@ impl Driver {
             }
             Request::State { caller, call, reply } => {
                 let request = self.register_reply(PendingReply::Single(reply));
-                self.secret_writes.record(request, &caller, &call);
+                let logs_state = self.audits_state_of(&caller);
+                self.secret_writes.record(request, &caller, &call, logs_state);
                 self.inputs.push_back(Input::State { request, caller, call });
             }
             Request::StateCalls { caller, calls } => {
+                let logs_state = self.audits_state_of(&caller);
                 for (ticket, call) in calls {
                     let request = self.register_reply(PendingReply::Batched(ticket));
-                    self.secret_writes.record(request, &caller, &call);
+                    self.secret_writes.record(request, &caller, &call, logs_state);
                     let (caller, call) = (caller.clone(), Box::new(call));
                     self.inputs.push_back(Input::State { request, caller, call });
                 }
@@ -153,6 +159,9 @@ impl Driver {
             Request::Join { new_member, reply } => self.join(new_member, reply),
             Request::SpendToken { spend, reply } => self.spend_token(spend, reply),
             Request::BroadcastToAgents(message) => self.broadcast_to_agents(&message),
+            Request::AtShare { tenant, limit, refusal } => {
+                self.inputs.push_back(Input::AtShare { tenant, limit, refusal })
+            }
             Request::Probe => {
                 self.prober.iter_mut().for_each(Prober::arrived);
                 self.inputs.push_back(Input::Probe);
@@ -173,6 +182,11 @@ impl Driver {
                 self.disconnect_stream(stream)
             }
         }
+    }
+
+    fn audits_state_of(&self, caller: &Caller) -> bool {
+        let schedulers = self.stream_ids.values().map(|(_, scheduler)| scheduler);
+        self.secret_writes.logs_state_of(caller, schedulers)
     }
 
     /// Resolves a scheduler's stream id, if the stream belongs to the caller.

@@ -64,7 +64,7 @@ pub(super) async fn submit(State(submit): State<SubmitState>, request: Request) 
         }
         return match context
             .readers
-            .call(kind, Encoding::Protobuf, context.visibility())
+            .call(kind, Encoding::Protobuf, (context.tenant(), context.visibility()))
             .await
         {
             Ok(answer) => grpc_response(answer),

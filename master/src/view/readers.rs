@@ -9,6 +9,7 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use proffer_http::{Encoding, HttpError};
 use proffer_master_core::view::{View, Visibility};
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::v1::master::call::Type;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use super::plan::ResponsePlan;
 use super::reader_pool::reader_permit;
 use super::shared_response::SharedResponse;
 use crate::driver::Handle;
+use crate::team_lanes::TeamLanes;
 
 /// The limit on responses in progress. Later requests wait, and identical ones share the next response.
 const CONCURRENT_MAX: usize = 2;
@@ -48,6 +50,7 @@ pub struct Readers {
 #[derive(Debug)]
 struct State {
     permits: Arc<Semaphore>,
+    lanes: TeamLanes,
     /// Serializes the check for a matching response with the start of a new one.
     start_lock: tokio::sync::Mutex<()>,
     started: Mutex<Vec<Started>>,
@@ -66,6 +69,7 @@ impl Readers {
     pub fn new(handle: Handle) -> Self {
         let state = State {
             permits: Arc::new(Semaphore::new(CONCURRENT_MAX)),
+            lanes: TeamLanes::new(1),
             start_lock: tokio::sync::Mutex::default(),
             started: Mutex::default(),
             on_started: Notify::new(),
@@ -96,10 +100,10 @@ impl Readers {
         &self,
         kind: Type,
         encoding: Encoding,
-        visibility: Visibility,
+        reader: (Tenant, Visibility),
     ) -> Result<Arc<SharedResponse>, HttpError> {
         let plan = move |view: &View| messages::response(view, kind, encoding);
-        self.response(ReadRequest::Call(kind, encoding), visibility, plan).await
+        self.response(ReadRequest::Call(kind, encoding), reader, plan).await
     }
 
     /// Starts a response, or shares a matching one that started after this request arrived.
@@ -109,13 +113,13 @@ impl Readers {
     pub async fn response(
         &self,
         request: ReadRequest,
-        visibility: Visibility,
+        (tenant, visibility): (Tenant, Visibility),
         plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
     ) -> Result<Arc<SharedResponse>, HttpError> {
         let requested_at = Instant::now();
         let request = (request, visibility);
         let state = &*self.state;
-        let mut permit = pin!(state.permits.clone().acquire_owned());
+        let mut permit = pin!(state.lanes.acquire(tenant, state.permits.clone().acquire_owned()));
         let permit = loop {
             let mut notified = pin!(state.on_started.notified());
             notified.as_mut().enable();

@@ -1058,21 +1058,31 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.calls.v1.NumberedCall", false, &[
         field(2, "call", Message(188), Inline),
     ]),
+    layout("proffer.certificates.v1.IssueRequest", true, &[
+        field(1, "public_key", Text, Inline),
+    ]),
     layout("proffer.link.v1.AgentMessage", true, &[
-        field(1, "register", Message(251), Inline),
-        field(2, "status_update", Message(255), Inline),
-        field(3, "executor_message", Message(246), Inline),
-        field(4, "executor_exited", Message(245), Inline),
-        field(5, "pong", Message(249), Inline),
-        field(6, "unregister", Message(258), Inline),
-        field(7, "resources", Message(252), Inline),
-        field(8, "freed", Message(247), Inline),
-        field(9, "layout_applied", Message(248), Inline),
-        field(10, "conditions", Message(244), Inline),
-        field(11, "history_response", Message(282), Inline),
+        field(1, "register", Message(256), Inline),
+        field(2, "status_update", Message(260), Inline),
+        field(3, "executor_message", Message(248), Inline),
+        field(4, "executor_exited", Message(247), Inline),
+        field(5, "pong", Message(251), Inline),
+        field(6, "unregister", Message(263), Inline),
+        field(7, "resources", Message(257), Inline),
+        field(8, "freed", Message(249), Inline),
+        field(9, "layout_applied", Message(250), Inline),
+        field(10, "conditions", Message(246), Inline),
+        field(11, "history_response", Message(295), Inline),
+        field(12, "private_ports", Message(254), Inline),
+        field(20, "at_share", Message(245), Inline),
+    ]),
+    layout("proffer.link.v1.AtShare", false, &[
+        field(1, "tenant", Text, Inline),
+        field(2, "limit", Text, Inline),
+        field(3, "refusal", Text, Inline),
     ]),
     layout("proffer.link.v1.Conditions", false, &[
-        field(2, "problems", Message(250), List(size_of::<crate::internal::proffer::link::v1::Problem>())),
+        field(2, "problems", Message(255), List(size_of::<crate::internal::proffer::link::v1::Problem>())),
     ]),
     layout("proffer.link.v1.ExecutorExited", false, &[
         field(1, "framework_id", Message(38), Inline),
@@ -1088,11 +1098,23 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "task_id", Message(101), Inline),
     ]),
     layout("proffer.link.v1.LayoutApplied", false, &[
-        field(3, "failures", Message(260), List(size_of::<crate::internal::proffer::link::v1::VolumeFailure>())),
-        field(4, "created", Message(261), List(size_of::<crate::internal::proffer::link::v1::VolumeName>())),
+        field(3, "failures", Message(265), List(size_of::<crate::internal::proffer::link::v1::VolumeFailure>())),
+        field(4, "created", Message(266), List(size_of::<crate::internal::proffer::link::v1::VolumeName>())),
     ]),
     layout("proffer.link.v1.Pong", false, &[
-        field(2, "usage", Message(259), Inline),
+        field(2, "usage", Message(264), Inline),
+    ]),
+    layout("proffer.link.v1.PortTable", false, &[
+        field(2, "addresses", Text, List(size_of::<String>())),
+        field(3, "ports", Message(253), List(size_of::<crate::internal::proffer::link::v1::PrivatePort>())),
+    ]),
+    layout("proffer.link.v1.PrivatePort", false, &[
+        field(2, "roles", Text, List(size_of::<String>())),
+        field(3, "addresses", Text, List(size_of::<String>())),
+    ]),
+    layout("proffer.link.v1.PrivatePortsReport", false, &[
+        field(1, "table", Message(252), Inline),
+        field(3, "known_agents", Text, List(size_of::<String>())),
     ]),
     layout("proffer.link.v1.Problem", false, &[
         field(2, "detail", Text, Inline),
@@ -1106,8 +1128,8 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(6, "frameworks", Message(39), List(size_of::<crate::mesos::v1::FrameworkInfo>())),
         field(7, "executors", Message(36), List(size_of::<crate::mesos::v1::ExecutorInfo>())),
         field(8, "boot_id", Text, Inline),
-        field(9, "starts", Message(254), Inline),
-        field(10, "volumes", Message(257), Inline),
+        field(9, "starts", Message(259), Inline),
+        field(10, "volumes", Message(262), Inline),
     ]),
     layout("proffer.link.v1.Resources", false, &[
         field(1, "total", Message(82), List(size_of::<crate::mesos::v1::Resource>())),
@@ -1126,12 +1148,12 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(1, "resources", Message(82), List(size_of::<crate::mesos::v1::Resource>())),
     ]),
     layout("proffer.link.v1.StoredVolumes", false, &[
-        field(3, "volumes", Message(256), List(size_of::<crate::internal::proffer::link::v1::StoredVolume>())),
+        field(3, "volumes", Message(261), List(size_of::<crate::internal::proffer::link::v1::StoredVolume>())),
     ]),
     layout("proffer.link.v1.Unregister", false, &[
     ]),
     layout("proffer.link.v1.Usage", false, &[
-        field(4, "roles", Message(253), List(size_of::<crate::internal::proffer::link::v1::RoleUsage>())),
+        field(4, "roles", Message(258), List(size_of::<crate::internal::proffer::link::v1::RoleUsage>())),
     ]),
     layout("proffer.link.v1.VolumeFailure", false, &[
         field(1, "role", Text, Inline),
@@ -1156,6 +1178,23 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.masters.v1.TransferLeadership", true, &[
         field(1, "to", Text, Inline),
     ]),
+    layout("proffer.principals.v1.Check", false, &[
+        field(1, "principal", Text, Inline),
+        field(2, "role", Text, Inline),
+        field(3, "users", Text, List(size_of::<String>())),
+    ]),
+    layout("proffer.principals.v1.CheckRequest", true, &[
+        field(1, "checks", Message(272), List(size_of::<crate::internal::proffer::principals::v1::Check>())),
+    ]),
+    layout("proffer.quota.v1.ListRequest", true, &[
+    ]),
+    layout("proffer.quota.v1.TaskBounds", false, &[
+        field(1, "role", Text, Inline),
+    ]),
+    layout("proffer.quota.v1.UpdateRequest", true, &[
+        field(1, "update_quota", Message(173), Inline),
+        field(2, "task_bounds", Message(275), List(size_of::<crate::internal::proffer::quota::v1::TaskBounds>())),
+    ]),
     layout("proffer.raft.v1.Envelope", true, &[
         field(2, "cluster_id", Text, Inline),
         field(5, "from_address", Text, Inline),
@@ -1164,7 +1203,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.raft.v1.Founding", true, &[
         field(2, "cluster_id", Text, Inline),
         field(3, "cluster", Text, Inline),
-        field(4, "members", Message(273), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
+        field(4, "members", Message(283), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
     ]),
     layout("proffer.raft.v1.Introduction", true, &[
         field(3, "address", Text, Inline),
@@ -1176,7 +1215,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(10, "pin", Text, Inline),
     ]),
     layout("proffer.raft.v1.JoinRequest", true, &[
-        field(1, "newcomer", Message(269), Inline),
+        field(1, "newcomer", Message(279), Inline),
     ]),
     layout("proffer.raft.v1.SnapshotHead", false, &[
         field(2, "cluster_id", Text, Inline),
@@ -1184,22 +1223,38 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(6, "message", Text, Inline),
     ]),
     layout("proffer.raft.v1.SnapshotPiece", true, &[
-        field(1, "head", Message(271), Inline),
+        field(1, "head", Message(281), Inline),
         field(2, "data", Text, Inline),
     ]),
     layout("proffer.registry.v1.Member", false, &[
         field(2, "address", Text, Inline),
         field(4, "version", Text, Inline),
     ]),
+    layout("proffer.security.v1.AuditObject", false, &[
+        field(1, "name", Text, Inline),
+        field(2, "role", Text, Inline),
+    ]),
+    layout("proffer.security.v1.ControlRequest", true, &[
+        field(1, "framework", Text, Inline),
+        field(2, "client", Text, Inline),
+        field(3, "method", Text, Inline),
+        field(4, "path", Text, Inline),
+        field(6, "object", Message(284), Inline),
+    ]),
+    layout("proffer.security.v1.TokenCheck", true, &[
+        field(1, "holder", Text, Inline),
+        field(2, "scope", Message(230), Inline),
+        field(3, "grants_hash", Text, Inline),
+    ]),
     layout("proffer.state.v1.Call", true, &[
         field(1, "namespace", Text, Inline),
-        field(2, "get", Message(277), Inline),
-        field(3, "put", Message(280), Inline),
-        field(4, "delete", Message(276), Inline),
-        field(5, "list", Message(278), Inline),
+        field(2, "get", Message(290), Inline),
+        field(3, "put", Message(293), Inline),
+        field(4, "delete", Message(289), Inline),
+        field(5, "list", Message(291), Inline),
     ]),
     layout("proffer.state.v1.Calls", true, &[
-        field(1, "calls", Message(279), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
+        field(1, "calls", Message(292), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
     ]),
     layout("proffer.state.v1.Delete", false, &[
         field(1, "key", Text, Inline),
@@ -1212,7 +1267,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "after", Text, Inline),
     ]),
     layout("proffer.state.v1.NumberedCall", false, &[
-        field(2, "call", Message(274), Inline),
+        field(2, "call", Message(287), Inline),
     ]),
     layout("proffer.state.v1.Put", false, &[
         field(1, "key", Text, Inline),
@@ -1223,8 +1278,8 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "prefix", Text, Inline),
     ]),
     layout("proffer.tasks.v1.AgentResponse", false, &[
-        field(2, "records", Message(285), List(size_of::<crate::internal::proffer::tasks::v1::Record>())),
-        field(4, "owners", Message(283), List(size_of::<crate::internal::proffer::tasks::v1::Owner>())),
+        field(2, "records", Message(298), List(size_of::<crate::internal::proffer::tasks::v1::Record>())),
+        field(4, "owners", Message(296), List(size_of::<crate::internal::proffer::tasks::v1::Owner>())),
     ]),
     layout("proffer.tasks.v1.Owner", false, &[
         field(1, "role", Text, Inline),

@@ -411,6 +411,7 @@ enums! {
     crate::mesos::v1::scheduler::response::Type,
     crate::mesos::v1::scheduler::subject::Condition,
     crate::proffer::access::v1::Right,
+    crate::internal::proffer::link::v1::peer_host::State,
     crate::internal::proffer::link::v1::problem::Kind,
     crate::proffer::masters::v1::master::Role,
     crate::internal::proffer::tasks::v1::missing_agent::Reason,

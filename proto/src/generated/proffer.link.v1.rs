@@ -2,7 +2,10 @@
 /// A message from an agent to the master.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Body", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "agent_message::Body",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20"
+    )]
     pub body: ::core::option::Option<agent_message::Body>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -31,6 +34,10 @@ pub mod agent_message {
         Conditions(super::Conditions),
         #[prost(message, tag = "11")]
         HistoryResponse(super::super::super::tasks::v1::AgentResponse),
+        #[prost(message, tag = "12")]
+        PrivatePorts(super::PrivatePortsReport),
+        #[prost(message, tag = "20")]
+        AtShare(super::AtShare),
     }
 }
 impl ::prost::Name for AgentMessage {
@@ -48,7 +55,7 @@ impl ::prost::Name for AgentMessage {
 pub struct MasterMessage {
     #[prost(
         oneof = "master_message::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub body: ::core::option::Option<master_message::Body>,
 }
@@ -87,6 +94,9 @@ pub mod master_message {
         HistoryRequest(
             ::prost::alloc::boxed::Box<super::super::super::tasks::v1::AgentRequest>,
         ),
+        /// Sent only to agents with the attribute `private-ports`.
+        #[prost(message, tag = "15")]
+        PrivatePorts(super::PrivatePortsUpdate),
     }
 }
 impl ::prost::Name for MasterMessage {
@@ -728,6 +738,29 @@ impl ::prost::Name for Problem {
         "/proffer.link.v1.Problem".into()
     }
 }
+/// The agent has refused something because a team has used its share of a limit. Older masters ignore it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AtShare {
+    /// The result of `Tenant::name`.
+    #[prost(string, optional, tag = "1")]
+    pub tenant: ::core::option::Option<::prost::alloc::string::String>,
+    /// The name of the limit, such as `exec sessions`.
+    #[prost(string, optional, tag = "2")]
+    pub limit: ::core::option::Option<::prost::alloc::string::String>,
+    /// The text of the refusal.
+    #[prost(string, optional, tag = "3")]
+    pub refusal: ::core::option::Option<::prost::alloc::string::String>,
+}
+impl ::prost::Name for AtShare {
+    const NAME: &'static str = "AtShare";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.AtShare".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.AtShare".into()
+    }
+}
 /// The agent's total resources changed.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Resources {
@@ -872,5 +905,197 @@ impl ::prost::Name for RoleUsage {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.link.v1.RoleUsage".into()
+    }
+}
+/// The private ports of one agent, and the addresses of its host.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PortTable {
+    /// Increases with every change.
+    #[prost(uint64, required, tag = "1")]
+    pub version: u64,
+    /// The host's addresses that other hosts may see, as text.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "3")]
+    pub ports: ::prost::alloc::vec::Vec<PrivatePort>,
+}
+impl ::prost::Name for PortTable {
+    const NAME: &'static str = "PortTable";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.PortTable".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.PortTable".into()
+    }
+}
+/// A port that only the tasks of some roles may connect to.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrivatePort {
+    #[prost(uint32, required, tag = "1")]
+    pub port: u32,
+    /// Each includes the roles below it.
+    #[prost(string, repeated, tag = "2")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The addresses or CIDR blocks at which it is reached. Empty for those of the table, and for all local ones.
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if `addresses` have a meaning only on the agent's host.
+    #[prost(bool, optional, tag = "4", default = "false")]
+    pub is_local: ::core::option::Option<bool>,
+}
+impl ::prost::Name for PrivatePort {
+    const NAME: &'static str = "PrivatePort";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.PrivatePort".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.PrivatePort".into()
+    }
+}
+/// An agent's state of private ports. Sent after the first PrivatePortsUpdate of a stream, and after every change. All
+/// that it reports is on the agent's disk.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrivatePortsReport {
+    /// Set in the first report of a stream, and if it has changed.
+    #[prost(message, optional, tag = "1")]
+    pub table: ::core::option::Option<PortTable>,
+    /// The last `sequence` of this stream that the agent enforces.
+    #[prost(uint64, required, tag = "2")]
+    pub applied: u64,
+    /// In the first report: the agents whose tables it has stored, so that the master can name the removed ones.
+    #[prost(string, repeated, tag = "3")]
+    pub known_agents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for PrivatePortsReport {
+    const NAME: &'static str = "PrivatePortsReport";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.PrivatePortsReport".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.PrivatePortsReport".into()
+    }
+}
+/// Changes of the cluster's private ports. The first one follows Registered, before any Launch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrivatePortsUpdate {
+    /// Covers all tables that were sent on this stream. Unset if more tables follow at once.
+    #[prost(uint64, optional, tag = "1")]
+    pub sequence: ::core::option::Option<u64>,
+    /// The tables of other agents. One without ports is a removal.
+    #[prost(message, repeated, tag = "2")]
+    pub tables: ::prost::alloc::vec::Vec<AgentPortTable>,
+    /// True if another agent runs on the receiver's host.
+    #[prost(bool, required, tag = "3")]
+    pub shares_host: bool,
+    /// The version of the receiver's own table that `peers` refer to.
+    #[prost(uint64, optional, tag = "4")]
+    pub version: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "5")]
+    pub peers: ::prost::alloc::vec::Vec<PeerHost>,
+    /// True if `peers` has all hosts.
+    #[prost(bool, optional, tag = "6", default = "false")]
+    pub has_all_peers: ::core::option::Option<bool>,
+}
+impl ::prost::Name for PrivatePortsUpdate {
+    const NAME: &'static str = "PrivatePortsUpdate";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.PrivatePortsUpdate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.PrivatePortsUpdate".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AgentPortTable {
+    #[prost(string, required, tag = "1")]
+    pub agent_id: ::prost::alloc::string::String,
+    /// The agent's attribute `private-ports`.
+    #[prost(string, required, tag = "2")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(message, required, tag = "3")]
+    pub table: PortTable,
+}
+impl ::prost::Name for AgentPortTable {
+    const NAME: &'static str = "AgentPortTable";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.AgentPortTable".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.AgentPortTable".into()
+    }
+}
+/// A host from which connections to the receiver's private ports may come.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerHost {
+    #[prost(string, required, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(enumeration = "peer_host::State", optional, tag = "2")]
+    pub state: ::core::option::Option<i32>,
+    /// Empty if the master does not know them.
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `PeerHost`.
+pub mod peer_host {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// It may not know this version yet. Earlier confirmations stay valid.
+        Listed = 0,
+        /// All its agents enforce this version.
+        Confirmed = 1,
+        /// Its agents are unreachable. Earlier confirmations are void.
+        Revoked = 2,
+        /// It has no agent that enforces private ports.
+        Removed = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Listed => "LISTED",
+                Self::Confirmed => "CONFIRMED",
+                Self::Revoked => "REVOKED",
+                Self::Removed => "REMOVED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LISTED" => Some(Self::Listed),
+                "CONFIRMED" => Some(Self::Confirmed),
+                "REVOKED" => Some(Self::Revoked),
+                "REMOVED" => Some(Self::Removed),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for PeerHost {
+    const NAME: &'static str = "PeerHost";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.PeerHost".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.PeerHost".into()
     }
 }

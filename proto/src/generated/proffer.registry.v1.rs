@@ -423,7 +423,7 @@ impl ::prost::Name for SetMaintenance {
         "/proffer.registry.v1.SetMaintenance".into()
     }
 }
-/// Sets the quotas of these roles. A quota with neither guarantees nor limits is removed.
+/// Sets the quotas of these roles. A quota without guarantees, limits and task bounds is removed.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetQuotas {
     #[prost(message, repeated, tag = "1")]
@@ -547,6 +547,9 @@ pub struct Quota {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// Level 5. Absent if no bound is set.
+    #[prost(message, optional, tag = "4")]
+    pub task_bounds: ::core::option::Option<TaskBounds>,
 }
 impl ::prost::Name for Quota {
     const NAME: &'static str = "Quota";
@@ -556,6 +559,28 @@ impl ::prost::Name for Quota {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.registry.v1.Quota".into()
+    }
+}
+/// The limits on each task of a role and its children, in thousandths. See `proffer.quota.v1.TaskBounds`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskBounds {
+    #[prost(uint64, optional, tag = "1")]
+    pub disk_default: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub disk_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub cpus_limit_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub mem_limit_max: ::core::option::Option<u64>,
+}
+impl ::prost::Name for TaskBounds {
+    const NAME: &'static str = "TaskBounds";
+    const PACKAGE: &'static str = "proffer.registry.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.registry.v1.TaskBounds".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.registry.v1.TaskBounds".into()
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,19 +4,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_proto::demand::REQUESTS_MAX;
+use proffer_proto::roles;
 
 use super::TaskRequest;
 
-/// Shortens the longest queues, and adds their roles to `any_offers`. Each keeps its order: one half is its head, and
+/// Divides the requests among the teams, and each team's among its roles. Shortens the longest queues accordingly, and
+/// adds their roles to `any_offers`. Each keeps its order: one half is its head, and
 /// the other half is the likeliest to backfill.
 pub(super) fn cut(requests: &mut Vec<TaskRequest>, any_offers: &mut BTreeSet<String>) {
     let mut queues: BTreeMap<&String, Vec<usize>> = any_offers.iter().map(|role| (role, Vec::new())).collect();
     for (position, request) in requests.iter().enumerate() {
         queues.entry(&request.size.role).or_default().push(position);
     }
-    let length = length_max(queues.values().map(Vec::len).collect());
+    let mut teams: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (&role, queue) in &queues {
+        teams.entry(roles::team(role)).or_default().push(queue.len());
+    }
+    // Each role may need one more request to ask for any offers.
+    let available = REQUESTS_MAX.saturating_sub(queues.len());
+    let per_team = length_max(teams.values().map(|lengths| lengths.iter().sum()).collect(), available);
+    let lengths = teams
+        .into_iter()
+        .map(|(team, lengths)| (team, length_max(lengths, per_team)));
+    let lengths = BTreeMap::from_iter(lengths);
     let mut dropped = BTreeSet::new();
-    for queue in queues.values_mut().filter(|queue| queue.len() > length) {
+    for (role, queue) in &mut queues {
+        let length = lengths[roles::team(role)];
+        if queue.len() <= length {
+            continue;
+        }
         let tail = &mut queue[length.div_ceil(2)..];
         tail.sort_by_cached_key(|position| cpu_time(&requests[*position]));
         dropped.extend(tail[length / 2..].iter().copied());
@@ -30,10 +46,9 @@ pub(super) fn cut(requests: &mut Vec<TaskRequest>, any_offers: &mut BTreeSet<Str
     }
 }
 
-/// Returns the longest queue with which all fit. Each role may need one more request to ask for any offers.
-fn length_max(mut lengths: Vec<usize>) -> usize {
+/// Returns the longest queue with which all fit into `remaining` requests.
+fn length_max(mut lengths: Vec<usize>, mut remaining: usize) -> usize {
     lengths.sort_unstable();
-    let mut remaining = REQUESTS_MAX.saturating_sub(lengths.len());
     for (position, length) in lengths.iter().enumerate() {
         let share = remaining / (lengths.len() - position);
         if *length > share {
@@ -60,8 +75,25 @@ mod tests {
 
     #[test]
     fn short_queues_leave_their_share_of_the_requests_to_long_ones() {
-        assert_eq!(length_max(vec![500, 10]), usize::MAX);
-        assert_eq!(length_max(vec![1000, 9, 1000]), 250);
+        assert_eq!(length_max(vec![500, 10], 510), usize::MAX);
+        assert_eq!(length_max(vec![1000, 9, 1000], 509), 250);
+    }
+
+    #[test]
+    fn a_team_gets_no_more_requests_with_more_roles() {
+        let mut demand = Demand::new();
+        let roles = BTreeSet::from_iter((0..100).map(|child| format!("b/{child}")).chain(["a".to_owned()]));
+        for role in &roles {
+            for cpus in 1..=100 {
+                demand.add(role, &TaskShape::default().cpus(f64::from(cpus)), 1);
+            }
+        }
+        let kept = demand.for_master(&roles);
+        assert_eq!(
+            kept.requests.iter().filter(|request| request.size.role == "a").count(),
+            100
+        );
+        assert!(kept.requests.len() + kept.any_offers.len() <= REQUESTS_MAX);
     }
 
     #[test]

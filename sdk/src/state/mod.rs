@@ -24,7 +24,7 @@
 //! | namespace | 1 to 256 bytes of `A-Z a-z 0-9 . _ - /` |
 //! | key | 1 to 1024 bytes of UTF-8 without control characters |
 //! | value | 1 MiB |
-//! | all namespaces together | set on the masters. Writes beyond it fail with [`StateError::Full`] |
+//! | all namespaces together | set on the masters, with a share for each team. Writes beyond it fail with [`StateError::Full`] |
 //!
 //! A framework's own namespace, [`State::for_framework`], is deleted when the framework is removed. Any other namespace
 //! exists until its keys are deleted. Store metadata here, not bulk data: every master holds all state in memory, and
@@ -49,6 +49,7 @@
 //! regained leadership. An expected version of 1 or more prevents this, because versions are never reused. `put`,
 //! `delete` and `create` have no such protection.
 
+mod capacity;
 mod submit;
 mod watch;
 
@@ -61,6 +62,7 @@ use proffer_proto::v1::FrameworkId;
 
 use crate::leader_connection::Leader;
 use crate::masters::Masters;
+pub use capacity::Capacity;
 use submit::WriteResponse;
 pub use watch::{Change, Watch};
 
@@ -161,7 +163,7 @@ pub enum StateError {
     /// The call is valid but not possible now, for example during a rolling upgrade of the masters.
     #[error("refused: {0}")]
     Refused(String),
-    /// The total size limit for all frameworks is reached. Nothing was written.
+    /// The total size limit, or the team's share of it, is reached. Nothing was written.
     #[error("the framework state is full: {0}")]
     Full(String),
     /// The masters are too old to support framework state.

@@ -65,6 +65,11 @@ impl FakeState {
         let mut store = self.lock();
         check_namespace(&call.namespace)?;
         let body = call.body.ok_or_else(|| Status::invalid_argument("`body` is missing"))?;
+        // A scheduler reads its capacity in the background, which must not consume an injected fault.
+        if matches!(&body, call::Body::Get(get) if get.key == proffer_proto::internal::shares::CAPACITY_KEY) {
+            let body = Some(answer::Body::Got(Got { entry: None }));
+            return Ok(Answer { body });
+        }
         let writes = matches!(body, call::Body::Put(_) | call::Body::Delete(_));
         let fault = match store.faults.front() {
             Some(InjectedFault::ResponseLost) if !writes => None,

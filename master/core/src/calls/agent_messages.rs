@@ -1,9 +1,10 @@
 //! Dispatches the messages of registered agents.
 
 use proffer_proto::internal::link::{self, agent_message};
+use proffer_proto::internal::shares::Tenant;
 
 use crate::calls::LeaderState;
-use crate::cluster::{agents, executors, operation_status, status_updates};
+use crate::cluster::{agents, executors, operation_status, private_ports, status_updates};
 use crate::state::input::ConnectionId;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
@@ -43,6 +44,12 @@ pub(crate) fn handle(
         }
         agent_message::Body::LayoutApplied(applied) => operation_status::on_layout_applied(leader, step, slot, applied),
         agent_message::Body::Pong(pong) => agents::on_pong(leader, slot, pong),
+        agent_message::Body::AtShare(report) => {
+            let refusal = format!("on {}: {}", leader.agents[slot].info.hostname, report.refusal());
+            let tenant = Tenant::from_name(report.tenant());
+            leader.at_share.note(step.now, &tenant, report.limit(), &refusal);
+        }
+        agent_message::Body::PrivatePorts(report) => private_ports::on_report(leader, step, slot, report),
         // The transport takes the responses of the history.
         agent_message::Body::Register(_) | agent_message::Body::HistoryResponse(_) => {}
     }

@@ -1,7 +1,8 @@
 //! The operator event stream (SUBSCRIBE): changes of tasks, agents and frameworks after an initial snapshot.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
 use proffer_proto::redact;
 use proffer_proto::v1::master::Event;
 use proffer_proto::v1::master::event::{
@@ -10,6 +11,7 @@ use proffer_proto::v1::master::event::{
 
 use crate::calls::view::{Detail, Visibility, VisibilityFilter};
 use crate::calls::{LeaderState, authorization, view};
+use crate::state::at_share::SharedLimit;
 use crate::state::caller::Caller;
 use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::{Answer, Effect, Effects};
@@ -17,14 +19,18 @@ use crate::state::input::{RequestId, StreamId};
 use crate::state::step::Step;
 
 /// The limit for concurrent streams, each of which may buffer many unread events.
-const STREAMS_MAX: usize = 100;
+const STREAMS: SharedLimit = SharedLimit {
+    name: "the operator event streams",
+    max: limit_for_share(100),
+    remedy: "close one first",
+};
 
 #[derive(Debug, Default)]
-pub(crate) struct Subscribers(BTreeSet<StreamId>);
+pub(crate) struct Subscribers(BTreeMap<StreamId, Tenant>);
 
 impl Subscribers {
     pub(crate) fn close(self, effects: &mut Effects) {
-        for stream in self.0 {
+        for stream in self.0.into_keys() {
             effects.push(Effect::CloseStream { stream });
         }
     }
@@ -39,9 +45,10 @@ pub(crate) fn subscribe(
     caller: &Caller,
     stream: StreamId,
 ) {
-    if leader.subscribers.0.len() >= STREAMS_MAX {
-        let reason = format!("the limit of {STREAMS_MAX} operator event streams is reached; close one first");
-        return step.effects.answer(request, Answer::Exhausted(reason));
+    let (tenant, mut usage) = (step.registry.access.tenant(caller), Usage::default());
+    leader.subscribers.0.values().for_each(|tenant| usage.add(tenant, 1));
+    if let Err(refusal) = leader.at_share.check(step.now, (STREAMS, &usage), &tenant, 1) {
+        return step.effects.answer(request, Answer::Exhausted(refusal));
     }
     if let Err(denial) = authorization::authorize_operator_stream(leader, step, caller, stream) {
         return step.effects.answer(request, denial);
@@ -50,7 +57,7 @@ pub(crate) fn subscribe(
     // snapshot already contains them.
     publish(leader, step);
     step.effects.answer(request, Answer::Accepted);
-    leader.subscribers.0.insert(stream);
+    leader.subscribers.0.insert(stream, tenant);
     leader.changes.enabled = true;
 }
 
@@ -68,7 +75,7 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
     let leader = &*leader;
     let (registry, access) = (step.registry.snapshot(), step.registry.access.clone());
-    let streams = leader.subscribers.0.iter();
+    let streams = leader.subscribers.0.keys();
     let streams = streams.filter_map(|stream| {
         Some((
             *stream,

@@ -1,10 +1,15 @@
 //! PUBLISH: a scheduler publishes its workloads, and whether it handles forwarded requests. A *workload* (`Subject` in
 //! the API) is a service or job that the scheduler runs.
+//!
+//! One call of a shared scheduler carries the workloads of several teams, so it is not rejected for a team's share.
+//! The master stores only a summary of that team's further workloads, and omits them at twice the share.
 
 use std::sync::Arc;
 
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
+use proffer_proto::internal::shares::limit_for_share;
+use proffer_proto::permissions::is_shared;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::call::Publish;
 use prost::Message as _;
@@ -12,16 +17,25 @@ use prost::Message as _;
 use crate::calls::LeaderState;
 use crate::calls::authorization::Permissions;
 use crate::calls::report_event::check_kind;
+use crate::state::at_share::SharedLimit;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 use crate::state::timers::Timer;
-use crate::state::workloads::WORKLOAD_TTL;
+use crate::state::workloads::{self, WORKLOAD_TTL};
 
 const NAME_BYTES_MAX: usize = 255;
 const WORKLOAD_BYTES_MAX: usize = 64 << 10;
-const FRAMEWORK_BYTES_MAX: usize = 16 << 20;
+const FRAMEWORK_BYTES_MAX: u64 = 16 << 20;
+/// The limit of a shared scheduler.
+const SHARED_BYTES: SharedLimit = SharedLimit {
+    name: "the bytes of published workloads",
+    max: limit_for_share(FRAMEWORK_BYTES_MAX),
+    remedy: "the pages show only a summary of further services and jobs; remove those that are not needed",
+};
+/// The size limit of each text in a summary.
+const SUMMARY_TEXT_BYTES_MAX: usize = 256;
 
 pub(crate) fn publish(
     leader: &mut LeaderState,
@@ -33,15 +47,31 @@ pub(crate) fn publish(
     for (index, workload) in call.subjects.iter().enumerate() {
         check(leader, step, slot, workload).map_err(|rejection| rejection.at(index).within("subjects"))?;
     }
-    let framework = &mut leader.frameworks[slot];
+    let base = &mut leader.base;
+    let framework = &mut base.frameworks[slot];
+    let is_shared = is_shared(&framework.info);
     framework.takes_requests |= call.takes_requests();
     let workloads = Arc::make_mut(&mut framework.workloads);
     for name in &call.removed {
         workloads.remove(&name.kind, &name.name);
     }
-    for (index, workload) in call.subjects.into_iter().enumerate() {
-        let bytes = workloads.bytes_with(&workload);
-        if bytes > FRAMEWORK_BYTES_MAX {
+    for (index, mut workload) in call.subjects.into_iter().enumerate() {
+        let (usage, growth) = (workloads.usage(), workloads.growth(&workload));
+        let (tenant, bytes) = (workloads::tenant(&workload), usage.total() + growth);
+        if is_shared
+            && base
+                .at_share
+                .check(step.now, (SHARED_BYTES, usage), &tenant, growth)
+                .is_err()
+        {
+            summarize(&mut workload);
+            if usage
+                .check(2 * SHARED_BYTES.max, &tenant, workloads.growth(&workload))
+                .is_err()
+            {
+                continue;
+            }
+        } else if !is_shared && bytes > FRAMEWORK_BYTES_MAX {
             let problem = format!("brings the framework's published data to {bytes} bytes");
             let rejection = Rejection::new("", problem, format!("{FRAMEWORK_BYTES_MAX} bytes"));
             return Err(rejection.at(index).within("subjects"));
@@ -53,6 +83,13 @@ pub(crate) fn publish(
     }
     step.effects.answer(request, Answer::Accepted);
     Ok(())
+}
+
+fn summarize(workload: &mut Subject) {
+    (workload.parts, workload.details) = (Vec::new(), None);
+    for text in [&mut workload.text, &mut workload.reason].into_iter().flatten() {
+        *text = text[..text.floor_char_boundary(SUMMARY_TEXT_BYTES_MAX)].to_owned();
+    }
 }
 
 /// Removes workloads that the scheduler has not republished in time.

@@ -1,13 +1,16 @@
 //! The REPORT call: a framework adds an event, such as a deployment, to the cluster's event history. Events are
-//! rate-limited and small, because every master stores them.
+//! rate-limited for each team, and small, because every master stores them.
 
 use std::time::Duration;
 
 use proffer_proto::Rejection;
 use proffer_proto::internal::registry::Event;
+use proffer_proto::internal::shares::{self, Tenant};
+use proffer_proto::permissions::ALL;
 use proffer_proto::v1::scheduler::call::Report;
 
 use crate::calls::LeaderState;
+use crate::calls::authorization::served_roles;
 use crate::cluster::proposals;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -34,16 +37,18 @@ pub(crate) fn report(
 ) -> Result<(), Rejection> {
     check(&call)?;
     step.effects.answer(request, Answer::Accepted);
+    if call.kind == shares::REPORT_KIND {
+        note_share(leader, step, slot, &call);
+        return Ok(());
+    }
     let framework = &mut leader.frameworks[slot];
-    if !RATE_LIMIT.try_take(&mut framework.report_bucket_full_at, step.now) {
+    let role = framework.workloads.role_of(&call.subject, call.kind == "removed");
+    if !RATE_LIMIT.try_take(framework.report_buckets.of(role, step.now), step.now) {
         return Ok(());
     }
     let event = Event {
         at_ms: step.now.as_millis_i64(),
-        role: framework
-            .workloads
-            .role_of(&call.subject, call.kind == "removed")
-            .map(str::to_owned),
+        role: role.map(str::to_owned),
         kind: call.kind,
         subject: call.subject,
         message: call.message.filter(|message| !message.is_empty()),
@@ -53,6 +58,17 @@ pub(crate) fn report(
     };
     proposals::record_event(leader, step, event);
     Ok(())
+}
+
+/// Notes a tenant at its share of one of the scheduler's limits, if the scheduler serves that tenant.
+fn note_share(leader: &mut LeaderState, step: &Step<'_>, slot: FrameworkSlot, call: &Report) {
+    let (access, info) = (&step.registry.access, &leader.frameworks[slot].info);
+    let tenant = Tenant::from_name(&call.subject);
+    let is_served = |role: &&str| *role == ALL || Tenant::of_role(role) == tenant;
+    if served_roles(access, info).iter().any(is_served) || access.tenant_of(info.principal()) == tenant {
+        let (limit, refusal) = call.message().split_once(": ").unwrap_or((call.message(), ""));
+        leader.at_share.note(step.now, &tenant, limit, refusal);
+    }
 }
 
 /// Validates the kind of an event or a workload.

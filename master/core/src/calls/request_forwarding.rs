@@ -3,17 +3,21 @@
 //!
 //! The master sends the request on the scheduler's event stream. So a client that can reach the masters can reach every
 //! scheduler, and only the masters need to authorize the request.
+//!
+//! Each team has a share of a scheduler's pending requests. Long polls have a limit of their own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::Rejection;
+use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
 use proffer_proto::v1::DurationInfo;
 use proffer_proto::v1::master::{Response, call, response};
 use proffer_proto::v1::scheduler;
 
 use crate::calls::{LeaderState, authorization};
 use crate::cluster::frameworks;
+use crate::state::at_share::SharedLimit;
 use crate::state::caller::Caller;
 use crate::state::effect::Answer;
 use crate::state::input::{RequestId, StreamId};
@@ -25,10 +29,27 @@ use crate::state::timers::Timer;
 
 const PATH_BYTES_MAX: usize = 8 << 10;
 const BODY_BYTES_MAX: usize = 2 << 20;
-const WAITING_MAX: usize = 256;
-/// The limit for the total body size of one scheduler's unanswered requests. A larger backlog on its event stream would
-/// get the scheduler disconnected.
-const WAITING_BYTES_MAX: usize = 8 << 20;
+const REQUESTS: SharedLimit = SharedLimit {
+    name: "a scheduler's pending requests",
+    max: limit_for_share(256),
+    remedy: "try again",
+};
+const LONG_POLLS: SharedLimit = SharedLimit {
+    name: "a scheduler's long polls",
+    max: limit_for_share(1024),
+    remedy: "try again",
+};
+/// The limit for the total size of one scheduler's unanswered requests. A larger backlog on its event stream would get
+/// the scheduler disconnected.
+const BYTES: SharedLimit = SharedLimit {
+    name: "the bytes of a scheduler's pending requests",
+    max: limit_for_share(8 << 20),
+    remedy: "try again",
+};
+/// That limit for a scheduler on the HTTP API, whose stream has a shorter queue.
+const HTTP_BYTES: SharedLimit = SharedLimit { max: 8 << 20, ..BYTES };
+/// The size of a request up to this does not count, so that uploads do not lock out other requests.
+const SMALL_BYTES: usize = 1 << 10;
 /// The only content encoding allowed in responses.
 const GZIP: &str = "gzip";
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,17 +69,58 @@ struct SchedulerRequests {
     /// The event stream that the requests were sent on. The requests fail when that stream closes.
     stream: StreamId,
     waiting: BTreeMap<u64, PendingRequest>,
-    bytes: usize,
+    usage: RequestUsage,
+}
+
+/// The tenants' use of the three limits.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct RequestUsage {
+    requests: Usage,
+    long_polls: Usage,
+    bytes: Usage,
 }
 
 #[derive(Debug)]
 struct PendingRequest {
     request: RequestId,
     deadline: Timestamp,
-    bytes: usize,
+    tenant: Tenant,
+    is_long_poll: bool,
+    bytes: u64,
+}
+
+impl RequestUsage {
+    fn count(&mut self, pending: &PendingRequest) -> &mut Usage {
+        match pending.is_long_poll {
+            true => &mut self.long_polls,
+            false => &mut self.requests,
+        }
+    }
+
+    fn add(&mut self, pending: &PendingRequest) {
+        self.count(pending).add(&pending.tenant, 1);
+        self.bytes.add(&pending.tenant, pending.bytes);
+    }
+
+    fn release(&mut self, pending: &PendingRequest) {
+        self.count(pending).release(&pending.tenant, 1);
+        self.bytes.release(&pending.tenant, pending.bytes);
+    }
 }
 
 impl ForwardedRequests {
+    /// Checks that the recorded usage is that of the pending requests.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        for requests in self.by_scheduler.values() {
+            let mut usage = RequestUsage::default();
+            requests.waiting.values().for_each(|pending| usage.add(pending));
+            if usage != requests.usage {
+                return Err(format!("forwarded requests use {usage:?}, not {:?}", requests.usage));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         let all = self
             .by_scheduler
@@ -87,30 +149,34 @@ pub(crate) fn forward(
         Some(_) => return Err(unavailable("does not accept requests forwarded by the masters")),
         None => return Err(unavailable("is not connected")),
     };
-    let bytes = call.body().len();
-    let requests = leader
-        .forwarded
-        .by_scheduler
-        .entry(slot)
-        .or_insert_with(|| SchedulerRequests {
-            stream,
-            waiting: BTreeMap::new(),
-            bytes: 0,
-        });
-    if requests.waiting.len() >= WAITING_MAX || requests.bytes + bytes > WAITING_BYTES_MAX {
-        return Err(unavailable("has too many unanswered requests; try again"));
-    }
-    leader.forwarded.last_id += 1;
-    let (id, deadline) = (leader.forwarded.last_id, step.now.plus(timeout));
-    requests.bytes += bytes;
-    requests.waiting.insert(
-        id,
-        PendingRequest {
-            request,
-            deadline,
-            bytes,
-        },
-    );
+    let bytes_limit = if framework.uses_mesos_api() { HTTP_BYTES } else { BYTES };
+    let (bytes, deadline) = (call.path.len() + call.body().len(), step.now.plus(timeout));
+    let pending = PendingRequest {
+        request,
+        deadline,
+        tenant: step.registry.access.tenant(caller),
+        is_long_poll: is_long_poll(&call),
+        bytes: if bytes > SMALL_BYTES { bytes as u64 } else { 0 },
+    };
+    let LeaderState { forwarded, cluster, .. } = &mut *leader;
+    let requests = forwarded.by_scheduler.entry(slot).or_insert_with(|| SchedulerRequests {
+        stream,
+        waiting: BTreeMap::new(),
+        usage: RequestUsage::default(),
+    });
+    let mut admit = |limit: SharedLimit, usage: &Usage, amount: u64| {
+        let checked = cluster
+            .at_share
+            .check(step.now, (limit, usage), &pending.tenant, amount);
+        checked.map_err(|refusal| unavailable(&format!("has too many unanswered requests: {refusal}")))
+    };
+    let count_limit = if pending.is_long_poll { LONG_POLLS } else { REQUESTS };
+    admit(count_limit, requests.usage.count(&pending), 1)?;
+    admit(bytes_limit, &requests.usage.bytes, pending.bytes)?;
+    forwarded.last_id += 1;
+    let id = forwarded.last_id;
+    requests.usage.add(&pending);
+    requests.waiting.insert(id, pending);
     let event = scheduler::event::Ask {
         id,
         method: call.method,
@@ -122,6 +188,12 @@ pub(crate) fn forward(
     step.effects.send_event(stream, scheduler_events::ask(event));
     leader.timers.set_if_earlier(Timer::ForwardedRequests, deadline);
     Ok(())
+}
+
+/// Returns true for a GET with the query parameter `wait`.
+fn is_long_poll(call: &call::Ask) -> bool {
+    let query = call.path.split_once('?').map_or("", |(_, query)| query);
+    call.method == "GET" && query.split('&').any(|parameter| parameter.starts_with("wait="))
 }
 
 fn check(call: &call::Ask) -> Result<Duration, Rejection> {
@@ -175,7 +247,7 @@ pub(crate) fn handle_response(
     let Some(waiting) = requests.waiting.remove(&call.id) else {
         return Ok(());
     };
-    requests.bytes -= waiting.bytes;
+    requests.usage.release(&waiting);
     if requests.waiting.is_empty() {
         leader.forwarded.by_scheduler.remove(&slot);
     }
@@ -218,7 +290,7 @@ pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
             .waiting
             .extract_if(.., |_, waiting| waiting.deadline <= step.now);
         for (_, waiting) in expired {
-            requests.bytes -= waiting.bytes;
+            requests.usage.release(&waiting);
             let reason = "the request to the scheduler timed out; it may still take effect";
             step.effects
                 .answer(waiting.request, Answer::FailedPrecondition(reason.to_owned()));

@@ -1,7 +1,7 @@
 //! Events for tasks that were killed at their memory limit.
 //!
 //! Every event is a registry change and displaces an older event. So they are rate-limited: for each workload, so that
-//! an array of failing tasks hides no other workload's event, and for the cluster.
+//! an array of failing tasks hides no other workload's event, and for each team.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use proffer_proto::v1::task_status::{Reason, Source};
 use proffer_proto::v1::{FrameworkId, TaskStatus};
 
 use crate::state::event_history::EventHistory;
-use crate::state::rate_limit::RateLimit;
+use crate::state::rate_limit::{RateLimit, TeamBuckets};
 use crate::state::task_record::TaskRecord;
 use crate::state::time::Timestamp;
 
@@ -21,7 +21,7 @@ const PER_WORKLOAD: RateLimit = RateLimit {
     burst: 10,
     interval: Duration::from_secs(60),
 };
-const PER_CLUSTER: RateLimit = RateLimit {
+const PER_TEAM: RateLimit = RateLimit {
     burst: 100,
     interval: Duration::from_secs(1),
 };
@@ -35,7 +35,7 @@ type WorkloadKey = (Option<FrameworkId>, Option<String>, Option<String>);
 /// The state of the rate limits.
 #[derive(Debug, Default)]
 pub(crate) struct OomEvents {
-    cluster: Timestamp,
+    teams: TeamBuckets,
     /// The buckets that are not full.
     workloads: BTreeMap<WorkloadKey, Timestamp>,
 }
@@ -61,8 +61,8 @@ impl OomEvents {
         let workload = task_labels::workload(&event.subject, task.labels.as_ref()).map(|(_, name)| name.to_owned());
         let key = (event.framework_id.clone(), event.role.clone(), workload);
         let mut bucket = self.workloads.get(&key).copied().unwrap_or_default();
-        let mut cluster = self.cluster;
-        if !PER_WORKLOAD.try_take(&mut bucket, now) || !PER_CLUSTER.try_take(&mut cluster, now) {
+        let mut team = *self.teams.of(event.role.as_deref(), now);
+        if !PER_WORKLOAD.try_take(&mut bucket, now) || !PER_TEAM.try_take(&mut team, now) {
             return None;
         }
         // A task id may be reused.
@@ -73,7 +73,7 @@ impl OomEvents {
         if history.events().any(|other| other.at_ms >= since_ms && is_same(other)) {
             return None;
         }
-        self.cluster = cluster;
+        *self.teams.of(event.role.as_deref(), now) = team;
         self.workloads.retain(|_, full_at| *full_at > now);
         self.workloads.insert(key, bucket);
         let cause: String = status.message().chars().take(MESSAGE_CHARS_MAX).collect();

@@ -147,6 +147,17 @@ pub(crate) fn on_dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: P
 }
 
 impl Proposal {
+    /// Returns the `FrameworkInfo` that the proposal stores.
+    pub(crate) fn framework_info(&self) -> Option<&proffer_proto::v1::FrameworkInfo> {
+        match self {
+            Proposal::RegisterFramework(subscription) | Proposal::Resubscribe(_, subscription) => {
+                Some(&subscription.info)
+            }
+            Proposal::UpdateFramework(_, update) => Some(&update.info),
+            _ => None,
+        }
+    }
+
     pub(crate) fn request(&self) -> Option<RequestId> {
         match self {
             Proposal::MarkGone(_, request) | Proposal::SetDrainState(_, request) => *request,

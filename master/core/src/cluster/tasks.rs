@@ -36,12 +36,13 @@ pub(crate) fn complete(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot) {
     pending_updates::remove(cluster, task.framework, &UpdateKey::Task(slot));
     *cluster.counters.ended_tasks.entry(task.state()).or_default() += 1;
     cluster.agents[task.agent].tasks.remove(&slot);
-    let framework = &mut cluster.frameworks[task.framework];
-    let id = task.record.id();
+    let base = &mut cluster.base;
+    let framework = &mut base.frameworks[task.framework];
+    let (id, role) = (task.record.id(), &base.framework_roles[task.framework_role].role);
     framework.tasks.remove(&id);
     framework
         .completed
-        .push(id, task.record, step.config.completed_tasks_max);
+        .push(id, task.record, role, step.config.completed_tasks_max);
 }
 
 /// Turns the tasks of a removed framework into orphans, which keep their resources until they terminate.

@@ -51,7 +51,7 @@ pub struct Config {
     pub completed_frameworks_max: usize,
     /// The number of gone agents to retain.
     pub gone_agents_max: usize,
-    /// The number of completed tasks to retain per framework.
+    /// The number of completed tasks to retain per framework and team.
     pub completed_tasks_max: usize,
     /// The maximum number of task statuses sent to a framework per step during reconciliation or replay.
     pub statuses_per_step_max: usize,
@@ -120,7 +120,8 @@ impl Config {
 /// - Level 2 added members, levels, framework state, agent deactivation and draining, and maintenance.
 /// - Level 3 added quotas, weights and layouts (reservations and persistent volumes).
 /// - Level 4 added principals, tokens and agent certificates.
-pub const LEVEL: u32 = 4;
+/// - Level 5 added task bounds.
+pub const LEVEL: u32 = 5;
 
 impl Default for Config {
     fn default() -> Self {
@@ -147,7 +148,7 @@ impl Default for Config {
             gone_agents_max: 10_000,
             completed_tasks_max: 1000,
             statuses_per_step_max: 1000,
-            state_bytes_max: 128 << 20,
+            state_bytes_max: 300 << 20,
             level: LEVEL,
             #[cfg(feature = "planted-bugs")]
             planted: None,

@@ -10,6 +10,7 @@ use proffer_proto::v1::{self, TaskState};
 use crate::state::caller::Caller;
 use crate::state::completed_tasks::CompletedTasks;
 use crate::state::input::{Dialect, StreamId};
+use crate::state::rate_limit::TeamBuckets;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::task_index::TaskIndex;
 use crate::state::time::Timestamp;
@@ -40,9 +41,8 @@ pub(crate) struct Framework {
     /// True if the registry records the framework as disconnected. False if it lost its connection only through a
     /// master failover.
     pub(crate) disconnection_recorded: bool,
-    /// The time at which the token bucket that rate-limits REPORT calls is full again. A scheduler uses
-    /// REPORT to add an entry to the event history.
-    pub(crate) report_bucket_full_at: Timestamp,
+    /// The rate limits of REPORT, which adds an entry to the event history.
+    pub(crate) report_buckets: TeamBuckets,
     /// The services and jobs that its scheduler has published.
     pub(crate) workloads: Arc<Workloads>,
     /// True if its scheduler handles the HTTP requests that masters forward from operators.
@@ -109,6 +109,7 @@ impl Framework {
             tasks: self.tasks.snapshot(),
             completed: self.completed.snapshot(),
             workloads: self.workloads.clone(),
+            report_buckets: TeamBuckets::default(),
             ..*self
         }
     }

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use proffer_proto::internal::{link, registry};
+use proffer_proto::internal::shares::Tenant;
+use proffer_proto::internal::{link, quota, registry};
 use proffer_proto::v1::{master, scheduler};
 use proffer_proto::{access, state};
 
@@ -59,6 +60,13 @@ pub enum Dialect {
     /// For unmodified Mesos v1 clients: a call that has no effect is ignored, framework ids from another cluster are
     /// adopted, ids of terminal tasks may be reused, and REQUEST does nothing.
     Mesos,
+}
+
+/// A call of the `Quotas` service.
+#[derive(Debug, Clone)]
+pub enum QuotaCall {
+    ListTaskBounds,
+    Update(quota::UpdateRequest),
 }
 
 /// One event for the state machine. Messages are boxed, because every input is queued and moved several times.
@@ -149,6 +157,12 @@ pub enum Input {
         caller: Caller,
         call: Box<master::Call>,
     },
+    /// A call about task bounds.
+    Quotas {
+        request: RequestId,
+        caller: Caller,
+        call: Box<QuotaCall>,
+    },
     /// An access management call: principals, tokens and permissions.
     Access {
         request: RequestId,
@@ -181,6 +195,12 @@ pub enum Input {
     /// Leadership could not be confirmed for a read.
     Unreadable {
         read: ReadId,
+    },
+    /// The master's transport has refused a call, because a tenant has reached its share of a limit.
+    AtShare {
+        tenant: Box<Tenant>,
+        limit: &'static str,
+        refusal: String,
     },
     /// The master process resumed after a pause. Agents and schedulers get time to reconnect before they time out.
     Resumed,

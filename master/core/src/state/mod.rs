@@ -3,6 +3,7 @@
 
 pub(crate) mod agent;
 pub(crate) mod agent_info;
+pub(crate) mod at_share;
 pub(crate) mod call_error;
 pub(crate) mod caller;
 pub(crate) mod change_queue;
@@ -35,6 +36,7 @@ use std::collections::BTreeMap;
 use proffer_proto::v1::{self, TaskState};
 
 use agent::Agent;
+use at_share::AtShare;
 use change_tracking::ChangeTracker;
 use framework::{Framework, FrameworkRole};
 use input::ConnectionId;
@@ -61,6 +63,7 @@ pub(crate) struct BaseState {
     pub(crate) tasks: Slots<TaskSlot, Task>,
     pub(crate) timers: Timers,
     pub(crate) changes: ChangeTracker,
+    pub(crate) at_share: AtShare,
 }
 
 /// Id sequences and task counters for the current leadership term.
@@ -129,6 +132,7 @@ impl BaseState {
             framework_ids: self.framework_ids.clone(),
             framework_roles: self.framework_roles.snapshot(),
             tasks: self.tasks.snapshot(),
+            at_share: self.at_share.clone(),
             ..BaseState::new(self.incarnation.clone(), Counters::default(), self.elected)
         }
     }

@@ -1,6 +1,9 @@
 //! Rate limits, as token buckets.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use proffer_proto::roles;
 
 use super::time::Timestamp;
 
@@ -21,5 +24,18 @@ impl RateLimit {
             *full_at = next;
         }
         allowed
+    }
+}
+
+/// One token bucket for each team. Only those that are not full are stored.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TeamBuckets(BTreeMap<String, Timestamp>);
+
+impl TeamBuckets {
+    /// Returns the bucket of a role's team, for [`RateLimit::try_take`]. Events without a role share one.
+    pub(crate) fn of(&mut self, role: Option<&str>, now: Timestamp) -> &mut Timestamp {
+        self.0.retain(|_, full_at| *full_at > now);
+        let team = roles::team(role.unwrap_or_default());
+        self.0.entry(team.to_owned()).or_default()
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_proto::internal::shares::{Tenant, Usage};
 use proffer_proto::v1::scheduler::Subject;
 use prost::Message as _;
 
@@ -21,7 +22,8 @@ const REMOVED_MAX: usize = 128;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Workloads {
     by_name: BTreeMap<Arc<str>, Published>,
-    bytes: usize,
+    /// The bytes by team.
+    usage: Usage,
     /// The names and roles of removed workloads, oldest first.
     removed: VecDeque<Arc<(String, Option<String>)>>,
 }
@@ -30,7 +32,7 @@ pub(crate) struct Workloads {
 pub(crate) struct Published {
     pub(crate) workload: Arc<Subject>,
     pub(crate) at: Timestamp,
-    bytes: usize,
+    bytes: u64,
 }
 
 /// Builds the map key of a workload. It is unambiguous, because kinds contain no spaces.
@@ -38,21 +40,31 @@ fn key(kind: &str, name: &str) -> String {
     format!("{kind} {name}")
 }
 
+/// Returns the team of a workload. One without a role is the scheduler's own.
+pub(crate) fn tenant(workload: &Subject) -> Tenant {
+    workload.role.as_deref().map_or(Tenant::System, Tenant::of_role)
+}
+
 impl Workloads {
-    /// Returns the total size after adding or replacing this workload.
-    pub(crate) fn bytes_with(&self, workload: &Subject) -> usize {
+    pub(crate) fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
+    /// Returns the bytes that a workload adds to its team's.
+    pub(crate) fn growth(&self, workload: &Subject) -> u64 {
         let previous = self.by_name.get(&*key(&workload.kind, &workload.name));
-        self.bytes - previous.map_or(0, |published| published.bytes) + workload.encoded_len()
+        let previous = previous.filter(|published| published.workload.role == workload.role);
+        (workload.encoded_len() as u64).saturating_sub(previous.map_or(0, |published| published.bytes))
     }
 
     pub(crate) fn put(&mut self, workload: Subject, at: Timestamp) {
         self.take(&workload.kind, &workload.name);
         let published = Published {
-            bytes: workload.encoded_len(),
+            bytes: workload.encoded_len() as u64,
             at,
             workload: Arc::new(workload),
         };
-        self.bytes += published.bytes;
+        self.usage.add(&tenant(&published.workload), published.bytes);
         let key = key(&published.workload.kind, &published.workload.name);
         self.by_name.insert(key.into(), published);
     }
@@ -68,7 +80,7 @@ impl Workloads {
 
     fn take(&mut self, kind: &str, name: &str) -> Option<Published> {
         let published = self.by_name.remove(&*key(kind, name))?;
-        self.bytes -= published.bytes;
+        self.usage.release(&tenant(&published.workload), published.bytes);
         Some(published)
     }
 
@@ -85,8 +97,9 @@ impl Workloads {
     /// Removes expired workloads, and returns the time of the next expiry.
     pub(crate) fn expire(&mut self, now: Timestamp) -> Option<Timestamp> {
         let is_expired = |published: &Published| now.since(published.at) >= WORKLOAD_TTL;
-        let expired = self.by_name.extract_if(.., |_, published| is_expired(published));
-        self.bytes -= expired.map(|(_, published)| published.bytes).sum::<usize>();
+        for (_, expired) in self.by_name.extract_if(.., |_, published| is_expired(published)) {
+            self.usage.release(&tenant(&expired.workload), expired.bytes);
+        }
         let oldest = self.by_name.values().map(|published| published.at).min();
         oldest.map(|oldest| oldest.plus(WORKLOAD_TTL))
     }
@@ -115,14 +128,15 @@ mod tests {
         let mut subjects = Workloads::default();
         let (long, short) = (workload("web", &"x".repeat(1000)), workload("web", "x"));
         subjects.put(long, Timestamp(0));
-        assert_eq!(subjects.bytes_with(&short), short.encoded_len());
+        assert_eq!(subjects.growth(&short), 0);
         subjects.put(short.clone(), Timestamp(5));
         subjects.put(workload("db", "x"), Timestamp(7));
-        assert_eq!(subjects.bytes, short.encoded_len() + workload("db", "x").encoded_len());
+        let bytes = short.encoded_len() + workload("db", "x").encoded_len();
+        assert_eq!(subjects.usage.total(), bytes as u64);
         let next = subjects.expire(Timestamp(5).plus(WORKLOAD_TTL));
         assert_eq!(next, Some(Timestamp(7).plus(WORKLOAD_TTL)));
         subjects.remove("service", "db");
-        assert_eq!((subjects.bytes, subjects.iter().count()), (0, 0));
+        assert_eq!((subjects.usage.total(), subjects.iter().count()), (0, 0));
     }
 
     #[test]

@@ -813,6 +813,6 @@ fn no_more_than_64_gangs_of_a_framework_wait() {
     );
     assert_eq!(
         last.trim(),
-        "answer rejected: `accept.gang` exceeds the limit of 64 waiting gangs per framework; accepted: a new gang after one of them is launched or cancelled"
+        "answer rejected: `accept.gang` exceeds the limit of 64 waiting gangs per framework and team; accepted: a new gang after one of them is launched or cancelled"
     );
 }

@@ -41,6 +41,7 @@ mod operator;
 mod optimistic;
 mod orphans;
 mod ownership;
+mod private_ports;
 mod random;
 mod reconcile;
 mod registry;
@@ -50,8 +51,10 @@ mod roles;
 mod scale;
 mod script_resources;
 mod secrets;
+mod shares;
 mod stalls;
 mod state_model;
+mod task_bounds;
 mod transcript;
 mod update_retries;
 mod updates;
@@ -683,6 +686,7 @@ impl World {
                     ..link::Problem::default()
                 })),
             }),
+            "reports" => link::agent_message::Body::PrivatePorts(self.ports_report(who, &words)),
             "says" => link::agent_message::Body::ExecutorMessage(link::ExecutorMessage {
                 framework_id: self.id(words.words[0]).into(),
                 executor_id: words.words[1].into(),
@@ -725,7 +729,7 @@ impl World {
                 attributes: words
                     .options
                     .get("attributes")
-                    .map_or(Vec::new(), |text| vec![attribute(text)]),
+                    .map_or_else(|| private_ports::attributes(words), |text| vec![attribute(text)]),
                 domain: words.options.get("domain").and_then(|text| domain::parse(text).ok()),
                 ..v1::AgentInfo::default()
             },

@@ -2,10 +2,11 @@
 
 use proffer_proto::internal::link::Problem;
 use proffer_proto::internal::link::problem::Kind;
+use proffer_proto::internal::shares::Tenant;
 
 use super::{NOW, healthy, troubled};
 use crate::Model;
-use crate::model::{AgentState, FrameworkState, QueueDelay, Stall, StallKind};
+use crate::model::{AgentState, FrameworkState, QueueDelay, ReachedShare, Stall, StallKind};
 
 const HOUR: i64 = 3_600_000;
 
@@ -37,6 +38,14 @@ pub fn with_every_finding() -> Vec<Model> {
         with(|model| model.frameworks[1].state = FrameworkState::Throttled),
         with(|model| model.state_bytes = Some((250, 256))),
         with(|model| {
+            model.reached_shares.push(ReachedShare {
+                tenant: Tenant::of_role("research"),
+                limit: "the live pages".to_owned(),
+                refusal: "the team research uses 512 of its share of 512 of the live pages".to_owned(),
+                since: NOW - HOUR,
+            });
+        }),
+        with(|model| {
             model.queue_delays.push(QueueDelay {
                 queue: "agents".to_owned(),
                 delay: 1200,
@@ -64,6 +73,7 @@ pub fn with_every_finding() -> Vec<Model> {
         "service-short",
         "service-held",
         "service-outdated",
+        "service-labels",
         "service-failing",
         "service-restarts",
         "job-failed",
@@ -71,6 +81,7 @@ pub fn with_every_finding() -> Vec<Model> {
         "job-restarts",
         "job-memory",
         "job-no-output",
+        "batch-stopped",
         "batch-failed",
         "batch-waiting",
     ] {

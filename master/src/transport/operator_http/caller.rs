@@ -10,10 +10,16 @@ use http::request::Parts;
 use proffer_http::HttpError;
 use proffer_master_core::access::{RequiredPermission, operator_permission};
 use proffer_master_core::view::{View, Visibility};
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::v1::master::call::Type;
 
 use super::Context;
+use crate::team_lanes::TeamLanes;
 use crate::transport::authentication;
+use crate::view::{PriorityPermit, ReaderPermit, priority_permit, reader_permit};
+
+static READER_LANES: TeamLanes = TeamLanes::new(1);
+static PRIORITY_LANES: TeamLanes = TeamLanes::new(1);
 
 /// Extracts the context with the request's caller.
 impl FromRequestParts<Context> for Context {
@@ -45,6 +51,21 @@ impl Context {
     /// Returns the caller's current visibility filter: the objects that it may list.
     pub(in crate::transport) fn visibility(&self) -> Visibility {
         Visibility::of(&self.handle.access(), &self.caller)
+    }
+
+    /// Returns the tenant whose shares the caller uses.
+    pub(in crate::transport) fn tenant(&self) -> Tenant {
+        self.handle.tenant(&self.caller)
+    }
+
+    /// Waits for the reader pool, in the turn of the caller's team.
+    pub(in crate::transport) async fn reader_permit(&self) -> ReaderPermit {
+        READER_LANES.acquire(self.tenant(), reader_permit()).await
+    }
+
+    /// Waits for a job at normal priority, in the turn of the caller's team.
+    pub(in crate::transport) async fn priority_permit(&self) -> PriorityPermit {
+        PRIORITY_LANES.acquire(self.tenant(), priority_permit()).await
     }
 
     /// Returns a view of the cluster, filtered for the caller.

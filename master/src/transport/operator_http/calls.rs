@@ -41,7 +41,7 @@ async fn dispatch(context: &Context, request: Request) -> Result<Response, HttpE
     if is_streamed(kind) {
         let answer = context
             .readers
-            .call(kind, response_encoding, context.visibility())
+            .call(kind, response_encoding, (context.tenant(), context.visibility()))
             .await?;
         return Ok(responses::streamed(response_encoding, answer));
     }

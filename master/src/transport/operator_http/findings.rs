@@ -19,13 +19,12 @@ use serde_json::{Value, json};
 use super::Context;
 use super::model_source::{ModelSource, now};
 use super::query::PageResult;
-use crate::view::priority_permit;
 
 pub(super) async fn page(context: Context, RawQuery(query): RawQuery) -> PageResult {
     let query = Query::read("", &query.unwrap_or_default());
     let rules: Result<Vec<IgnoreRule>, String> = query.all("ignore").map(str::parse).collect();
     let rules = rules.map_err(|problem| HttpError::new(StatusCode::BAD_REQUEST, format!("`ignore`: {problem}")))?;
-    let permit = priority_permit().await;
+    let permit = context.priority_permit().await;
     let source = ModelSource::fetch(&context, context.visibility()).await?;
     let report = permit.run(move || {
         let events = source.view.events(&GetEvents::default()).events;
@@ -37,7 +36,7 @@ pub(super) async fn page(context: Context, RawQuery(query): RawQuery) -> PageRes
 /// Lists every problem of an agent. The report has only the first few of each kind, in words.
 pub(super) async fn agent_problems(context: Context) -> PageResult {
     let view = context.view().await?;
-    let list = priority_permit().await.run(move || {
+    let list = context.priority_permit().await.run(move || {
         let problems = view.agent_problems(Timestamp::from_millis_i64(now()));
         Vec::from_iter(problems.iter().filter_map(|(id, problem)| problem_json(id, problem)))
     });

@@ -7,7 +7,7 @@ use proffer_http::HttpError;
 use proffer_master_core::Timestamp;
 use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
-use proffer_pages::model::{Amounts, Millis, Stall, StallKind};
+use proffer_pages::model::{Amounts, Millis, ReachedShare, Stall, StallKind};
 use proffer_pages::model_builder::Responses;
 use proffer_pages::task_source::{ActiveTaskCount, TaskSource};
 use proffer_proto::masters::MastersList;
@@ -66,6 +66,10 @@ impl ModelSource {
             metrics,
             agent_problems: view.agent_problems(Timestamp::from_millis_i64(now())),
             stalls: view.stalls().iter().map(stall).collect(),
+            reached_shares: view
+                .reached_shares(Timestamp::from_millis_i64(now()))
+                .map(reached_share)
+                .collect(),
             held: view.held_resources().into_iter().map(held).collect(),
             hides_roles: !view.visibility().lists_all(),
         };
@@ -87,6 +91,15 @@ pub(super) fn stall(stall: &proffer_master_core::Stall) -> Stall {
         role: stall.role.clone(),
         framework_name: stall.framework_name.clone(),
         since: stall.since.as_millis_i64(),
+    }
+}
+
+fn reached_share(reached: &proffer_master_core::ReachedShare) -> ReachedShare {
+    ReachedShare {
+        tenant: reached.tenant.clone(),
+        limit: reached.limit.clone(),
+        refusal: reached.refusal.clone(),
+        since: reached.since.as_millis_i64(),
     }
 }
 

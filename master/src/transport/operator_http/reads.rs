@@ -13,10 +13,12 @@ use proffer_proto::v1::master::{Call, Response, response};
 use tokio::time::timeout_at;
 
 use super::{Context, core_requests, local_calls};
-use crate::view::reader_permit;
+use crate::team_lanes::TeamLanes;
 
 /// The longest that a call waits for the next event.
 const WAIT_MAX: Duration = Duration::from_secs(10);
+
+static EXPLAIN_LANES: TeamLanes = TeamLanes::new(1);
 
 /// The latest EXPLAIN response.
 #[derive(Debug)]
@@ -45,7 +47,7 @@ impl Context {
             Type::GetHealth | Type::GetVersion | Type::GetMaster | Type::GetWeights | Type::GetMaintenanceSchedule => {
                 None
             }
-            _ => Some(reader_permit().await),
+            _ => Some(self.reader_permit().await),
         };
         let view = self.view().await?;
         let read = move || view.read(kind).unwrap_or_default();
@@ -61,7 +63,7 @@ impl Context {
     /// identical waiting calls share the result.
     async fn explain(&self, call: &Call) -> Result<Response, HttpError> {
         let requested_at = Instant::now();
-        let mut latest = self.explain_cache.lock().await;
+        let mut latest = EXPLAIN_LANES.acquire(self.tenant(), self.explain_cache.lock()).await;
         if let Some(cached) = latest
             .as_ref()
             .filter(|cached| cached.started >= requested_at && cached.caller == self.caller && cached.call == *call)

@@ -18,7 +18,10 @@ impl Context {
         plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
     ) -> Result<Response, HttpError> {
         let request = ReadRequest::Page(format!("{path} {parameters:?}"));
-        let response = self.readers.response(request, self.visibility(), plan).await?;
+        let response = self
+            .readers
+            .response(request, (self.tenant(), self.visibility()), plan)
+            .await?;
         Ok(responses::streamed(Encoding::Json, response))
     }
 }

@@ -25,11 +25,12 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::Context;
+use crate::team_lanes::TeamLanes;
 use crate::transport::agent_history::AgentHistories;
-use crate::view::reader_permit;
 
 /// Limits the searches that ask several agents.
 static SEARCHES: Semaphore = Semaphore::const_new(16);
+static SEARCH_LANES: TeamLanes = TeamLanes::new(1);
 /// The limit on one search's pending requests.
 const REQUESTS_MAX: usize = 1024;
 /// For this long after an election, a search waits briefly for agents that have not reregistered.
@@ -63,13 +64,13 @@ impl Context {
         let validated = query.validate();
         validated.map_err(|rejection| HttpError::new(StatusCode::BAD_REQUEST, rejection.to_string()))?;
         let _permit = match query.includes_finished() && query.agent_id.is_none() {
-            true => SEARCHES.acquire().await.ok(),
+            true => SEARCH_LANES.acquire(self.tenant(), SEARCHES.acquire()).await.ok(),
             false => None,
         };
         let (view, histories, copy) = (self.settled_view().await?, self.histories.clone(), query.clone());
         let visibility = view.visibility().clone();
         let start = move || Merge::start(&view, &histories, &copy);
-        let mut merge = reader_permit().await.run(start).await?;
+        let mut merge = self.reader_permit().await.run(start).await?;
         let mut limit = 0;
         while !merge.sources.is_empty() {
             limit = (2 * query.page_size() / merge.sources.len()).max(4 * limit).max(2);

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::Context;
 use super::query::{self, PageResult, ParsedQuery};
-use crate::view::reader_permit;
 
 pub(super) const PARAMETERS: &[(&str, &str)] = &[
     ("id", "Only tasks with this id"),
@@ -47,7 +46,7 @@ pub(super) async fn page(context: Context, parsed: ParsedQuery<Vec<(String, Stri
         });
         Json(page).into_response()
     };
-    Ok(reader_permit().await.run(encode).await?)
+    Ok(context.reader_permit().await.run(encode).await?)
 }
 
 fn parse(parameters: Vec<(String, String)>) -> Result<Query, Rejection> {

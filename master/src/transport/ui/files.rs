@@ -1,6 +1,6 @@
 //! Sandbox files in the web UI. The master proxies them from the agent, which browsers may not be able to reach.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -8,18 +8,19 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::stream::unfold;
 use http::{HeaderValue, StatusCode, header};
 use proffer_http::client::{Request, Stream};
+use proffer_master_core::SharedLimit;
 use proffer_pages::components::Log;
 use proffer_pages::model::Task;
 use proffer_pages::output::{self, Decoder, Span};
 use proffer_pages::{Extras, Model, history, links, text};
 use proffer_proto::access::{PassRequest, Right};
+use proffer_proto::internal::shares::limit_for_share;
 use proffer_proto::v1::{FileInfo, TimeInfo};
 use serde::Deserialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
+use super::stream_limit::{StreamLimit, StreamPermit};
 use super::{UiState, live};
-use crate::view;
 
 /// The timeout for the start of an agent's response.
 pub(super) const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,7 +39,13 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 const DIRECTORY_MODE: u32 = 0o040_000;
 
 /// Limits the concurrent file streams.
-static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(64)));
+static STREAMS: LazyLock<StreamLimit> = LazyLock::new(|| {
+    StreamLimit::new(SharedLimit {
+        name: "the files that are open in the web UI",
+        max: limit_for_share(64),
+        remedy: "close other files, or wait for their downloads",
+    })
+});
 
 /// A task's sandbox on its agent.
 struct Sandbox<'a> {
@@ -165,7 +172,7 @@ impl<'a> Sandbox<'a> {
         }
         let (searched, needle) = (response.body.len() as u64, needle.to_owned());
         let search = move || output::search(&String::from_utf8_lossy(&response.body), &needle);
-        let matches = view::reader_permit().await.run(search).await;
+        let matches = self.site.context.reader_permit().await.run(search).await;
         let matches = matches.map_err(|refusal| refusal.text)?;
         let mut note = text::pluralize(matches.total as u64, "matching line");
         if searched < size {
@@ -271,9 +278,9 @@ pub(super) async fn download(site: &UiState, model: &Model, task: &Task, path: &
         Ok(sandbox) => sandbox,
         Err(problem) => return (StatusCode::NOT_FOUND, problem).into_response(),
     };
-    let Ok(permit) = STREAMS.clone().try_acquire_owned() else {
-        let text = "Too many files are open at the moment; try again.";
-        return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
+    let permit = match STREAMS.open(&site.context) {
+        Ok(permit) => permit,
+        Err(refusal) => return refusal.into_response(),
     };
     let stream = match sandbox.request("download", path, "").await.open().await {
         Ok(stream) if stream.status.is_success() => stream,
@@ -312,7 +319,7 @@ pub(super) struct FileFollower {
     decoder: Decoder,
     has_ended: bool,
     last_sent: Instant,
-    _permit: OwnedSemaphorePermit,
+    _permit: StreamPermit,
 }
 
 /// Starts following a file at an offset.
@@ -327,7 +334,7 @@ pub(super) async fn follow(
         return Err(StatusCode::FORBIDDEN);
     }
     let sandbox = Sandbox::of(site, model, task).map_err(|_| StatusCode::NOT_FOUND)?;
-    let permit = STREAMS.clone().try_acquire_owned();
+    let permit = STREAMS.open(&site.context);
     let permit = permit.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     let request = sandbox.request("follow", path, &format!("&offset={from}")).await;
     match request.open().await {

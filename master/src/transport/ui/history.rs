@@ -12,7 +12,6 @@ use proffer_proto::v1::master::call::GetEvents;
 
 use super::UiState;
 use super::cache::Cache;
-use crate::view::reader_permit;
 
 /// The number of events on the page of a workload.
 const EVENTS_MAX: usize = 20;
@@ -70,7 +69,7 @@ pub(super) async fn events(site: &UiState, route: &PageRoute) -> Vec<Event> {
             let latest = &events[events.len().saturating_sub(EVENTS_MAX)..];
             latest.iter().map(model_builder::event).collect::<Vec<_>>()
         };
-        reader_permit().await.run(select).await.unwrap_or_default()
+        context.reader_permit().await.run(select).await.unwrap_or_default()
     };
     site.history.events.get(key, fetch).await.unwrap_or_default()
 }

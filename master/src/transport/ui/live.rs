@@ -2,7 +2,7 @@
 //! at most once a second.
 //!
 //! The stream carries state, not history, so a client that reconnects gets all fragments again. A caller's streams of
-//! the same page share the rendering. A stream ends when the caller's permissions change or its credential expires; the
+//! the same page share the rendering. A stream ends when the caller's permissions change; the
 //! browser then reconnects and is authorized again.
 //!
 //! A fragment is a section of a page that is replaced as a whole.
@@ -17,8 +17,9 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::future::ready;
 use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt as _};
-use http::{Extensions, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode, header};
 use proffer_http::HttpError;
+use proffer_master_core::SharedLimit;
 use proffer_pages::live::{Fragment, SentFragments, event, parts};
 use proffer_pages::query::Query;
 use proffer_pages::route::PageRoute;
@@ -26,30 +27,34 @@ use proffer_pages::site::Reply;
 use proffer_pages::text::clock;
 use proffer_pages::viewer::Viewer;
 use proffer_pages::{Extras, assets};
-use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
+use proffer_proto::internal::shares::limit_for_share;
+use tokio::sync::{Mutex, OnceCell};
 
 use super::page::{PageRequest, extras};
+use super::stream_limit::{StreamLimit, StreamPermit};
 use super::tick::Tick;
 use super::{UiState, files, history, model};
-use crate::transport::authentication;
-use crate::view;
 
 /// The maximum number of open update streams. A page that gets no stream shows the age of its data instead.
-const STREAMS_MAX: usize = 512;
+const STREAMS: SharedLimit = SharedLimit {
+    name: "the live pages",
+    max: limit_for_share(512),
+    remedy: "close other pages",
+};
 /// Disables buffering in reverse proxies.
 const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The stream limit and the cache of recent renderings.
 #[derive(Debug)]
 pub(super) struct Streams {
-    permits: Arc<Semaphore>,
+    limit: StreamLimit,
     rendered: Mutex<HashMap<String, (Tick, SharedFragments)>>,
 }
 
 impl Default for Streams {
     fn default() -> Self {
         Self {
-            permits: Arc::new(Semaphore::new(STREAMS_MAX)),
+            limit: StreamLimit::new(STREAMS),
             rendered: Mutex::default(),
         }
     }
@@ -62,14 +67,15 @@ type SharedFragments = Arc<OnceCell<Arc<Fragments>>>;
 
 /// Handles `/ui/live`. The `page` parameter is the page's URL.
 pub(super) async fn stream(site: UiState, request: Request) -> Response {
-    let Ok(permit) = site.live.permits.clone().try_acquire_owned() else {
-        return StatusCode::SERVICE_UNAVAILABLE.into_response();
+    let permit = match site.live.limit.open(&site.context) {
+        Ok(permit) => permit,
+        Err(refusal) => return refusal.into_response(),
     };
     let query = Query::read("/ui/live", request.uri().query().unwrap_or_default());
     let page = query.get("page").unwrap_or("/ui/");
     let (path, page_query) = page.split_once('?').unwrap_or((page, ""));
     let page_request = PageRequest::at(path, page_query, request.headers());
-    let authorization = StreamAuthorization::of(&site, request.extensions());
+    let authorization = StreamAuthorization::of(&site);
     let route = PageRoute::of(&page_request.path);
     if let PageRoute::File { framework, id, path } = &route {
         let from = query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
@@ -104,24 +110,22 @@ pub(super) async fn stream(site: UiState, request: Request) -> Response {
     }))
 }
 
-/// The permissions and the credential expiry with which a stream started.
+/// The permissions with which a stream started.
 struct StreamAuthorization {
     site: UiState,
     viewer: Viewer,
-    ends_ms: Option<i64>,
 }
 
 impl StreamAuthorization {
-    fn of(site: &UiState, extensions: &Extensions) -> Self {
+    fn of(site: &UiState) -> Self {
         Self {
             site: site.clone(),
             viewer: site.viewer(),
-            ends_ms: authentication::owner(extensions).ends_ms,
         }
     }
 
     fn is_valid(&self) -> bool {
-        self.site.viewer() == self.viewer && self.ends_ms.is_none_or(|ends| model::now() < ends)
+        self.site.viewer() == self.viewer
     }
 
     /// Sends events while the authorization is valid.
@@ -148,7 +152,7 @@ struct LivePage {
     sent: SentFragments,
     /// The tick of the last update.
     last: Option<Tick>,
-    _permit: OwnedSemaphorePermit,
+    _permit: StreamPermit,
 }
 
 impl LivePage {
@@ -196,6 +200,6 @@ impl UiState {
             Reply::Page(_, html) => parts(&html),
             Reply::Redirect(_) => Vec::new(),
         };
-        Ok(Arc::new(view::reader_permit().await.run(render).await?))
+        Ok(Arc::new(self.context.reader_permit().await.run(render).await?))
     }
 }

@@ -13,6 +13,7 @@ mod live;
 pub(super) mod login;
 mod model;
 mod page;
+mod stream_limit;
 mod tick;
 mod usage;
 

@@ -30,7 +30,7 @@ use crate::transport::masters;
 use crate::transport::operator_http::core_requests;
 use crate::transport::operator_http::model_source::ModelSource;
 pub(super) use crate::transport::operator_http::model_source::now;
-use crate::view::{drop_on_reader_pool, reader_permit};
+use crate::view::drop_on_reader_pool;
 
 /// How long a page waits for a scheduler.
 const SCHEDULER_TIMEOUT: DurationInfo = DurationInfo {
@@ -76,7 +76,7 @@ impl UiState {
             model.tasks.rows();
             model
         };
-        reader_permit().await.run(read).await
+        self.context.reader_permit().await.run(read).await
     }
 
     /// Returns the model for a page, and loads tasks only if the page needs them.
@@ -127,7 +127,11 @@ impl UiState {
         let surplus = cache.events.len().saturating_sub(EVENTS_MAX);
         cache.events.drain(..surplus);
         let events = cache.events.clone();
-        reader_permit().await.run(move || source.build(events)).await
+        self.context
+            .reader_permit()
+            .await
+            .run(move || source.build(events))
+            .await
     }
 
     /// Returns this master's list of the group.

@@ -17,7 +17,6 @@ use serde_json::Value;
 
 use super::{UiState, files, headers, history, model, usage};
 use crate::transport::operator_http::forward::FORWARDED_BY;
-use crate::view;
 
 const HTML: &str = "text/html; charset=utf-8";
 /// A service's status is not fetched if it has more instances than this: fetching it every second would cost too much.
@@ -123,7 +122,9 @@ pub(super) async fn render(
     extras: Extras,
 ) -> Response {
     let owned_site = site.clone();
-    let rendering = view::reader_permit()
+    let rendering = site
+        .context
+        .reader_permit()
         .await
         .run(move || page_request.respond(&owned_site, &model, &extras));
     rendering

@@ -1,5 +1,8 @@
 //! Several teams on one cluster.
 
+mod batch;
+mod claims;
+mod audit;
 mod colleague;
 mod default_token;
 mod frameworks;
@@ -7,6 +10,11 @@ mod history;
 mod jobs;
 mod leaks;
 mod matrix;
+mod packages;
 mod pages;
+mod private_ports;
+mod revocation;
 mod services;
+mod shares;
+mod task_bounds;
 mod volumes;

@@ -10,6 +10,7 @@ use proffer_proto::v1::{self, value};
 use proffer_proto::{Rejection, ids};
 
 use super::launcher::check_member;
+use super::task_bounds::Bounds;
 use crate::allocation::member_shape::MemberShape;
 use crate::allocation::offers::{self, OfferLookup};
 use crate::allocation::waiting;
@@ -23,7 +24,7 @@ use crate::state::step::Step;
 
 /// The maximum number of tasks (members) in a gang.
 const MEMBERS_MAX: usize = 10_000;
-/// The maximum number of waiting gangs per framework.
+/// The maximum number of waiting gangs per framework and team.
 const WAITING_MAX: usize = 64;
 
 /// Handles an ACCEPT with a gang. `gang` was taken out of `call`. `converted_offers` are the exclusive
@@ -66,6 +67,7 @@ fn check(
     let within = |rejection: Rejection| rejection.within("gang");
     check_id(leader, framework, gang).map_err(within)?;
     let framework_role = resolve_role(leader, framework, &offers, gang).map_err(within)?;
+    check_waiting(leader, framework, framework_role).map_err(within)?;
     let minimum = check_minimum(gang).map_err(within)?;
     let max_wait = check_max_wait(step, gang).map_err(within)?;
     let members = check_members(leader, step, framework, framework_role, gang).map_err(within)?;
@@ -129,8 +131,15 @@ fn check_id(leader: &LeaderState, framework: FrameworkSlot, gang: &accept::Gang)
         let problem = format!("is {:?}, which a waiting gang of this framework already has", gang.id);
         return Err(Rejection::new("id", problem, "another id"));
     }
+    Ok(())
+}
+
+fn check_waiting(leader: &LeaderState, framework: FrameworkSlot, role: FrameworkRoleSlot) -> Result<(), Rejection> {
+    let team = |role: FrameworkRoleSlot| proffer_proto::roles::team(&leader.framework_roles[role].role);
+    let mut waiting = leader.waiting.gangs.waiting_for_framework(framework);
+    waiting.retain(|number| team(leader.waiting.gangs.waiting[number].framework_role) == team(role));
     if waiting.len() >= WAITING_MAX {
-        let problem = format!("exceeds the limit of {WAITING_MAX} waiting gangs per framework");
+        let problem = format!("exceeds the limit of {WAITING_MAX} waiting gangs per framework and team");
         return Err(Rejection::new(
             "",
             problem,
@@ -213,6 +222,7 @@ fn check_members(
 ) -> Result<Vec<(v1::TaskInfo, MemberShape)>, Rejection> {
     let mut seen = BTreeMap::new();
     let mut members = Vec::new();
+    let bounds = Bounds::of(&step.registry.roles, &leader.framework_roles[framework_role].role);
     for (index, info) in gang.members.iter().enumerate() {
         let at_index = |rejection: Rejection| rejection.at(index).within("members");
         if let Some(first) = seen.insert(&info.task_id, index) {
@@ -228,6 +238,10 @@ fn check_members(
         authorization::secrets::check_task(step, &leader.framework_roles[framework_role].role, &mut info)
             .map_err(at_index)?;
         let shape = member_shape(leader, framework, framework_role, &mut info).map_err(at_index)?;
+        let version = shape.agent.map(|agent| leader.agents[agent].version.as_str());
+        bounds
+            .apply(&mut info, &shape.resources, None, version)
+            .map_err(at_index)?;
         members.push((info, shape));
     }
     Ok(members)

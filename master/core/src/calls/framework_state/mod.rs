@@ -6,25 +6,28 @@
 //! | read | Waits until a majority of masters confirms that this master is still the leader, and is then served from the registry |
 //! | watch | Starts as a read, and then reports every applied write |
 
+mod accounts;
 mod limits;
 mod read;
+mod shares;
 mod watch;
 mod write;
 
 use proffer_proto::internal::registry;
 use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::shares::CAPACITY_KEY;
 use proffer_proto::state::call;
 use proffer_proto::{Rejection, state as wire};
 
 pub(crate) use read::{on_read_confirmed, on_read_failed};
-pub(crate) use watch::{on_applied, on_stream_closed, watch};
+pub(crate) use watch::{on_stream_closed, watch};
 pub(crate) use write::{Write, on_written};
 
 use crate::calls::{LeaderState, authorization};
 use crate::state::caller::Caller;
 use crate::state::effect::{Answer, Effects};
 use crate::state::input::RequestId;
-use crate::state::registry::Entry;
+use crate::state::registry::{Applied, Entry, Registry};
 use crate::state::step::Step;
 
 /// The leader's pending reads, watches and writes.
@@ -32,6 +35,7 @@ use crate::state::step::Step;
 pub(crate) struct StateCalls {
     reads: read::Reads,
     watches: watch::Watches,
+    shares: shares::StateShares,
     pub(crate) pending_writes: write::PendingWrites,
 }
 
@@ -44,7 +48,8 @@ impl StateCalls {
         self.watches.close(effects);
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self, registry: &Registry) -> Result<(), String> {
+        self.shares.check(registry)?;
         self.watches.check()
     }
 }
@@ -71,25 +76,45 @@ pub(crate) fn call(
         expected_version,
     };
     match body {
+        call::Body::Get(get) if get.key == CAPACITY_KEY => {
+            let scheduler = step.registry.access.tenant(caller);
+            let capacity = leader.state.shares.capacity(step, &namespace, &scheduler);
+            let value = capacity.to_string().into();
+            let entry = Some(to_wire(&get.key, &Entry { value, version: 0 }));
+            respond(step, request, wire::answer::Body::Got(wire::Got { entry }));
+        }
         call::Body::Get(get) => read::enqueue(leader, step, read::Read::Get(request, namespace, get)),
         call::Body::List(list) => {
             read::enqueue(leader, step, read::Read::List(request, caller.clone(), namespace, list))
         }
         call::Body::Put(put) => {
             let change = to_write(namespace, put.key, Some(put.value), put.expected_version);
-            write::propose_write(leader, step, request, change);
+            write::propose_write(leader, step, request, caller, change);
         }
         call::Body::Delete(delete) => {
             let change = to_write(namespace, delete.key, None, delete.expected_version);
-            write::propose_write(leader, step, request, change);
+            write::propose_write(leader, step, request, caller, change);
         }
     }
 }
 
-fn check(registry: &crate::state::registry::Registry, call: wire::Call) -> Result<(String, call::Body), Rejection> {
+/// Counts an applied change, and notifies the watches.
+pub(crate) fn on_applied(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    index: u64,
+    change: &registry::Change,
+    applied: &Applied,
+) {
+    leader.state.shares.on_applied(step.registry, change, applied);
+    watch::on_applied(leader, step, index, change, applied);
+}
+
+fn check(registry: &Registry, call: wire::Call) -> Result<(String, call::Body), Rejection> {
     limits::check_namespace(registry, &call.namespace)?;
     let body = call.body.ok_or_else(|| Rejection::missing("body"))?;
     let checked = match &body {
+        call::Body::Get(get) if get.key == CAPACITY_KEY => Ok(()),
         call::Body::Get(get) => limits::check_key(&get.key).map_err(|rejection| rejection.within("get")),
         call::Body::Put(put) => limits::check_key(&put.key)
             .and_then(|()| limits::check_value(&put.value))

@@ -5,20 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::internal::registry as log;
 use proffer_proto::internal::registry::change::Body as Change;
+use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
 use proffer_proto::state as wire;
 use proffer_proto::state::event::Body;
 
 use super::read::{self, Read};
 use super::{limits, to_wire};
 use crate::calls::{LeaderState, authorization};
+use crate::state::at_share::SharedLimit;
 use crate::state::caller::Caller;
 use crate::state::effect::{Answer, Effect, Effects};
 use crate::state::input::{RequestId, StreamId};
 use crate::state::registry::{Applied, WriteResult};
 use crate::state::step::Step;
 
+const WATCHES: SharedLimit = SharedLimit {
+    name: "the watches of the replicated state",
+    max: limit_for_share(2048),
+    remedy: "watch a prefix instead of single keys",
+};
+
 #[derive(Debug)]
 struct Watch {
+    tenant: Tenant,
     namespace: String,
     prefix: String,
     /// True once the initial entries have been sent.
@@ -33,6 +42,7 @@ pub(super) struct Watches {
     streams: BTreeMap<StreamId, Watch>,
     /// The started watches, by namespace.
     by_namespace: BTreeMap<String, BTreeSet<StreamId>>,
+    usage: Usage,
 }
 
 impl Watches {
@@ -40,6 +50,7 @@ impl Watches {
         let Some(watch) = self.streams.remove(&stream) else {
             return;
         };
+        self.usage.release(&watch.tenant, 1);
         if let Some(streams) = self.by_namespace.get_mut(&watch.namespace) {
             streams.remove(&stream);
             if streams.is_empty() {
@@ -66,6 +77,9 @@ impl Watches {
                 ));
             }
         }
+        if self.usage.total() != self.streams.len() as u64 {
+            return Err("the teams' count of watches of the framework state is wrong".to_owned());
+        }
         let indexed: usize = self.by_namespace.values().map(BTreeSet::len).sum();
         if indexed != self.streams.values().filter(|watch| watch.started).count() {
             return Err("a closed watch of the framework state is still in the namespace index".to_owned());
@@ -86,10 +100,17 @@ pub(crate) fn watch(
     if let Err(rejection) = checked.and_then(|()| limits::check_prefix(watch.prefix.as_deref())) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
+    let tenant = step.registry.access.tenant(caller);
+    let watches = (WATCHES, &leader.state.watches.usage);
+    if let Err(refusal) = leader.cluster.at_share.check(step.now, watches, &tenant, 1) {
+        return step.effects.answer(request, Answer::Exhausted(refusal));
+    }
     if let Err(denial) = authorization::authorize_watch(leader, step, caller, stream, &watch) {
         return step.effects.answer(request, denial);
     }
+    leader.state.watches.usage.add(&tenant, 1);
     let watch = Watch {
+        tenant,
         prefix: watch.prefix.unwrap_or_default(),
         namespace: watch.namespace,
         started: false,
@@ -132,7 +153,7 @@ pub(crate) fn on_stream_closed(leader: &mut LeaderState, stream: StreamId) {
 }
 
 /// Notifies the watches of an applied change.
-pub(crate) fn on_applied(
+pub(super) fn on_applied(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     index: u64,
@@ -187,7 +208,7 @@ fn notify(watches: &Watches, step: &mut Step<'_>, namespace: &str, key: &str, ev
 
 fn close_namespace(watches: &mut Watches, step: &mut Step<'_>, namespace: &str) {
     for stream in watches.by_namespace.remove(namespace).unwrap_or_default() {
-        watches.streams.remove(&stream);
+        watches.remove(stream);
         step.effects.push(Effect::CloseStream { stream });
     }
 }

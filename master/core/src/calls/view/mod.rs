@@ -40,6 +40,7 @@ use crate::allocation::{Allocation, revocable};
 use crate::calls::{LeaderState, roles};
 use crate::cluster::{maintenance, operation_status};
 use crate::state::agent::Phase;
+use crate::state::at_share::ReachedShare;
 use crate::state::config::Config;
 use crate::state::event_history::{self, EventHistory};
 use crate::state::registry::{Access, Registry, RegistrySnapshot};
@@ -115,6 +116,12 @@ impl View {
             .filter(|stall| self.filter().is_role_visible(&stall.framework_id, &stall.role))
             .cloned()
             .collect()
+    }
+
+    /// Returns the visible tenants that have recently reached their share of a limit.
+    pub fn reached_shares(&self, now: Timestamp) -> impl Iterator<Item = &ReachedShare> {
+        let recent = self.allocation.at_share.recent(now);
+        recent.filter(|reached| self.visibility.knows_tenant(&reached.tenant))
     }
 
     pub fn master_info(&self) -> Option<&v1::MasterInfo> {

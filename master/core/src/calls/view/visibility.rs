@@ -3,6 +3,7 @@
 use std::hash::{Hash, Hasher};
 
 use proffer_proto::access::{Grant, Grants, Right};
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::permissions::{ALL, covers};
 use proffer_proto::v1::FrameworkInfo;
 
@@ -83,6 +84,15 @@ impl Visibility {
     /// Returns true if the caller may see a role's name. That requires the `list` or the `run` permission for the role.
     pub fn knows(&self, role: &str) -> bool {
         self.grants.may_on_workload(Right::List, role)
+    }
+
+    /// Returns true if the caller may see the name of a team, or of a principal with a share of its own.
+    pub fn knows_tenant(&self, tenant: &Tenant) -> bool {
+        match tenant {
+            Tenant::Team(role) => self.knows(role),
+            Tenant::Principal(name) if self.owner() == Some(name) => true,
+            Tenant::Principal(_) | Tenant::System => self.lists_all(),
+        }
     }
 
     pub(super) fn grants(&self) -> &Grants {

@@ -9,6 +9,7 @@
 mod failover;
 mod framework_info;
 mod removal;
+mod share;
 mod subscription;
 mod update;
 

@@ -8,7 +8,7 @@ use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::scheduler::call::Type;
 use proffer_proto::{Rejection, ids, v1};
 
-use super::{Deferred, StreamState, failover, framework_info};
+use super::{Deferred, StreamState, failover, framework_info, share};
 use crate::allocation::offer_preferences::SubscriptionOptions;
 use crate::allocation::{self, framework_roles, offers, waiting::gangs};
 use crate::cluster::proposals::{Proposal, propose};
@@ -30,7 +30,7 @@ pub(crate) struct Subscription {
     pub(crate) stream: StreamId,
     dialect: Dialect,
     caller: Caller,
-    info: v1::FrameworkInfo,
+    pub(crate) info: v1::FrameworkInfo,
     options: SubscriptionOptions,
 }
 
@@ -123,7 +123,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
         }
         Err(rejection) => return reject(cluster, step, &subscription, rejection),
     };
-    let framework = &mut cluster.frameworks[slot];
+    let framework = &cluster.frameworks[slot];
     if framework.change_pending {
         cluster.framework_queues.push(slot, Deferred::Subscribe(subscription));
         return;
@@ -140,6 +140,9 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
         let rejection = rejection.within("subscribe.framework_info");
         return reject(cluster, step, &subscription, rejection);
     }
+    if let Err(rejection) = share::check(cluster, step, &subscription.info) {
+        return reject(cluster, step, &subscription, rejection.within("subscribe"));
+    }
     let stored = step.registry.frameworks.get(&id);
     let changed = stored.is_none_or(|stored| stored.info != subscription.info);
     let has_deadline = stored.is_some_and(|stored| stored.failover_deadline_ms.is_some());
@@ -150,7 +153,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
     } else {
         return connect(cluster, step, slot, *subscription);
     };
-    framework.change_pending = true;
+    cluster.frameworks[slot].change_pending = true;
     propose(cluster, step, change, Proposal::Resubscribe(slot, subscription));
 }
 
@@ -175,6 +178,9 @@ fn new_id(cluster: &mut Cluster) -> v1::FrameworkId {
 
 /// Proposes the registration of a new framework.
 fn register_new(cluster: &mut Cluster, step: &mut Step<'_>, subscription: Box<Subscription>) {
+    if let Err(rejection) = share::check(cluster, step, &subscription.info) {
+        return reject(cluster, step, &subscription, rejection.within("subscribe"));
+    }
     let change = put_framework(&subscription.info, step.now);
     propose(cluster, step, change, Proposal::RegisterFramework(subscription));
 }

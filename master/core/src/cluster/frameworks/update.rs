@@ -7,7 +7,7 @@ use proffer_proto::internal::link;
 use proffer_proto::internal::link::master_message::Body as ToAgent;
 use proffer_proto::v1::{self, scheduler};
 
-use super::{Deferred, framework_info, subscription};
+use super::{Deferred, framework_info, share, subscription};
 use crate::allocation::offer_preferences::SubscriptionOptions;
 use crate::allocation::{framework_roles, offers, waiting::gangs};
 use crate::cluster::Cluster;
@@ -22,7 +22,7 @@ use crate::state::step::Step;
 #[derive(Debug)]
 pub(crate) struct Update {
     pub(crate) request: RequestId,
-    info: v1::FrameworkInfo,
+    pub(crate) info: v1::FrameworkInfo,
     options: SubscriptionOptions,
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn update(
 }
 
 pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Box<Update>) {
-    let framework = &mut cluster.frameworks[slot];
+    let framework = &cluster.frameworks[slot];
     if framework.change_pending {
         cluster.framework_queues.push(slot, Deferred::Update(update));
         return;
@@ -71,7 +71,11 @@ pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     if framework.info == update.info {
         return apply_update(cluster, step, slot, *update);
     }
-    framework.change_pending = true;
+    if let Err(rejection) = share::check(cluster, step, &update.info) {
+        let rejection = rejection.within("update_framework");
+        return step.effects.answer(update.request, Answer::Rejected(rejection));
+    }
+    cluster.frameworks[slot].change_pending = true;
     let change = subscription::put_framework(&update.info, step.now);
     propose(cluster, step, change, Proposal::UpdateFramework(slot, update));
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use proffer_proto::access::{self, Principal, Right, Token};
 use proffer_proto::internal::link::FiguresToken;
 use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::permissions::ROOT;
 
 use super::SharedMap;
@@ -93,6 +94,24 @@ impl Access {
 
     pub fn principal(&self, name: &str) -> Option<&Principal> {
         self.principals.get(name).map(|principal| &**principal)
+    }
+
+    /// Returns the tenant of a caller: the party whose share of a limit it uses. All tasks count as one.
+    pub fn tenant(&self, caller: &Caller) -> Tenant {
+        match caller {
+            Caller::Unknown(_) | Caller::Administrator => Tenant::System,
+            Caller::Principal(name) => self.tenant_of(name),
+            Caller::Task(_) => Tenant::Principal(caller.name().to_owned()),
+        }
+    }
+
+    /// Returns the tenant of a principal, which may have been removed. That of the administrator's frameworks is empty.
+    pub(crate) fn tenant_of(&self, name: &str) -> Tenant {
+        match self.principal(name) {
+            Some(principal) => Tenant::of_caller(Some(name), &principal.grants),
+            None if name.is_empty() => Tenant::System,
+            None => Tenant::Principal(name.to_owned()),
+        }
     }
 
     /// Looks up a token and its principal. Does not check expiry.

@@ -3,17 +3,14 @@
 //! A key's version is the index of the log entry that wrote it, so the version increases even if the key is deleted and
 //! created again. Readers and clones share the data instead of copying it.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use proffer_proto::internal::registry as wire;
+use proffer_proto::internal::shares::STATE_ENTRY_BYTES;
 
 use super::SharedMap;
-
-/// The per-entry overhead that counts towards the size limit.
-const OVERHEAD_BYTES: u64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
@@ -21,13 +18,16 @@ pub(crate) struct Entry {
     pub(crate) version: u64,
 }
 
-/// The keys of one namespace.
-type Keys = SharedMap<Arc<str>, Entry>;
+#[derive(Debug, Clone, Default)]
+struct Namespace {
+    keys: SharedMap<Arc<str>, Entry>,
+    bytes: u64,
+}
 
 /// All keys of all namespaces. No namespace is empty.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeyValueStore {
-    namespaces: BTreeMap<String, Keys>,
+    namespaces: SharedMap<Arc<str>, Namespace>,
     bytes: u64,
 }
 
@@ -43,7 +43,7 @@ pub(crate) enum WriteResult {
 
 /// Returns the bytes that an entry counts towards the size limit.
 pub(crate) fn cost(namespace: &str, key: &str, value: &Bytes) -> u64 {
-    (namespace.len() + key.len() + value.len()) as u64 + OVERHEAD_BYTES
+    (namespace.len() + key.len() + value.len()) as u64 + STATE_ENTRY_BYTES
 }
 
 impl KeyValueStore {
@@ -56,9 +56,9 @@ impl KeyValueStore {
     }
 
     pub(crate) fn to_wire(&self) -> impl Iterator<Item = wire::StateEntry> {
-        self.namespaces.iter().flat_map(|(namespace, keys)| {
-            keys.iter().map(move |(key, entry)| wire::StateEntry {
-                namespace: namespace.clone(),
+        self.namespaces.iter().flat_map(|(namespace, content)| {
+            content.keys.iter().map(move |(key, entry)| wire::StateEntry {
+                namespace: namespace.to_string(),
                 key: key.to_string(),
                 value: entry.value.clone(),
                 version: entry.version,
@@ -71,8 +71,13 @@ impl KeyValueStore {
         self.bytes
     }
 
+    /// Returns the size of one namespace.
+    pub(crate) fn bytes_of(&self, namespace: &str) -> u64 {
+        self.namespaces.get(namespace).map_or(0, |content| content.bytes)
+    }
+
     pub(crate) fn get(&self, namespace: &str, key: &str) -> Option<&Entry> {
-        self.namespaces.get(namespace)?.get(key)
+        self.namespaces.get(namespace)?.keys.get(key)
     }
 
     /// Iterates in order over the keys that start with `prefix` and follow `after`.
@@ -87,7 +92,7 @@ impl KeyValueStore {
             _ => Bound::Included(prefix),
         };
         let keys = self.namespaces.get(namespace).into_iter();
-        keys.flat_map(move |keys| keys.range::<str>(first))
+        keys.flat_map(move |content| content.keys.range::<str>(first))
             .take_while(move |(key, _)| key.starts_with(prefix))
             .map(|(key, entry)| (&**key, entry))
     }
@@ -119,54 +124,54 @@ impl KeyValueStore {
             value: Bytes::copy_from_slice(value),
             version,
         };
-        self.bytes += cost(namespace, key, value);
         if !self.namespaces.contains_key(namespace) {
-            self.namespaces.insert(namespace.to_owned(), Keys::default());
+            self.namespaces.insert(namespace.into(), Namespace::default());
         }
-        let Some(keys) = self.namespaces.get_mut(namespace) else {
+        let Some(content) = self.namespaces.get_mut(namespace) else {
             return;
         };
-        if let Some(existing) = keys.get_mut(key) {
-            self.bytes -= cost(namespace, key, &existing.value);
-            *existing = entry;
-        } else {
-            keys.insert(key.into(), entry);
-        }
+        let replaced = match content.keys.get_mut(key) {
+            Some(existing) => Some(std::mem::replace(existing, entry)),
+            None => content.keys.insert(key.into(), entry),
+        };
+        let freed = replaced.map_or(0, |entry| cost(namespace, key, &entry.value));
+        let added = cost(namespace, key, value);
+        content.bytes = content.bytes + added - freed;
+        self.bytes = self.bytes + added - freed;
     }
 
     fn delete(&mut self, namespace: &str, key: &str) {
-        let Some(keys) = self.namespaces.get_mut(namespace) else {
+        let Some(content) = self.namespaces.get_mut(namespace) else {
             return;
         };
-        if let Some(entry) = keys.remove(key) {
-            self.bytes -= cost(namespace, key, &entry.value);
+        if let Some(entry) = content.keys.remove(key) {
+            let freed = cost(namespace, key, &entry.value);
+            content.bytes -= freed;
+            self.bytes -= freed;
         }
-        if keys.is_empty() {
+        if content.keys.is_empty() {
             self.namespaces.remove(namespace);
         }
     }
 
     /// Deletes a namespace and returns its keys.
     pub(crate) fn clear(&mut self, namespace: &str) -> Vec<String> {
-        let keys = self.namespaces.remove(namespace).unwrap_or_default();
-        let costs = keys.iter().map(|(key, entry)| cost(namespace, key, &entry.value));
-        self.bytes -= costs.sum::<u64>();
-        keys.iter().map(|(key, _)| key.to_string()).collect()
+        let content = self.namespaces.remove(namespace).unwrap_or_default();
+        self.bytes -= content.bytes;
+        content.keys.iter().map(|(key, _)| key.to_string()).collect()
     }
 
     pub(crate) fn check(&self) -> Result<(), String> {
-        let mut bytes = 0;
-        for (namespace, keys) in &self.namespaces {
-            if keys.is_empty() {
+        for (namespace, content) in self.namespaces.iter() {
+            let entries = content.keys.iter();
+            let bytes: u64 = entries.map(|(key, entry)| cost(namespace, key, &entry.value)).sum();
+            if bytes == 0 || bytes != content.bytes {
                 return Err(format!(
-                    "framework state namespace {namespace} is empty, but was not removed"
+                    "framework state namespace {namespace} is empty, or its {bytes} bytes are not its cached size"
                 ));
             }
-            bytes += keys
-                .iter()
-                .map(|(key, entry)| cost(namespace, key, &entry.value))
-                .sum::<u64>();
         }
+        let bytes: u64 = self.namespaces.values().map(|content| content.bytes).sum();
         if bytes != self.bytes {
             return Err(format!(
                 "the framework state has {bytes} bytes, but its cached size is {}",
@@ -176,8 +181,7 @@ impl KeyValueStore {
         Ok(())
     }
 
-    /// The namespaces, for the invariants.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = &str> {
-        self.namespaces.keys().map(String::as_str)
+        self.namespaces.iter().map(|(namespace, _)| &**namespace)
     }
 }

@@ -12,12 +12,13 @@ mod roles;
 mod shared_map;
 mod snapshot;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use proffer_proto::internal::registry as wire;
 use proffer_proto::internal::registry::change::Body;
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::v1;
 
 pub use access::{Access, is_past_retention, spend};
@@ -152,14 +153,20 @@ impl Registry {
             return None;
         }
         Some(wire::ForgetCompleted {
-            framework_ids: self
-                .completed
-                .iter()
-                .take(completed)
-                .filter_map(|c| c.info.id.clone())
-                .collect(),
+            framework_ids: self.completed_to_evict(completed),
             gone_agent_ids: self.gone.iter().take(gone).map(|g| g.agent_id.clone()).collect(),
         })
+    }
+
+    /// Chooses `count` removed frameworks, each the oldest of the tenant that has the most.
+    fn completed_to_evict(&self, count: usize) -> Vec<v1::FrameworkId> {
+        let mut by_tenant: BTreeMap<Tenant, VecDeque<&v1::FrameworkId>> = BTreeMap::new();
+        for completed in self.completed.iter() {
+            let tenant = self.access.tenant_of(completed.info.principal());
+            by_tenant.entry(tenant).or_default().extend(&completed.info.id);
+        }
+        let oldest = |_| by_tenant.values_mut().max_by_key(|ids| ids.len())?.pop_front().cloned();
+        (0..count).filter_map(oldest).collect()
     }
 
     /// Applies the committed change of the log entry `index`.

@@ -68,18 +68,38 @@ pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visi
     for (role, metrics_of_role) in &roles {
         waiting.by([("role", role)], metrics_of_role.waiting);
     }
+    let mut by_team: BTreeMap<String, u64> = BTreeMap::new();
+    let reached = cluster.reached_shares.iter().map(|reached| &reached.tenant);
+    for tenant in reached.filter(|tenant| visibility.knows_tenant(tenant)) {
+        *by_team.entry(tenant.name()).or_default() += 1;
+    }
+    let mut shares = page.gauge(
+        "proffer_master_team_shares_reached",
+        "Number of shared limits at which a team was refused in the last five minutes",
+    );
+    for (team, count) in by_team {
+        shares.by([("team", team.as_str())], count);
+    }
 }
 
 fn amount(amounts: &Amounts, resource: &str, unit: f64) -> f64 {
     amounts.get(resource).copied().unwrap_or_default() as f64 * unit / 1000.0
 }
 
-/// Keeps the roles with a quota, then those with the highest use, and aggregates the rest.
+/// Keeps the roles with a quota, then in turn those with the highest use in each team, and aggregates the rest.
 fn top_roles<'a>(roles: impl Iterator<Item = (&'a String, &'a RoleMetrics)>) -> BTreeMap<&'a str, RoleMetrics> {
     let mut order: Vec<(&String, &RoleMetrics)> = roles.collect();
     let allocated_cpus = |role: &RoleMetrics| role.allocated.get("cpus").copied().unwrap_or_default();
     let has_quota = |role: &RoleMetrics| !role.guarantees.is_empty() || !role.limits.is_empty();
     order.sort_by_key(|(_, role)| std::cmp::Reverse((has_quota(role), allocated_cpus(role))));
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut ranks: BTreeMap<&String, usize> = BTreeMap::new();
+    for &(name, _) in &order {
+        let count = counts.entry(proffer_proto::roles::team(name)).or_default();
+        *count += 1;
+        ranks.insert(name, *count);
+    }
+    order.sort_by_key(|(name, role)| (!has_quota(role), ranks[name]));
     let rest = order.split_off(order.len().min(ROLES_MAX));
     let mut bounded: BTreeMap<&str, RoleMetrics> = BTreeMap::new();
     bounded.extend(order.into_iter().map(|(name, role)| (name.as_str(), role.clone())));
@@ -104,6 +124,13 @@ fn add(sums: &mut Amounts, amounts: &Amounts) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_roles_of_one_team_do_not_displace_those_of_another() {
+        let names = (0..300).map(|index| format!("a/{index}")).chain(["b".to_owned()]);
+        let roles: BTreeMap<String, RoleMetrics> = names.map(|name| (name, RoleMetrics::default())).collect();
+        assert!(top_roles(roles.iter()).contains_key("b"));
+    }
 
     #[test]
     fn many_roles_have_few_metrics() {

@@ -62,7 +62,7 @@ pub(crate) struct Gangs {
 pub(crate) struct Gang {
     pub(crate) id: String,
     framework: FrameworkSlot,
-    pub(super) framework_role: FrameworkRoleSlot,
+    pub(crate) framework_role: FrameworkRoleSlot,
     /// The members, grouped by shape, in placement order.
     classes: Vec<(Arc<MemberShape>, Vec<v1::TaskInfo>)>,
     /// The number of members that must fit for the gang to launch.
