@@ -7,6 +7,7 @@ use proffer_sdk::Context;
 use proffer_sdk::proto::Rejection;
 use proffer_task_spec::values::check_range;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
 
 use super::event_loop::{Message, Streaming};
 use super::job::Job;
@@ -56,6 +57,8 @@ pub struct ChangeOptions {
     pub(super) reloads: Vec<String>,
     /// True to review an update without applying it.
     pub(super) is_dry_run: bool,
+    /// Delays the caller's next change until this one is handled, even if the caller disconnects.
+    pub(super) caller_lock: Option<OwnedMutexGuard<()>>,
 }
 
 /// The response to a change.
@@ -109,6 +112,7 @@ impl Streaming {
                     let mut record = Record::new(*spec, version, now);
                     record.begin_without_state(planner_version);
                     script::check_emits(&record.versions)?;
+                    self.admit(context, &mut record, &options, &Lineage::default())?;
                     self.store.create(&record, &options).await?;
                     tracing::info!(job = name, version, "job created");
                     self.jobs
@@ -207,6 +211,7 @@ impl Streaming {
             Change::Drain => record.wish = DesiredState::Drain,
             Change::Stop => record.wish = DesiredState::Stop,
         }
+        self.admit(context, &mut record, &options, &lineage)?;
         let review = match keeps_state {
             true => Some(self.review(&record, &mut lineage, savepoint, &request).await?),
             false => None,

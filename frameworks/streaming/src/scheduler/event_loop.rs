@@ -12,6 +12,7 @@ use proffer_sdk::clock::Clock;
 use proffer_sdk::proto::v1::scheduler::Call;
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
+use proffer_sdk::state::Capacity;
 use proffer_sdk::wait_reason::ClusterSnapshot;
 use proffer_sdk::{CallError, Caller, Context, Framework, KnownTask, Offers, Roles, Scheduler};
 use proffer_stream_engine::job_id;
@@ -89,6 +90,7 @@ pub enum Message {
 pub struct Streaming {
     pub(super) config: Config,
     pub(super) store: Store,
+    pub(super) capacity: Capacity,
     clock: Clock,
     /// The time of the last tick.
     ticked_at: Millis,
@@ -119,6 +121,8 @@ pub struct Streaming {
     /// Draining agents, with their unanswered inverse offers.
     pub(super) draining: BTreeMap<String, Vec<OfferId>>,
     pub(super) roles: Roles,
+    /// True if new workers must refuse their token from another host without TLS.
+    pub(super) requires_tls: bool,
 }
 
 impl Streaming {
@@ -127,6 +131,7 @@ impl Streaming {
         config: Config,
         framework: Framework,
         store: Store,
+        capacity: Capacity,
         recovered: Recovered,
         catalogue: watch::Sender<Arc<Catalogue>>,
     ) -> (Self, Vec<KnownTask>) {
@@ -154,6 +159,7 @@ impl Streaming {
             roles: Roles::new(&config.role, framework, config.masters.clone()),
             config,
             store,
+            capacity,
             ticked_at: clock.now(),
             clock,
             jobs,
@@ -173,6 +179,7 @@ impl Streaming {
             cluster_poll: None,
             shortfalls: HashMap::new(),
             draining: BTreeMap::new(),
+            requires_tls: false,
         };
         let names: Vec<String> = streaming.jobs.keys().cloned().collect();
         names.iter().for_each(|name| streaming.publish(name));

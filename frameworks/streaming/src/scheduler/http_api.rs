@@ -24,8 +24,9 @@
 //!
 //! Each request is authorized by the role of its job. A job that the caller may not list appears not to exist.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -36,6 +37,7 @@ use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use proffer_sdk::Caller;
 use proffer_sdk::http_api::{error_response, field_error_response, health_response, reject_cross_site, rejected};
@@ -45,6 +47,7 @@ use proffer_sdk::proto::permissions::ALL;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use crate::scheduler::catalogue::JobDetails;
 use crate::scheduler::change::ChangeOptions;
@@ -62,6 +65,22 @@ struct Api {
     remote: Remote,
     /// The role of stored jobs whose specification has no role.
     default_role: Arc<str>,
+    /// A lock for each principal with a change in progress.
+    changing: Arc<Mutex<HashMap<String, Weak<AsyncMutex<()>>>>>,
+}
+
+impl Api {
+    /// Waits for a principal's earlier changes. The event loop plans each script, so it must not queue many of one caller.
+    async fn lock_for(&self, principal: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut changing = self.changing.lock();
+            changing.retain(|_, lock| lock.strong_count() > 0);
+            let lock = changing.get(principal).and_then(Weak::upgrade).unwrap_or_default();
+            changing.insert(principal.to_owned(), Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
+    }
 }
 
 /// The jobs as one caller sees them.
@@ -128,12 +147,13 @@ impl Jobs {
         self.change_with(name, change, ChangeOptions::default()).await
     }
 
-    async fn change_with(&self, name: &str, change: Change, options: ChangeOptions) -> Response {
-        if self.caller.name().is_some() {
+    async fn change_with(&self, name: &str, change: Change, mut options: ChangeOptions) -> Response {
+        if let Some(principal) = self.caller.name() {
             // Wait until the scheduler has subscribed. Authorizing the job's Unix user requires the framework's user
             // from the masters, and a scheduler that has just started has not registered its framework yet.
             let subscribed = self.api.remote.wait_for(|catalogue| catalogue.connected);
             let _ = tokio::time::timeout(SUBSCRIPTION_TIMEOUT, subscribed).await;
+            options.caller_lock = Some(self.api.lock_for(principal).await);
         }
         let changed = match self
             .api
@@ -190,7 +210,11 @@ pub(crate) fn router(remote: Remote, default_role: String) -> Router {
         .route("/health", get(health))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn(reject_cross_site))
-        .with_state(Api { remote, default_role })
+        .with_state(Api {
+            remote,
+            default_role,
+            changing: Arc::default(),
+        })
 }
 
 async fn list(jobs: Jobs) -> Response {
@@ -314,6 +338,7 @@ async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
     let Some(job) = jobs.find(&name) else {
         return jobs.not_found(&name);
     };
+    jobs.caller.record_change(&name, jobs.role(&job));
     if let Err(forbidden) = jobs.caller.require(Right::Run, jobs.role(&job)) {
         return forbidden.into_response();
     }

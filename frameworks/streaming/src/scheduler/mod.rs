@@ -12,13 +12,14 @@
 //! | `event_loop`, `launching`, `supervision`, `monitors`, `change` | the SDK event loop and its Tokio tasks |
 //! | `demand`, `wait_reasons` | gang requests and held offers; the reasons why jobs wait |
 //! | `cleanup` | tasks that end the transactions of cancelled and failed jobs |
-//! | `permissions`, `redact` | authorization and redaction |
+//! | `permissions`, `admission`, `redact` | authorization, the teams' shares, and redaction |
 //! | `store` | persistent state |
 //! | [`catalogue`], `http_api`, `metrics` | the status of all jobs, and the HTTP API |
 //! | `web_ui`, `audit_events` | the data that the masters' web UI and `proffer events` show |
 //! | `startup`, `program` | activation and standby; command-line arguments |
 //! | [`silence`], [`shortfall`] | deprecated |
 
+mod admission;
 mod audit_events;
 pub mod catalogue;
 mod change;
@@ -51,6 +52,7 @@ mod task_updates;
 mod wait_reasons;
 mod web_ui;
 mod worker;
+mod worker_connection;
 mod worker_options;
 
 use std::net::SocketAddr;

@@ -44,6 +44,7 @@ impl Streaming {
         // A job that the caller may not list is treated as unknown, but its name stays taken.
         let existing = existing.filter(|spec| caller.lists_in(spec.role_or(&default_role)));
         if let Some(existing) = &existing {
+            caller.record_change(name, existing.role_or(&default_role));
             caller.require(Right::Run, existing.role_or(&default_role))?;
         }
         let spec: &JobSpec = match (change, &existing) {
@@ -58,6 +59,7 @@ impl Streaming {
                     _ => None,
                 };
                 fill_in_role_and_user(spec, existing.as_ref(), caller, &default_role, inherited.as_deref())?;
+                caller.record_change(name, spec.role_or(&default_role));
                 if is_taken && existing.is_none() {
                     return Err(
                         ChangeError::Conflict(format!("the name `{name}` is taken; choose another one")).into(),

@@ -93,7 +93,10 @@ impl Proposal<'_> {
             Err(_) if keeps_script && !changes_script && self.reloads.is_empty() => None,
             plan => plan?,
         };
-        let old_plan = old.and_then(|old| script::plan(old).ok().flatten());
+        let old_plan = old.and_then(|old| match *old == new {
+            true => plan.clone(),
+            false => script::plan(old).ok().flatten(),
+        });
         let mut review = Review::default();
         let mut reloads = pending.map(|migration| migration.reloads.clone()).unwrap_or_default();
         if let (Some(epoch), Some(plan)) = (self.savepoint, &plan) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
+use proffer_sdk::program::{self, AllowPlaintext, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::restore::WriteCache;
 use proffer_sdk::{Caller, Driver, Options, Sender};
 use tokio::sync::{oneshot, watch};
@@ -37,12 +37,19 @@ pub struct StreamingProgram {
 /// # Errors
 /// The control port cannot be bound, or the snapshot store is invalid.
 pub async fn listen(config: Config) -> Result<Standby, Error> {
+    listen_with(config, None).await
+}
+
+/// Like [`listen`], with the setting that the released [`Config`] lacks.
+pub(super) async fn listen_with(config: Config, allow_plaintext: Option<AllowPlaintext>) -> Result<Standby, Error> {
     super::spec::validate_store(&config.store)?;
     let program = StreamingProgram {
         config: config.clone(),
         cache: WriteCache::default(),
     };
-    Ok(program::listen(config.program(), program).await?)
+    let mut config = config.program();
+    config.allow_plaintext = allow_plaintext;
+    Ok(program::listen(config, program).await?)
 }
 
 impl Program for StreamingProgram {
@@ -66,9 +73,11 @@ impl Program for StreamingProgram {
         }
         let framework = term.framework();
         let framework_id = recovered.framework_id.clone();
+        let capacity = term.state().capacity().await;
         let (catalogue_tx, catalogue) = watch::channel(Arc::default());
         let (mut streaming, known_tasks) =
-            Streaming::new(self.config.clone(), framework, store, recovered, catalogue_tx);
+            Streaming::new(self.config.clone(), framework, store, capacity, recovered, catalogue_tx);
+        streaming.requires_tls = term.requires_tls();
         let in_use = streaming.roles_in_use();
         let framework = streaming.roles.reset(in_use.iter().map(String::as_str));
         let mut options = Options::new(term.masters().clone(), framework)

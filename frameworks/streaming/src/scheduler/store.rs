@@ -21,6 +21,7 @@
 
 use std::collections::HashMap;
 
+use parking_lot::Mutex;
 use proffer_sdk::CallError;
 use proffer_sdk::fenced_store::{self, FencedStore, Layout};
 use proffer_sdk::leadership::{self, Fence, LeadershipError};
@@ -123,6 +124,8 @@ pub(super) struct Store {
     keys: FencedStore,
     /// The ids of jobs, by name. A job without an entry has its name as its id.
     ids: HashMap<String, String>,
+    /// The size of each job's record, by name.
+    sizes: Mutex<HashMap<String, u64>>,
 }
 
 impl Store {
@@ -130,6 +133,7 @@ impl Store {
     pub(super) async fn open(state: State, fence: Fence, cache: WriteCache) -> Result<(Self, Recovered), StoreError> {
         let (keys, entries) = FencedStore::open(state, fence, cache, LAYOUT).await?;
         let (mut recovered, mut ids) = (Recovered::default(), HashMap::new());
+        let mut sizes = HashMap::new();
         for entry in &entries {
             if entry.key == FRAMEWORK_ID {
                 recovered.framework_id = Some(String::from_utf8_lossy(&entry.value).into_owned());
@@ -148,9 +152,11 @@ impl Store {
             }
             ids.extend(id.map(|id| (record.name().to_owned(), id)));
             let lineage = lineage.unwrap_or_else(|| Lineage::derive(&record));
+            sizes.insert(record.name().to_owned(), entry.value.len() as u64);
             recovered.jobs.push((record, worker_options, lineage));
         }
-        Ok((Self { keys, ids }, recovered))
+        let sizes = Mutex::new(sizes);
+        Ok((Self { keys, ids, sizes }, recovered))
     }
 
     /// The namespace, for watches.
@@ -205,16 +211,30 @@ impl Store {
         options: &WorkerOptions,
         lineage: &Lineage,
     ) -> Result<(), StoreError> {
-        let stored = StoredJob {
+        let value = self.encode_job(record, options, lineage);
+        let size = value.len() as u64;
+        self.keys.put(format!("{JOB}{}", record.name()), value).await?;
+        self.sizes.lock().insert(record.name().to_owned(), size);
+        Ok(())
+    }
+
+    fn encode_job(&self, record: &Record, options: &WorkerOptions, lineage: &Lineage) -> Vec<u8> {
+        encode(&StoredJob {
             record,
             id: self.ids.get(record.name()).cloned(),
             worker_options: options.clone(),
             lineage: (!lineage.is_empty()).then(|| lineage.clone()),
-        };
-        Ok(self
-            .keys
-            .put(format!("{JOB}{}", record.name()), encode(&stored))
-            .await?)
+        })
+    }
+
+    /// The size that [`Self::save`] would store.
+    pub(super) fn bytes_of(&self, record: &Record, options: &WorkerOptions, lineage: &Lineage) -> u64 {
+        self.encode_job(record, options, lineage).len() as u64
+    }
+
+    /// The size of a job as it was last stored.
+    pub(super) fn stored_bytes(&self, name: &str) -> u64 {
+        self.sizes.lock().get(name).copied().unwrap_or(0)
     }
 
     /// Deletes an ended job and its workers' keys.
@@ -225,6 +245,7 @@ impl Store {
             self.keys.delete(key).await?;
         }
         self.ids.remove(name);
+        self.sizes.lock().remove(name);
         Ok(())
     }
 
