@@ -5,9 +5,17 @@
 
 #[cfg(feature = "grpc")]
 pub use proffer::api::v1 as api;
-pub use proffer::{link::v1 as link, raft::v1 as raft, registry::v1 as registry, tasks::v1 as tasks};
+pub use proffer::certificates::v1 as certificates;
+pub use proffer::security::v1 as security;
+pub use proffer::principals::v1 as principals;
+pub use proffer::{link::v1 as link, quota::v1 as quota, raft::v1 as raft, registry::v1 as registry, tasks::v1 as tasks};
 
+pub mod audit_object;
+pub mod pattern_cost;
+pub mod private_ports;
 pub mod results;
+pub mod revocation;
+pub mod shares;
 pub mod task_search;
 
 // Generated code names other packages by relative paths.
@@ -17,9 +25,24 @@ use crate::mesos;
 pub mod proffer {
     use crate::proffer::access;
 
+    pub mod certificates {
+        pub mod v1 {
+            include!("generated/proffer.certificates.v1.rs");
+        }
+    }
     pub mod link {
         pub mod v1 {
             include!("generated/proffer.link.v1.rs");
+        }
+    }
+    pub mod quota {
+        pub mod v1 {
+            include!("generated/proffer.quota.v1.rs");
+        }
+    }
+    pub mod principals {
+        pub mod v1 {
+            include!("generated/proffer.principals.v1.rs");
         }
     }
     pub mod raft {
@@ -30,6 +53,11 @@ pub mod proffer {
     pub mod registry {
         pub mod v1 {
             include!("generated/proffer.registry.v1.rs");
+        }
+    }
+    pub mod security {
+        pub mod v1 {
+            include!("generated/proffer.security.v1.rs");
         }
     }
     pub mod tasks {

@@ -33,15 +33,19 @@ mod agent_tokens;
 mod events;
 mod explain;
 mod maintenance;
+mod owners;
 mod revocable;
 mod roles;
 mod scheduler_requests;
 mod status;
+mod task_bounds;
 mod tasks;
 
 pub use access::AccessClient;
 pub use agent_tokens::AgentTokens;
+pub use owners::{OwnerCheck, OwnerVerdict};
 pub use status::AgentProblem;
+pub use task_bounds::{TaskBounds, TaskBoundsList};
 pub use tasks::{MissingAgent, MissingReason, SandboxState, TaskPage, TaskQuery, TaskRecord};
 
 #[allow(deprecated)]

@@ -7,10 +7,12 @@ mod access;
 mod agent_history;
 mod agent_link;
 mod agent_tokens;
+mod audit;
 mod authentication;
 mod backups;
 mod batched_calls;
 mod caller_activity;
+mod certificates;
 mod client_certificate;
 mod cluster_id;
 mod encoded_stream;
@@ -27,8 +29,12 @@ mod mesos_paths;
 mod operator;
 mod operator_http;
 mod plaintext;
+mod principals;
+mod quotas;
 mod raft;
+mod revocation;
 mod scheduler;
+mod scoped_tokens;
 mod state_store;
 mod status;
 mod tasks;
@@ -50,7 +56,12 @@ use proffer_proto::api::operator_server::OperatorServer;
 use proffer_proto::api::scheduler_server::SchedulerServer;
 use proffer_proto::api::state_server::StateServer;
 use proffer_proto::internal::api::agent_link_server::AgentLinkServer;
+use proffer_proto::internal::api::certificates_server::CertificatesServer;
+use proffer_proto::internal::api::audit_server::AuditServer;
+use proffer_proto::internal::api::principals_server::PrincipalsServer;
+use proffer_proto::internal::api::quotas_server::QuotasServer;
 use proffer_proto::internal::api::raft_server::RaftServer;
+use proffer_proto::internal::api::scoped_tokens_server::ScopedTokensServer;
 use proffer_proto::internal::api::tasks_server::TasksServer;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::v1::Flag;
@@ -80,6 +91,8 @@ pub const STREAM_ID: &str = "mesos-stream-id";
 const CALL_BYTES_MAX: usize = 16 << 20;
 /// The largest join request, which is read before its sender is authenticated.
 const JOIN_BYTES_MAX: usize = 16 << 10;
+/// The largest report of a request at a scheduler's control port.
+const AUDIT_BYTES_MAX: usize = 32 << 10;
 /// The largest envelope (batch of raft messages) from another master. An envelope holds at least one log entry, however
 /// large.
 const ENVELOPE_BYTES_MAX: usize = 64 << 20;
@@ -152,6 +165,9 @@ pub fn router(
     let tasks = TasksServer::new(tasks::Service {
         context: context.clone(),
     });
+    let principals = PrincipalsServer::new(principals::Service {
+        context: context.clone(),
+    });
     let state = StateServer::new(state_store::Service {
         handle: handle.clone(),
         limits,
@@ -175,6 +191,11 @@ pub fn router(
         agents: agents.clone(),
         codes: codes.clone(),
     });
+    let scoped_tokens = ScopedTokensServer::new(scoped_tokens::Service {
+        handle: handle.clone(),
+        agents: agents.clone(),
+    });
+    tokio::spawn(audit.clone().report_excess_periodically(handle.clone()));
     let authentication = authentication::Authentication {
         handle: handle.clone(),
         authority: authority.clone(),
@@ -186,6 +207,10 @@ pub fn router(
         },
     };
     let login = ui::login::router(handle.clone(), authority.clone(), codes);
+    let certificates = CertificatesServer::new(certificates::Service {
+        handle: handle.clone(),
+        authority: authority.clone(),
+    });
     let joining = JoiningServer::new(joining::Service {
         handle: handle.clone(),
         authority,
@@ -203,12 +228,17 @@ pub fn router(
         .add_service(operator)
         .add_service(link.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX))
         .add_service(tasks)
+        .add_service(QuotasServer::new(quotas::Service { handle: handle.clone() }))
+        .add_service(principals)
         .add_service(state)
         .add_service(masters)
         .add_service(backups)
         .add_service(access)
+        .add_service(scoped_tokens)
+        .add_service(AuditServer::new(audit::Service).max_decoding_message_size(AUDIT_BYTES_MAX))
         .add_service(joining.max_decoding_message_size(JOIN_BYTES_MAX))
         .add_service(keys)
+        .add_service(certificates.max_decoding_message_size(JOIN_BYTES_MAX))
         .add_service(raft.max_decoding_message_size(ENVELOPE_BYTES_MAX))
         .into_axum_router()
         .layer(axum::middleware::map_response(encoded_stream::install_body))

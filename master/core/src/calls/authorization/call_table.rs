@@ -32,6 +32,10 @@ pub const METHODS: &[(&str, RequiredPermission, DuringElection)] = &[
     ("/proffer.api.v1.Operator/Submit", PerCall, Hold),
     ("/proffer.api.v1.Operator/Subscribe", AnyRole(Right::List), Hold),
     ("/proffer.api.v1.Tasks/Search", AnyRole(Right::List), Hold),
+    ("/proffer.api.v1.Principals/Check", AnyRole(Right::Run), Hold),
+    ("/proffer.api.v1.Quotas/ListTaskBounds", AnyRole(Right::List), Hold),
+    // The handler requires it for all roles, so that a team cannot lift its own bounds.
+    ("/proffer.api.v1.Quotas/Update", AnyRole(Right::Manage), Hold),
     ("/proffer.api.v1.State/Submit", PerCall, Hold),
     ("/proffer.api.v1.State/SubmitMany", PerCall, Hold),
     ("/proffer.api.v1.State/Watch", State(Right::Read), Hold),
@@ -42,6 +46,10 @@ pub const METHODS: &[(&str, RequiredPermission, DuringElection)] = &[
     // A backup contains the data of all roles.
     ("/proffer.api.v1.Backups/Take", Cluster(Right::Admin), Hold),
     ("/proffer.api.v1.Access/Submit", PerCall, Hold),
+    ("/proffer.api.v1.ScopedTokens/Check", Agent, Serve),
+    // A caller can only add lines under its own name.
+    ("/proffer.api.v1.Audit/Record", Authenticated, Serve),
+    ("/proffer.api.v1.Certificates/Issue", Run, Serve),
     ("/proffer.api.v1.Keys/Rotate", Cluster(Right::Admin), Hold),
     ("/proffer.api.v1.Keys/Next", Authenticated, Serve),
     ("/proffer.api.v1.Keys/Stage", Master, Serve),
