@@ -60,6 +60,8 @@ enum NameKind {
     Instance,
     #[cfg(feature = "streaming")]
     Job,
+    #[cfg(feature = "jobs")]
+    BatchJob,
     /// The argument of `proffer why`.
     Target,
     Context,
@@ -84,7 +86,7 @@ pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> R
     let names = names.ok().flatten().unwrap_or_default();
     // Offer only names without special characters: bash inserts them without quotes, and other users choose the ids of
     // tasks.
-    let is_word = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._@-".contains(c));
+    let is_word = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._@-/".contains(c));
     let names = names.into_iter();
     output::lines(names.filter(|name| name.starts_with(prefix) && is_word(name) && !name.starts_with('-')))?;
     Ok(())
@@ -126,6 +128,8 @@ fn at_cursor(command: clap::Command, preceding: &[String]) -> Option<(NameKind, 
         // `stream run --name` is for a new job.
         #[cfg(feature = "streaming")]
         ("stream", "name" | "worker") if preceding.last()? != "--name" => NameKind::Job,
+        #[cfg(feature = "jobs")]
+        ("job", "job") => NameKind::BatchJob,
         ("why", "target") => NameKind::Target,
         _ => return None,
     };
@@ -171,6 +175,8 @@ async fn names(kind: NameKind, matches: &ArgMatches) -> Option<BTreeSet<String>>
             let jobs = list(&jobs.scheduler(), "/v1/jobs").await?;
             jobs.keys().cloned().collect()
         }
+        #[cfg(feature = "jobs")]
+        NameKind::BatchJob => crate::commands::job::ids(matches).await?,
         NameKind::Target => {
             let mut operator = operator()?;
             let frameworks = operator.get_frameworks().await.ok()?.frameworks.into_iter();

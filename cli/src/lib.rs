@@ -201,6 +201,10 @@ pub fn main() -> ExitCode {
     if let Some(code) = programs::run_if_stream_worker() {
         return code;
     }
+    #[cfg(feature = "services")]
+    if let Some(code) = proffer_packages::isolation::enable() {
+        return code;
+    }
     let command_line::Parsed { cli, origins, watch } = command_line::parse(multicall::arguments(std::env::args_os()));
     if let Some((seconds, format)) = watch {
         return exit(watch::run(std::time::Duration::from_secs(seconds), format));
@@ -320,7 +324,8 @@ mod tests {
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream reload, stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
-         job cancel, job retry, job download, job clean, job pause, job resume, service move",
+         job cancel, job retry, job download, job clean, job pause, job resume, job rm, job take-over, \
+         service move",
         // The output of a program or script, or a screen.
         "run, exec, attach, service exec, stream try, top",
         // One token, address, or text in a format of its own.

@@ -1,7 +1,7 @@
 //! The search for active and finished tasks, which all commands that name or list tasks use.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::task_labels::BATCH_JOB;
 use proffer_proto::v1::TaskState;
@@ -120,23 +120,36 @@ async fn search_for_agent(
 fn choose<'a>(matches: &'a [TaskRecord], text: &str) -> Result<&'a TaskRecord, Failure> {
     let active = Vec::from_iter(matches.iter().filter(|record| record.ended_at.is_none()));
     let is_one_instance = matches.iter().all(|record| instance(record) == instance(&matches[0]));
+    let teams = BTreeSet::from_iter(matches.iter().filter_map(batch_team));
     let ambiguous = match active[..] {
+        // Several teams can have a job with one name, and the only active task may be of the wrong one.
+        _ if teams.len() > 1 => matches.iter().collect(),
         [only] => return Ok(only),
         [] if is_one_instance => return Ok(&matches[0]),
         [] => matches.iter().collect(),
         _ => active,
     };
-    let describe = |record: &&TaskRecord| format!("{} (framework {})", record.task.task_id, record.task.framework_id);
+    let describe = |record: &&TaskRecord| match batch_team(record).filter(|_| teams.len() > 1) {
+        Some(team) => format!("{} (team {team})", record.task.task_id),
+        None => format!("{} (framework {})", record.task.task_id, record.task.framework_id),
+    };
     let problem = describe_ambiguity(text, "tasks", ambiguous.iter().map(describe));
     Err(Failure::not_found(format!(
         "{problem}; add --framework or more of the id"
     )))
 }
 
+/// Returns the top-level role of a batch job's task.
+fn batch_team(record: &TaskRecord) -> Option<&str> {
+    record.workload().filter(|(kind, _)| *kind == BATCH_JOB)?;
+    record.role.as_deref().map(proffer_proto::roles::team)
+}
+
 /// The place of a task in its workload, which a restart or retry takes over.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instance {
     framework: String,
+    team: Option<String>,
     /// The start of the ids of its tasks, such as `web.2.`. For a task without a workload, it is the whole id.
     pub(crate) id_prefix: String,
     sidecar: Option<String>,
@@ -153,6 +166,7 @@ pub(crate) fn instance(record: &TaskRecord) -> Instance {
     };
     Instance {
         framework: record.task.framework_id.value.clone(),
+        team: batch_team(record).map(str::to_owned),
         id_prefix,
         sidecar,
     }

@@ -100,6 +100,13 @@ async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Res
     let unknown = Failure::not_found(text);
     // No service or job has such a name, and it would not be safe in the path of a URL.
     let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    #[cfg(feature = "jobs")]
+    if name.contains('/') {
+        return match super::job::why(cluster, output, name).await {
+            Err(failure) if failure.kind == FailureKind::NotFound => Err(unknown),
+            explained => explained,
+        };
+    }
     if !name.split('.').all(is_word) {
         return Err(unknown);
     }

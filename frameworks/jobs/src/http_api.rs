@@ -6,20 +6,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::http::{StatusCode, header};
-use axum::middleware::from_fn;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use proffer_http::metrics::CONTENT_TYPE;
 use proffer_proto::Rejection;
 use proffer_sdk::http_api::{error_response, reject_cross_site, rejected};
-use proffer_sdk::{Caller, Masters, Sender};
+use proffer_sdk::{Caller, Masters, Publisher, Sender};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::outputs::{Cleaned, Removal, Sandbox, TaskOutputs};
 use crate::request::{Action, Request, RequestError};
+use crate::request_shares::{self, RequestShares};
 use crate::selection::RetryOptions;
 use crate::spec::{BYTES_MAX, JobSpec, file};
 use crate::uploads::{self, Uploads};
@@ -38,6 +39,7 @@ pub(crate) fn router(
     scheduler: Sender<Request>,
     uploads: Arc<Uploads>,
     masters: Masters,
+    publisher: Publisher,
     is_connected: Arc<AtomicBool>,
 ) -> Router {
     let by_id = |action: fn(String) -> Action| {
@@ -45,7 +47,7 @@ pub(crate) fn router(
     };
     Router::new()
         .route("/v1/jobs", get(list).post(submit))
-        .route("/v1/jobs/{id}", get(by_id(Action::Show)))
+        .route("/v1/jobs/{id}", get(by_id(Action::Show)).delete(remove))
         .route("/v1/jobs/{id}/runs", get(by_id(Action::Runs)))
         .route("/v1/jobs/{id}/cancel", post(by_id(Action::Cancel)))
         .route("/v1/jobs/{id}/retry", post(retry))
@@ -53,6 +55,7 @@ pub(crate) fn router(
         .route("/v1/jobs/{id}/start", post(by_id(Action::Start)))
         .route("/v1/jobs/{id}/pause", post(by_id(Action::Pause)))
         .route("/v1/jobs/{id}/resume", post(by_id(Action::Resume)))
+        .route("/v1/jobs/{id}/take-over", post(by_id(Action::TakeOver)))
         .route("/v1/jobs/{id}/tasks", get(by_id(Action::Tasks)))
         // These have routes of their own, because an older scheduler would ignore a body and act on the whole run.
         .route("/v1/jobs/{id}/tasks/cancel", post(cancel_tasks))
@@ -72,6 +75,7 @@ pub(crate) fn router(
         .layer(Extension(masters))
         // Higher than `BYTES_MAX`, so that most oversized jobs reach the parser, whose rejection names the real limit.
         .layer(DefaultBodyLimit::max(4 * BYTES_MAX))
+        .layer(from_fn_with_state(RequestShares::new(publisher), request_shares::admit))
         .layer(from_fn(reject_cross_site))
 }
 
@@ -136,8 +140,26 @@ async fn clean(
     let removal: Removal = serde_json::from_value(removal).expect("the scheduler responds with a removal");
     let cleaned = removal.run(&masters).await?;
     // A scheduler that misses this learns of the removal from the agents.
-    let _ = send(scheduler, caller, Action::Removed(removal.group)).await;
+    let _ = send(scheduler, caller, Action::Removed(removal.groups)).await;
     Ok(Json(cleaned))
+}
+
+async fn remove(
+    scheduler: Scheduler,
+    Extension(masters): Extension<Masters>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Reply {
+    let Json(response) = send(scheduler.clone(), caller.clone(), Action::Remove(id)).await?;
+    let (removed, removal): (Vec<String>, Removal) =
+        serde_json::from_value(response).expect("the scheduler responds with a removal");
+    // The job is removed even if this fails. The leases of its remaining results are then ended.
+    let problems = match removal.run(&masters).await {
+        Ok(cleaned) => cleaned.problems,
+        Err(error) => vec![error.to_string()],
+    };
+    let _ = send(scheduler, caller, Action::Removed(removal.groups)).await;
+    Ok(Json(json!({ "removed": removed, "problems": problems })))
 }
 
 async fn list_task_outputs(
@@ -188,7 +210,7 @@ async fn send(State(scheduler): Scheduler, caller: Caller, action: Action) -> Re
 impl IntoResponse for RequestError {
     fn into_response(self) -> Response {
         let status = match &self {
-            Self::Rejected(rejection) => return rejected(rejection),
+            Self::Rejected(rejection) | Self::AtShare(_, rejection) => return rejected(rejection),
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Conflict(_) => StatusCode::CONFLICT,

@@ -1,5 +1,6 @@
 //! Sets of task indices, written as ranges: `1-100,250`. As input, a range may have a step: `1-99:2`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -14,6 +15,21 @@ const STEPPED_MAX: usize = 100_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Indices(Ranges);
+
+/// The number of consecutive indices whose states are stored together, as a *chunk*. It is part of the stored format.
+pub(crate) const CHUNK_TASKS: u32 = 256;
+
+pub(crate) fn chunk_of(index: u32) -> u32 {
+    index / CHUNK_TASKS
+}
+
+/// The chunks that contain any of the indices.
+pub(crate) fn chunks_of(indices: &Indices) -> BTreeSet<u32> {
+    indices
+        .ranges()
+        .flat_map(|range| chunk_of(*range.start())..=chunk_of(*range.end()))
+        .collect()
+}
 
 impl Indices {
     pub(crate) fn range(range: RangeInclusive<u32>) -> Self {
@@ -63,8 +79,20 @@ impl Indices {
         Self(self.0.intersection(&other.0))
     }
 
+    /// The indices in a range. A binary search finds the first, because a commit may need thousands of chunks.
     pub(crate) fn within(&self, range: RangeInclusive<u32>) -> Self {
-        self.intersection(&Self::range(range))
+        let (start, end) = (u64::from(*range.start()), u64::from(*range.end()));
+        let (mut low, mut high) = (0, self.0.intervals().len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.0.intervals().nth(middle) {
+                Some((_, last)) if last < start => low = middle + 1,
+                _ => high = middle,
+            }
+        }
+        let overlapping = self.0.intervals().skip(low).take_while(|(first, _)| *first <= end);
+        let clipped = overlapping.map(|(first, last)| (first.max(start), last.min(end)));
+        Self(Ranges::from_intervals(clipped).unwrap_or_default())
     }
 
     /// The first ranges as text, with an ellipsis if there are more.
@@ -93,6 +121,13 @@ impl FromStr for Indices {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::parse(text, STEPPED_MAX)
+    }
+}
+
+impl Indices {
+    /// Parses ranges, of which those with a step may expand to `stepped_max` indices.
+    pub(crate) fn parse(text: &str, stepped_max: usize) -> Result<Self, &'static str> {
         let number = |text: &str| text.trim().parse::<u32>().map_err(|_| "has an invalid number");
         if text.contains('%') {
             return Err("has a `%` limit in place of the field `parallel`");
@@ -108,7 +143,7 @@ impl FromStr for Indices {
                 1 => ranges.push(range),
                 step => {
                     stepped += ((range.end() - range.start()) / step) as usize + 1;
-                    if stepped > STEPPED_MAX {
+                    if stepped > stepped_max {
                         return Err("has too many indices in ranges with a step");
                     }
                     ranges.extend(range.step_by(step as usize).map(|index| index..=index));
@@ -176,6 +211,12 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_part_equals_the_intersection(all in prop::collection::vec(0..60u32, 0..40), start in 0..60u32, length in 0..20u32) {
+            let (all, range) = (Indices::from_iter(all), start..=start + length);
+            prop_assert_eq!(all.within(range.clone()), all.intersection(&Indices::range(range)));
+        }
+
         #[test]
         fn any_text_is_rejected_or_survives_a_round_trip(text in "([0-9]{1,10}|[-,: +é]){0,9}") {
             if let Ok(indices) = text.parse::<Indices>() {

@@ -6,6 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`spec`] | the specification |
+//! | `job_id`, [`task_id`] | pure: the identity of a job, and the ids of attempts |
 //! | `cron` | pure: the times of a schedule |
 //! | `indices`, [`cause`] | pure: sets of task indices, and the causes of failures |
 //! | `progress` | pure: the tasks of one step, and their retries |
@@ -17,7 +18,7 @@
 //! | `store` | commits to the masters' replicated state |
 //! | `uploads`, [`outputs`] | archives on the scheduler's disk, and results in sandboxes |
 //! | `scheduler` | the SDK event loop: offers, task updates and requests |
-//! | `request`, `http_api` | the HTTP API |
+//! | `request`, `http_api`, `request_shares` | the HTTP API, and each team's share of the concurrent requests |
 //! | `metrics`, `web_ui` | Prometheus metrics, and the summaries for the web UI and `proffer status` |
 //! | `program` | flags and start-up |
 //!
@@ -32,12 +33,14 @@ mod http_api;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 mod indices;
+mod job_id;
 mod metrics;
 pub mod outputs;
 mod program;
 mod progress;
 mod queue;
 mod request;
+mod request_shares;
 mod retry;
 mod run;
 mod schedule;

@@ -1,5 +1,7 @@
 //! Prometheus metrics of the batch scheduler.
 
+use std::collections::BTreeMap;
+
 use proffer_http::metrics::{Page, process};
 
 use crate::Millis;
@@ -11,7 +13,7 @@ const JOBS_MAX: usize = 1000;
 /// Name, help text and value.
 type JobGauge = (&'static str, &'static str, fn(&Overview<'_>) -> Option<f64>);
 
-const GAUGES: [JobGauge; 5] = [
+const GAUGES: [JobGauge; 6] = [
     (
         "proffer_jobs_failed",
         "Whether the job has the finding `batch-failed`",
@@ -21,6 +23,11 @@ const GAUGES: [JobGauge; 5] = [
         "proffer_jobs_waiting",
         "Whether the current run is unfinished and has no running task",
         |job| Some(u8::from(job.is_waiting()).into()),
+    ),
+    (
+        "proffer_jobs_schedule_stopped",
+        "Whether the owner of the schedule may no longer run it; absent without a schedule",
+        |job| job.has_schedule.then(|| u8::from(job.stop_reason.is_some()).into()),
     ),
     ("proffer_jobs_unfinished_runs", "Number of unfinished runs", |job| {
         Some(job.unfinished_runs as f64)
@@ -45,7 +52,18 @@ fn seconds(time: Millis) -> f64 {
 pub(crate) fn page<'a>(is_connected: bool, jobs: impl Iterator<Item = Overview<'a>>) -> Page {
     let mut jobs: Vec<_> = jobs.filter(|job| job.is_current).collect();
     // Sort failed, scheduled and unfinished jobs first, so that the limit keeps the jobs that matter for alerts.
-    jobs.sort_by_key(|job| (job.failure.is_none(), !job.has_schedule, job.unfinished_runs == 0));
+    let is_healthy = |job: &Overview<'_>| job.failure.is_none() && job.stop_reason.is_none();
+    jobs.sort_by_key(|job| (is_healthy(job), !job.has_schedule, job.unfinished_runs == 0));
+    // The teams take turns, so that the limit omits only jobs of the largest.
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let with_turn = |job: Overview<'a>| {
+        let count = counts.entry(&job.id.team).or_default();
+        *count += 1;
+        (*count, job)
+    };
+    let mut turns = Vec::from_iter(jobs.into_iter().map(with_turn));
+    turns.sort_by_key(|(turn, _)| *turn);
+    let mut jobs = Vec::from_iter(turns.into_iter().map(|(_, job)| job));
     let mut page = Page::default();
     page.gauge(
         "proffer_jobs_connected",
@@ -61,13 +79,20 @@ pub(crate) fn page<'a>(is_connected: bool, jobs: impl Iterator<Item = Overview<'
     for (name, help, value) in GAUGES {
         let mut metric = page.gauge(name, help);
         for (job, value) in jobs.iter().filter_map(|job| Some((job, value(job)?))) {
-            metric.by([("name", job.name)], value);
+            match job.is_name_shared {
+                true => metric.by([("name", job.id.name.as_str()), ("team", &job.id.team)], value),
+                false => metric.by([("name", job.id.name.as_str())], value),
+            };
         }
     }
     let mut metric = page.gauge("proffer_jobs_tasks", "Number of tasks of the current run, by state");
-    for run in jobs.iter().filter_map(|job| job.run.as_ref()) {
-        for (count, state) in run.tasks.by_state() {
-            metric.by([("name", run.name.as_str()), ("state", state)], count);
+    for job in &jobs {
+        let name = ("name", job.id.name.as_str());
+        for (count, state) in job.run.iter().flat_map(|run| run.tasks.by_state()) {
+            match job.is_name_shared {
+                true => metric.by([name, ("team", &job.id.team), ("state", state)], count),
+                false => metric.by([name, ("state", state)], count),
+            };
         }
     }
     process::write(&mut page);

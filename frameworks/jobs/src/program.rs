@@ -84,7 +84,8 @@ impl Program for JobsProgram {
         let opened = retry_while_unavailable(open).await;
         let (store, entries) = opened.context("failed to load the stored jobs")?;
         let entries = entries.iter().map(|entry| (entry.key.as_str(), &entry.value[..]));
-        let queue = Queue::load(unix_time::milliseconds(unix_time::now()), entries)?;
+        let mut queue = Queue::load(unix_time::milliseconds(unix_time::now()), entries)?;
+        queue.capacity = state.capacity().await;
         let framework = term.framework().revocable();
         let roles = Roles::new(&self.default_role, framework, term.masters().clone());
         let is_connected = Arc::new(AtomicBool::new(false));
@@ -95,6 +96,7 @@ impl Program for JobsProgram {
             sender.clone(),
             self.uploads.clone(),
             term.masters().clone(),
+            driver.publisher(),
             is_connected,
         ));
         Ok((driver, sender))

@@ -14,11 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 use crate::cause::{Cause, Outcome};
-use crate::indices::Indices;
+use crate::indices::{CHUNK_TASKS, Indices, chunks_of};
 use crate::spec::{GANG_MAX, StepSpec};
-
-/// The number of indices in a chunk. It is part of the stored format.
-const CHUNK_TASKS: u32 = 256;
 
 // A gang (tasks that start together) must fit into one chunk, so that its state changes in one write.
 const _: () = assert!(GANG_MAX <= CHUNK_TASKS);
@@ -86,18 +83,6 @@ struct Retry {
     due_ms: Millis,
     #[serde(flatten)]
     used: AttemptCounts,
-}
-
-pub(crate) fn chunk_of(index: u32) -> u32 {
-    index / CHUNK_TASKS
-}
-
-/// The chunks that contain any of the indices.
-pub(crate) fn chunks_of(indices: &Indices) -> BTreeSet<u32> {
-    indices
-        .ranges()
-        .flat_map(|range| chunk_of(*range.start())..=chunk_of(*range.end()))
-        .collect()
 }
 
 fn within<T: Clone>(map: &BTreeMap<u32, T>, range: RangeInclusive<u32>) -> BTreeMap<u32, T> {
@@ -173,6 +158,12 @@ impl Progress {
     pub(crate) fn failure_count(&self) -> u64 {
         let failed = self.failed.iter().filter(|(cause, _)| *cause != Cause::Cancelled);
         failed.map(|(_, indices)| indices.len()).sum()
+    }
+
+    /// The number of ranges of cancelled tasks.
+    pub(crate) fn cancelled_ranges(&self) -> usize {
+        let cancelled = self.failed.iter().find(|(cause, _)| *cause == Cause::Cancelled);
+        cancelled.map_or(0, |(_, indices)| indices.ranges().len())
     }
 
     /// The finished tasks whose command may have started.

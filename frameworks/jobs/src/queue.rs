@@ -5,8 +5,10 @@
 mod clock;
 mod describe;
 mod history;
+mod names;
 mod numbers;
 mod overview;
+mod owners;
 mod requests;
 mod schedules;
 mod stored;
@@ -17,13 +19,18 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use proffer_sdk::state::Capacity;
+
+pub(crate) use history::STORED_JOBS;
+pub(crate) use names::Target;
 pub(crate) use overview::{Failure, Overview};
-pub(crate) use requests::{SubmissionUndo, Target};
+pub(crate) use requests::SubmissionUndo;
 pub(crate) use stored::{Key, MUTABLE_PREFIXES, UNCLAIMED_PREFIXES};
 
 use crate::Millis;
 use crate::cause::{Cause, Outcome};
-use crate::progress::chunk_of;
+use crate::indices::chunk_of;
+use crate::job_id::JobId;
 use crate::run::{Run, RunRecord, SampleFailure};
 use crate::schedule::Schedule;
 use crate::spec::{JobSpec, Overlap, StepSpec, UploadId};
@@ -37,16 +44,24 @@ pub(crate) type RunKey = u64;
 pub(crate) struct Queue {
     runs: BTreeMap<RunKey, Run>,
     /// The runs of each job, by number.
-    by_name: BTreeMap<String, BTreeMap<u64, RunKey>>,
+    by_job: BTreeMap<JobId, BTreeMap<u64, RunKey>>,
     unfinished: BTreeSet<RunKey>,
-    schedules: BTreeMap<String, Schedule>,
-    last_numbers: BTreeMap<String, numbers::LastNumber>,
+    schedules: BTreeMap<JobId, Schedule>,
+    last_numbers: BTreeMap<JobId, numbers::LastNumber>,
     last_key: RunKey,
     /// The time of the next check for expired history.
     prune_at: Millis,
     clock: clock::ClockWatch,
     /// The roles that have no room for more results. Their steps with outputs wait.
     pub(crate) full_roles: BTreeSet<String>,
+    /// True while [`Key::SharedNames`] exists.
+    has_shared_names: bool,
+    /// True if the permissions of the owners were not checked recently. Their schedules wait.
+    pub(crate) are_owners_unchecked: bool,
+    /// The room in the masters' state.
+    pub(crate) capacity: Capacity,
+    /// By team, why a scheduled run had no room.
+    pub(crate) refusals: BTreeMap<String, String>,
     pub(crate) dirty: BTreeSet<Key>,
 }
 
@@ -92,31 +107,33 @@ impl Queue {
     }
 
     /// The runs of a job, oldest first.
-    fn runs_of(&self, name: &str) -> impl DoubleEndedIterator<Item = RunKey> {
-        self.by_name
-            .get(name)
-            .into_iter()
-            .flat_map(|runs| runs.values().copied())
+    fn runs_of<'a>(&'a self, job: &JobId) -> impl DoubleEndedIterator<Item = RunKey> + use<'a> {
+        self.by_job.get(job).into_iter().flat_map(|runs| runs.values().copied())
     }
 
-    fn key_of(&self, name: &str, number: u64) -> Option<RunKey> {
-        self.by_name.get(name)?.get(&number).copied()
+    fn key_of(&self, job: &JobId, number: u64) -> Option<RunKey> {
+        self.by_job.get(job)?.get(&number).copied()
     }
 
-    fn unfinished_of(&self, name: &str) -> Vec<RunKey> {
-        self.runs_of(name).filter(|key| self.unfinished.contains(key)).collect()
+    fn unfinished_of(&self, job: &JobId) -> Vec<RunKey> {
+        self.runs_of(job).filter(|key| self.unfinished.contains(key)).collect()
     }
 
     fn insert(&mut self, key: RunKey, run: Run) {
-        self.by_name
-            .entry(run.spec.name.clone())
-            .or_default()
-            .insert(run.record.number, key);
+        let runs = self.by_job.entry(run.spec.job_id()).or_default();
+        runs.insert(run.record.number, key);
         self.unfinished.extend((!run.is_finished()).then_some(key));
         self.runs.insert(key, run);
     }
 
-    fn create_run(&mut self, spec: Arc<JobSpec>, record: RunRecord) -> RunKey {
+    fn create_run(&mut self, spec: Arc<JobSpec>, mut record: RunRecord) -> RunKey {
+        // Agents group results by a run's id and this time, so the runs of two teams must differ in one of them.
+        while self
+            .find_submitted(&spec.name, record.number, record.submitted_ms)
+            .is_some()
+        {
+            record.submitted_ms += 1;
+        }
         self.last_key += 1;
         let key = self.last_key;
         self.insert(key, Run::new(spec, record, |_| Vec::new()));
@@ -144,7 +161,7 @@ impl Queue {
         spec.schedule
             .as_ref()
             .filter(|schedule| schedule.overlap != Overlap::Allow)?;
-        let mut earlier = self.runs_of(&spec.name).take_while(|other| *other != key);
+        let mut earlier = self.runs_of(&spec.job_id()).take_while(|other| *other != key);
         earlier.find(|other| self.unfinished.contains(other))
     }
 
@@ -193,13 +210,14 @@ impl Queue {
         index
     }
 
-    /// The run, step and index of an active attempt.
-    fn find_attempt(&self, task_id: &str) -> Option<(RunKey, usize, u32)> {
+    /// The run, step and index of an active attempt. Its random suffix distinguishes the teams.
+    pub(crate) fn find_attempt(&self, task_id: &str) -> Option<(RunKey, usize, u32)> {
         let id = AttemptId::parse(task_id)?;
-        let key = self.key_of(id.job, id.run)?;
-        let run = &self.runs[&key];
-        let step = run.spec.steps.iter().position(|step| step.name == id.step)?;
-        (run.steps[step].active.get(&id.index)?.suffix == id.suffix).then_some((key, step, id.index))
+        self.runs_with_id(id.job, id.run).find_map(|key| {
+            let run = &self.runs[&key];
+            let step = run.spec.steps.iter().position(|step| step.name == id.step)?;
+            (run.steps[step].active.get(&id.index)?.suffix == id.suffix).then_some((key, step, id.index))
+        })
     }
 
     pub(crate) fn is_active(&self, task_id: &str) -> bool {

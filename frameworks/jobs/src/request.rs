@@ -17,7 +17,8 @@ pub(crate) struct Request {
     pub(crate) reply: oneshot::Sender<Result<Value, RequestError>>,
 }
 
-/// The requested action. Each id argument is a job's `NAME`, or `NAME.RUN` for one of its runs.
+/// The requested action. Each id argument is a job's `NAME`, or `NAME.RUN` for one of its runs, optionally
+/// preceded by `TEAM/`.
 #[derive(Debug)]
 pub(crate) enum Action {
     List,
@@ -38,10 +39,13 @@ pub(crate) enum Action {
     Start(String),
     Pause(String),
     Resume(String),
+    TakeOver(String),
+    /// The response has the removed ids, and the location of their results.
+    Remove(String),
     /// Locates the results that `job clean` removes.
     PlanRemoval(String),
-    /// Reports that the results of this group were removed.
-    Removed(String),
+    /// Reports that the results of these groups were removed.
+    Removed(Vec<String>),
     ListOutputs(String),
     /// Locates the sandbox of one task, given the id, the step's name and the task's index.
     LocateOutputs((String, String, u32)),
@@ -51,6 +55,9 @@ pub(crate) enum Action {
 pub(crate) enum RequestError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
+    /// A team has no room for more stored jobs.
+    #[error("{1}")]
+    AtShare(String, Rejection),
     #[error("{0}")]
     Forbidden(String),
     #[error("no job or run is named `{0}`; `proffer job ls` lists them")]

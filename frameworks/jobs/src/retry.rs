@@ -20,6 +20,7 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
     run.record.agent_failures = AgentFailures::default();
     run.record.earlier_failures.clear();
     let (mut first_steps, mut is_restricted) = (Vec::new(), false);
+    let inputs = BTreeSet::from_iter((0..spec.steps.len()).flat_map(|step| spec.inputs_of(step)));
     for (step, step_spec) in spec.steps.iter().enumerate() {
         let state = state_by_dependencies(&step_spec.dependencies.resolved, &run.step_states());
         let (progress, all) = (&mut run.steps[step], step_spec.indices());
@@ -31,8 +32,7 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
             (_, Some(indices)) => required = indices.clone(),
             (_, None) => unsuccessful = all.without(&progress.succeeded),
         }
-        let is_input = (0..spec.steps.len()).any(|other| spec.inputs_of(other).any(|input| input == step));
-        if is_input || options.tasks.indices.is_none() && selected.is_none_or(|other| other == step) {
+        if inputs.contains(&step) || options.tasks.indices.is_none() && selected.is_none_or(|other| other == step) {
             let gone = finished.stored_outputs(step).filter(|(_, id, _)| lost.contains(id));
             required.add(&gone.map(|(index, ..)| index).collect());
         }

@@ -24,13 +24,19 @@ const EXAMPLE_BYTES: u64 = 2048;
 /// The approximate stored size of the location and the checksum of a task's outputs.
 const SANDBOX_BYTES: u64 = 88;
 
+/// The approximate stored size of a chunk of task states, with its key.
+const CHUNK_BYTES: u64 = 256;
+
+/// The approximate stored size of a range of cancelled tasks.
+pub(crate) const RANGE_BYTES: u64 = 8;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
     pub(crate) spec: Arc<JobSpec>,
     pub(crate) record: RunRecord,
     /// In the order of the specification.
     pub(crate) steps: Vec<Progress>,
-    /// The size of the specification, plus one byte for each task and the locations of outputs.
+    /// The size of the specification, the chunks of task states and the locations of outputs.
     base_size: u64,
 }
 
@@ -83,6 +89,7 @@ impl Run {
         self.spec = Arc::new(spec);
     }
 
+    /// `NAME.RUN`, which is unique within a team.
     pub(crate) fn id(&self) -> String {
         format!("{}.{}", self.spec.name, self.record.number)
     }
@@ -113,7 +120,12 @@ impl Run {
 
     /// The run's estimated stored size in bytes, which counts towards the limits of its team (its top-level role).
     pub(crate) fn size(&self) -> u64 {
-        self.base_size + self.record.examples.len() as u64 * EXAMPLE_BYTES + self.record.agent_failures.size()
+        let failures = self.record.examples.len() as u64 * EXAMPLE_BYTES + self.record.agent_failures.size();
+        self.base_size + failures + self.cancelled_ranges() as u64 * RANGE_BYTES
+    }
+
+    pub(crate) fn cancelled_ranges(&self) -> usize {
+        self.steps.iter().map(Progress::cancelled_ranges).sum()
     }
 
     pub(crate) fn is_finished(&self) -> bool {
@@ -244,7 +256,7 @@ impl Run {
 
 /// The size of a run that has no failures.
 pub(crate) fn size_of_spec(spec: &JobSpec) -> u64 {
-    spec.encode().len() as u64 + spec.task_count() + spec.output_task_count() * SANDBOX_BYTES
+    spec.encode().len() as u64 + spec.chunk_count() as u64 * CHUNK_BYTES + spec.output_task_count() * SANDBOX_BYTES
 }
 
 /// The state of an unstarted step, given the states of the steps before it.

@@ -6,6 +6,7 @@ mod cluster;
 mod demand;
 mod files;
 mod launching;
+mod owners;
 mod requests;
 mod results;
 mod task;
@@ -25,8 +26,8 @@ use proffer_units::unix_time;
 
 use crate::Millis;
 use crate::cause::{self, Cause, Outcome};
-use crate::queue::Queue;
-use crate::request::Request;
+use crate::queue::{Queue, STORED_JOBS};
+use crate::request::{Request, RequestError};
 use crate::store;
 use crate::uploads::Uploads;
 use crate::web_ui::WebUi;
@@ -48,6 +49,7 @@ pub(crate) struct Jobs {
     needs_revive: bool,
     upload_transfers: UploadTransfers,
     results: results::Results,
+    owner_checks: owners::OwnerChecks,
     web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
     store_error: Option<String>,
@@ -88,6 +90,7 @@ impl Jobs {
             web_ui: WebUi::default(),
             upload_transfers: UploadTransfers::new(uploads),
             results: results::Results::default(),
+            owner_checks: owners::OwnerChecks::default(),
             store_error: None,
             is_connected,
         };
@@ -238,6 +241,11 @@ impl Scheduler for Jobs {
 
     async fn message(&mut self, context: &mut Context<Request>, request: Request) {
         let response = self.handle(context, &request.caller, request.action).await;
+        if let Err(RequestError::AtShare(team, refusal)) = &response {
+            context
+                .publisher()
+                .report_share(team, STORED_JOBS, &refusal.to_string());
+        }
         // The client may have disconnected.
         let _ = request.reply.send(response);
     }
@@ -245,9 +253,13 @@ impl Scheduler for Jobs {
     async fn tick(&mut self, context: &mut Context<Request>) {
         // A write while disconnected could reach masters that were restored from a backup, before the repair.
         if context.is_connected() {
+            self.check_owners(context).await;
             if self.queue.tick(now()) {
                 // Its pauses would last until the clock catches up.
                 self.avoidance = Avoidance::default();
+            }
+            for (team, refusal) in std::mem::take(&mut self.queue.refusals) {
+                context.publisher().report_share(&team, STORED_JOBS, &refusal);
             }
             self.avoidance.prune(now(), &self.queue);
             if self.avoidance.history.next_expiry(now().unsigned_abs()).is_some() {

@@ -8,6 +8,9 @@ use crate::indices::Indices;
 /// The number of ranges that a message lists.
 pub(crate) const MESSAGE_RANGES_MAX: usize = 10;
 
+/// The maximum number of ranges in a selection, and of the ranges that requests have cancelled in one run.
+pub(crate) const RANGES_MAX: usize = 100_000;
+
 /// A step, or some of its tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -16,12 +16,19 @@ mod task;
 mod tests;
 mod upload;
 
+use std::collections::BTreeSet;
+
 use proffer_proto::{Rejection, roles};
+use proffer_task_spec::constraints;
 use proffer_task_spec::fields::FieldReader;
+use proffer_task_spec::patterns::PatternBudget;
 use proffer_task_spec::problems::Problems;
 use proffer_task_spec::values::{check_count, check_label, check_range};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Map, Value};
+
+use crate::indices::{CHUNK_TASKS, chunks_of};
+use crate::job_id::JobId;
 
 pub(crate) use dependencies::Condition;
 pub(crate) use schedule::{MissedRunPolicy, Overlap, ScheduleSpec};
@@ -36,6 +43,9 @@ const TASKS_MAX: u64 = 1_000_000;
 
 /// The maximum number of tasks with outputs in one job. The location of each is stored.
 const OUTPUT_TASKS_MAX: u64 = 10_000;
+
+/// The maximum number of chunks of task states in one job. Each is a key of the replicated state.
+const CHUNKS_MAX: usize = 5000;
 
 const STEPS_MAX: usize = 100;
 
@@ -69,10 +79,25 @@ impl JobSpec {
         if let Value::Object(job) = &mut value {
             overrides::apply_defaults(job)?;
         }
+        let has_steps = value.get("steps").is_some();
         let spec = Self::from_stored(value)?;
+        let mut budget = PatternBudget::default();
+        for step in &spec.steps {
+            // The steps are sorted by now, so their positions are not those in the file.
+            constraints::check_patterns(&step.task.constraints, &mut budget).map_err(|rejection| match has_steps {
+                true => rejection.within(format_args!("steps[{:?}]", step.name)),
+                false => rejection,
+            })?;
+        }
         if let Some(schedule) = &spec.schedule {
             let occurs = schedule.times.check_occurs(&schedule.cron);
             occurs.map_err(|rejection| rejection.within("schedule"))?;
+        }
+        let chunks = spec.chunk_count();
+        if chunks > CHUNKS_MAX {
+            let problem = format!("has indices in {chunks} blocks of {CHUNK_TASKS}");
+            let accepted = format!("up to {CHUNKS_MAX} in one job; use denser indices, or items");
+            return Err(Rejection::new("steps", problem, accepted));
         }
         Ok(spec)
     }
@@ -148,8 +173,37 @@ impl JobSpec {
         self.role.as_deref().unwrap_or("*")
     }
 
+    pub(crate) fn job_id(&self) -> JobId {
+        JobId::new(&self.name, roles::team(self.role()))
+    }
+
+    /// The steps that run as Unix users of the host. The users of an image are not those of the host.
+    pub(crate) fn host_steps(&self) -> impl Iterator<Item = &StepSpec> {
+        self.steps.iter().filter(|step| step.task.image.is_none())
+    }
+
+    /// The Unix users of [`Self::host_steps`]. `default` is that of the framework.
+    pub(crate) fn users<'a>(&'a self, default: &'a str) -> BTreeSet<&'a str> {
+        let users = self.host_steps().map(|step| step.task.user.as_deref());
+        users.map(|user| user.unwrap_or(default)).collect()
+    }
+
+    /// Gives each step without a user that of the step with its name in `previous`, or else that of the first step.
+    pub(crate) fn inherit_users(&mut self, previous: &Self) {
+        let steps = self.steps.iter_mut();
+        for step in steps.filter(|step| step.task.image.is_none() && step.task.user.is_none()) {
+            let same = previous.host_steps().find(|old| old.name == step.name);
+            let old = same.or_else(|| previous.host_steps().next());
+            step.task.user = old.and_then(|old| old.task.user.clone());
+        }
+    }
+
     pub(crate) fn task_count(&self) -> u64 {
         self.steps.iter().map(|step| step.indices().len()).sum()
+    }
+
+    pub(crate) fn chunk_count(&self) -> usize {
+        self.steps.iter().map(|step| chunks_of(&step.indices()).len()).sum()
     }
 
     pub(crate) fn output_task_count(&self) -> u64 {

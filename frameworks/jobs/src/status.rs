@@ -15,8 +15,12 @@ use crate::outputs::ledger;
 /// The status of one run (execution) of a job, or of a schedule that starts such runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JobStatus {
-    /// `NAME.RUN` for a run, and `NAME` for a schedule.
+    /// `NAME.RUN` for a run, and `NAME` for a schedule. It begins with `TEAM/` if the name alone would not select this
+    /// job for the caller, so that a client that passes it on never reaches another team's job.
     pub id: String,
+    /// The id with its team. Older schedulers omit it, and do not accept it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub qualified_id: Option<String>,
     pub name: String,
     pub run: Option<u64>,
     pub role: String,
@@ -144,13 +148,19 @@ pub struct FailureExample {
 pub struct ScheduleStatus {
     pub cron: String,
     pub time_zone: String,
-    /// Empty while the schedule is paused.
+    /// Empty while the schedule is paused or stopped.
     pub next_ms: Vec<Millis>,
     /// The same times in the schedule's time zone, as RFC 3339.
     #[serde(default)]
     pub next_local: Vec<String>,
     #[serde(default)]
     pub paused: bool,
+    /// The principal whose permissions the schedule needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Why the owner may no longer run it. It starts no runs meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_reason: Option<String>,
     /// The latest time that was skipped because of `overlap` or `missed`.
     pub skipped_ms: Option<Millis>,
 }
@@ -187,12 +197,28 @@ pub enum TaskState {
 }
 
 impl JobStatus {
+    /// The id for later requests. It stays valid if another team uses the name.
+    pub fn stable_id(&self) -> &str {
+        self.qualified_id.as_ref().unwrap_or(&self.id)
+    }
+
+    /// The id without a team, with which the ids of the run's tasks begin.
+    pub fn plain_id(&self) -> &str {
+        self.id.rsplit('/').next().unwrap_or(&self.id)
+    }
+
+    /// The id without a run number.
+    pub fn job_id(&self) -> &str {
+        let run = self.id.rsplit_once('.').filter(|_| self.run.is_some());
+        run.map_or(&self.id, |(job, _)| job)
+    }
+
     /// Returns false for a task of an earlier run with the same id. An id is reused only if the job's last number is
     /// lost, as with an older scheduler. The oldest schedulers do not mark their tasks.
     pub fn may_own(&self, task: &Task) -> bool {
         let labels = task.labels.iter().flat_map(|labels| &labels.labels);
         let mut groups = labels.filter(|label| label.key == GROUP);
-        groups.all(|label| label.value() == ledger::group(&self.id, self.submitted_ms))
+        groups.all(|label| label.value() == ledger::group(self.plain_id(), self.submitted_ms))
     }
 }
 

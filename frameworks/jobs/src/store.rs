@@ -12,6 +12,7 @@ pub(crate) const LAYOUT: Layout = Layout::claiming(&MUTABLE_PREFIXES).unclaimed(
 /// Writes the dirty keys, in phases that are each durable before the next begins. Retries while no master leads. Keys
 /// stay dirty if the masters reject a write of their phase.
 pub(crate) async fn commit(store: &FencedStore, queue: &mut Queue) -> Result<(), StoreError> {
+    queue.mark_shared_names();
     let mut phases: [Vec<(Key, Option<Bytes>)>; Key::PHASES] = Default::default();
     for key in &queue.dirty {
         let value = queue.value(key).map(Bytes::from);

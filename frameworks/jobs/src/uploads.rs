@@ -39,8 +39,9 @@ pub(crate) struct Uploads {
     /// The directory is created on first use, so a scheduler without uploads needs no writable directory.
     directory: PathBuf,
     in_use: Mutex<BTreeSet<UploadId>>,
-    /// Serializes changes to the directory.
-    writing: Mutex<()>,
+    /// Serialize the changes to the files of a team, by the first digit of its hash. The verification of one team's
+    /// archive therefore delays few others.
+    writing: [Mutex<()>; 16],
 }
 
 /// An archive that an unfinished run or a schedule uses.
@@ -64,7 +65,7 @@ impl Uploads {
         Self {
             directory,
             in_use: Mutex::default(),
-            writing: Mutex::default(),
+            writing: Default::default(),
         }
     }
 
@@ -106,7 +107,8 @@ impl Uploads {
             let accepted = format!("the size of the whole archive, up to {}", format_bytes(BYTES_MAX));
             return Err(Rejection::new("length", format!("is {length}"), accepted).into());
         }
-        let _writing = self.writing.lock();
+        let lock = usize::from_str_radix(&team_prefix(id)[..1], 16).unwrap_or_default();
+        let _writing = self.writing[lock].lock();
         let failed = |error: io::Error| {
             RequestError::Unavailable(format!(
                 "the scheduler failed to store the upload in {}, which is below its --work-dir: {error}",
@@ -173,7 +175,7 @@ impl Uploads {
 
     /// Deletes expired files, and records the use of the others.
     fn prune(&self, now: SystemTime) -> io::Result<()> {
-        let _writing = self.writing.lock();
+        let _writing = self.writing.each_ref().map(Mutex::lock);
         for file in self.files("")? {
             if file.is_in_use {
                 touch(&file.path)?;

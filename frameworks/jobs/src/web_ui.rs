@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::subject::{Condition, Figure};
@@ -12,7 +13,7 @@ use proffer_sdk::Publisher;
 
 use crate::Millis;
 use crate::queue::{Failure, Overview, Queue};
-use crate::status::RunState;
+use crate::status::{JobStatus, RunState};
 
 const KIND: &str = "batch";
 
@@ -41,7 +42,13 @@ impl WebUi {
 }
 
 pub(crate) fn workload(job: &Overview<'_>) -> Subject {
-    let (name, run) = (job.name, job.run.as_ref());
+    let (mut name, mut segment, run) = (job.id.name.clone(), job.id.name.clone(), job.run.as_ref());
+    // The name and the path must select the job for every viewer.
+    if job.is_name_shared {
+        name = job.id.to_string();
+        segment = format!("{}%2F{segment}", utf8_percent_encode(&job.id.team, NON_ALPHANUMERIC));
+    }
+    let id = |run: &JobStatus| format!("{name}.{}", run.run.unwrap_or(0));
     let state = run.map_or(RunState::Scheduled, |run| run.state);
     let (condition, phrase) = match state {
         RunState::Scheduled => (Condition::Good, "is scheduled"),
@@ -55,20 +62,30 @@ pub(crate) fn workload(job: &Overview<'_>) -> Subject {
     let pause = if job.is_paused { " The schedule is paused." } else { "" };
     let summary = Subject {
         kind: KIND.to_owned(),
-        name: name.to_owned(),
+        name: name.clone(),
         role: Some(job.role.to_owned()),
         condition: Some(condition.into()),
         state: Some(state.to_string()),
-        text: Some(format!("{} {phrase}.{pause}", run.map_or(name, |run| &run.id))),
+        text: Some(format!("{} {phrase}.{pause}", run.map_or_else(|| name.clone(), id))),
         since: run.and_then(|run| run.finished_ms).map(time),
         figures: metrics(job),
-        path: Some(format!("/v1/jobs/{name}")),
+        path: Some(format!("/v1/jobs/{segment}")),
         ..Subject::default()
     };
+    if let Some(reason) = job.stop_reason {
+        return Subject {
+            condition: Some(Condition::Troubled.into()),
+            text: Some(format!("The schedule {name} is stopped.")),
+            since: None,
+            finding: Some("batch-stopped".to_owned()),
+            reason: Some(format!("Its owner may no longer run it: {reason}.")),
+            ..summary
+        };
+    }
     match &job.failure {
         Some(failure) => Subject {
             condition: Some(Condition::Troubled.into()),
-            text: Some(format!("{} has failed.", failure.run.id)),
+            text: Some(format!("{} has failed.", id(&failure.run))),
             since: failure.run.finished_ms.map(time),
             finding: Some("batch-failed".to_owned()),
             reason: reason(failure),

@@ -122,10 +122,16 @@ pub fn searches(model: &Model, route: &PageRoute, query: &Query) -> Vec<search::
         PageRoute::Service { framework, name } => vec![of_workload(SERVICE, framework, name)],
         PageRoute::Job { framework, name } => vec![of_workload(STREAMING_JOB, framework, name)],
         PageRoute::BatchJob { framework, name } => {
-            let current = model.workload(BATCH_JOB, framework, name).map(|job| job.number("run"));
+            let job = model.workload(BATCH_JOB, framework, name);
+            let (current, plain_name) = (
+                job.map(|job| job.number("run")),
+                job.map_or(name.as_str(), |job| job.plain_name()),
+            );
             let run = query.get("run").and_then(|run| run.parse().ok()).or(current);
             vec![search::Query {
-                labels: run_label(run.filter(|run| *run > 0).map(|run| format!("{name}.{run}"))),
+                labels: run_label(run.filter(|run| *run > 0).map(|run| format!("{plain_name}.{run}"))),
+                workload: Some(plain_name.to_owned()),
+                role: job.and_then(|job| job.distinguishing_role()).map(str::to_owned),
                 ..of_workload(BATCH_JOB, framework, name)
             }]
         }

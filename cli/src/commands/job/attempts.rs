@@ -22,9 +22,9 @@ pub(super) async fn query(
         framework.ok_or_else(|| Failure::not_found(format!("no framework is named `{}`", scheduler.framework)))?;
     let mut query = task_search::in_framework(Some(framework.as_str()));
     query.id_prefix = Some(match (steps, index) {
-        ([step], Some(index)) => format!("{}.{step}.{index}.", run.id),
-        ([step], None) => format!("{}.{step}.", run.id),
-        _ => format!("{}.", run.id),
+        ([step], Some(index)) => format!("{}.{step}.{index}.", run.plain_id()),
+        ([step], None) => format!("{}.{step}.", run.plain_id()),
+        _ => format!("{}.", run.plain_id()),
     });
     Ok(query)
 }

@@ -57,10 +57,11 @@ struct Totals {
 
 pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Failure> {
     let status = target.run_status().await?;
-    let route = format!("{}/outputs", path(&status.id));
+    let route = format!("{}/outputs", path(status.stable_id()));
     let steps: Vec<StepOutputs> = target.scheduler.request("GET", &route, None).await?;
     let root = match &args.to {
         Some(directory) => directory.clone(),
+        // An id with a team gives a directory for each team.
         None => checked_relative_path(&status.id)?.to_owned(),
     };
     let (mut tasks, mut incomplete) = (Vec::new(), 0);

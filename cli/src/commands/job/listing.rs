@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use proffer_jobs::Millis;
 use proffer_jobs::status::{FailureGroup, JobStatus, RunState, ScheduleStatus, StepStatus};
+use proffer_proto::permissions::shell_word;
 use proffer_units::{format_duration, format_timestamp, unix_time};
 
 use crate::exit::Failure;
@@ -22,6 +23,7 @@ columns!(job: JobStatus {
     "SUBMITTED" => time(job.submitted_ms),
     "DURATION" => or_dash(duration(job)),
     "TASKS" => match &job.schedule {
+        Some(schedule) if schedule.stop_reason.is_some() => "stopped".to_owned(),
         Some(schedule) if schedule.paused => "paused".to_owned(),
         Some(schedule) => format!("next run at {}", or_dash(schedule.next_ms.first().copied().map(time))),
         None => job.tasks.to_string(),
@@ -43,7 +45,12 @@ pub(super) fn duration(job: &JobStatus) -> Option<String> {
 
 /// The next times of a job's schedule, in its time zone.
 pub(super) fn next_times(name: &str, schedule: &ScheduleStatus) -> String {
-    if schedule.paused {
+    let name = shell_word(name);
+    if let Some(reason) = &schedule.stop_reason {
+        format!(
+            "none, because the schedule is stopped: {reason}; restore that permission, or run `proffer job take-over {name}`"
+        )
+    } else if schedule.paused {
         format!("none, because the schedule is paused; `proffer job resume {name}` resumes it")
     } else if schedule.time_zone == "UTC" || schedule.next_local.is_empty() {
         Vec::from_iter(schedule.next_ms.iter().copied().map(time)).join(", ")
@@ -105,8 +112,9 @@ fn schedule_lines(job: &JobStatus) -> Vec<String> {
     };
     let mut lines = vec![
         field("schedule", format!("{} in {}", schedule.cron, schedule.time_zone)),
-        field("next runs", next_times(&job.name, schedule)),
+        field("next runs", next_times(job.job_id(), schedule)),
     ];
+    lines.extend(schedule.owner.iter().map(|owner| field("owner", owner)));
     lines.extend(schedule.skipped_ms.map(|skipped| field("last skipped", time(skipped))));
     lines
 }

@@ -62,7 +62,8 @@ impl<'a> Run<'a> {
     async fn find(target: &'a Target, args: &'a LogsArgs) -> Result<Self, Failure> {
         let status = target.status().await.map_err(|mut failure| {
             if matches!(failure.kind, FailureKind::NotFound | FailureKind::Unreachable) {
-                let name = target.job.split('.').next().unwrap_or_default();
+                let plain_id = target.job.rsplit('/').next().unwrap_or_default();
+                let name = plain_id.split('.').next().unwrap_or_default();
                 failure.message += &format!("; `proffer logs --workload {name}` needs no scheduler");
             }
             failure
@@ -180,7 +181,7 @@ impl Source for Run<'_> {
         self.status = self
             .target
             .scheduler
-            .request("GET", &path(&self.status.id), None)
+            .request("GET", &path(self.status.stable_id()), None)
             .await?;
         Ok(self.status.finished_ms.is_some())
     }

@@ -12,12 +12,15 @@ mod upload;
 mod wait;
 mod why;
 
+use std::collections::BTreeSet;
+
 use proffer_jobs::Indices;
 use proffer_jobs::selection::Selection;
 use proffer_jobs::status::{JobStatus, RunState};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
+use super::workload::client::SchedulerClient;
 use super::workload::{SchedulerArgs, percent_encoded};
 use super::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
@@ -28,6 +31,7 @@ pub(crate) use why::why;
 
 const DEFAULT_FRAMEWORK: &str = "jobs";
 const CONTROL_VARIABLE: &str = "PROFFER_JOBS";
+const TOO_OLD: &str = "the scheduler of batch jobs is too old for this request; upgrade it";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum JobCommand {
@@ -96,6 +100,8 @@ pub(crate) enum JobCommand {
     },
     /// Delete the outputs of a finished run, and the logs of its failed tasks.
     Clean(Target),
+    /// Remove one finished run, or all runs of a job and its schedule, with their outputs.
+    Rm(Target),
     /// Wait until a run has finished, and exit with 0 only if all tasks succeeded.
     Wait(Target),
     /// Cancel some tasks, one run, or all runs of a job and its schedule.
@@ -126,6 +132,8 @@ pub(crate) enum JobCommand {
     Pause(Target),
     /// Let a paused schedule start runs again, from its next time.
     Resume(Target),
+    /// Become the owner of a schedule, so that it depends on your permissions.
+    TakeOver(Target),
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -142,7 +150,7 @@ pub(crate) struct JobScheduler {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// Name of a job, or one of its runs, such as `nightly.7`.
+    /// Name of a job, or one of its runs, such as `nightly.7`. `TEAM/nightly` selects the job of one team.
     job: String,
     #[command(flatten)]
     scheduler: JobScheduler,
@@ -221,9 +229,9 @@ impl Target {
     async fn request<T: DeserializeOwned>(&self, method: &str, route: &str, body: Option<Value>) -> Result<T, Failure> {
         let route = format!("{}/{route}", path(&self.job));
         match self.scheduler.request(method, &route, body).await {
-            Err(failure) if failure.kind == FailureKind::NotFound && self.status().await.is_ok() => Err(
-                Failure::failed("the scheduler of batch jobs is too old for this request; upgrade it"),
-            ),
+            Err(failure) if failure.kind == FailureKind::NotFound && self.status().await.is_ok() => {
+                Err(Failure::failed(TOO_OLD))
+            }
             response => response,
         }
     }
@@ -264,6 +272,7 @@ pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
         JobCommand::Logs { target, args } => logs::run(&target, &args).await,
         JobCommand::Download { target, args } => download::run(&target, &args).await,
         JobCommand::Clean(target) => clean::run(&target).await,
+        JobCommand::Rm(target) => clean::remove(&target).await,
         JobCommand::Wait(target) => wait::run(&target).await,
         JobCommand::Tasks { target, args } => tasks::run(&target, &args).await,
         JobCommand::Status(target) => wait::print_status(&target).await,
@@ -277,9 +286,22 @@ pub(crate) async fn run(command: JobCommand) -> Result<(), Failure> {
         },
         JobCommand::Retry { target, args } => retry::run(&target, &args).await,
         JobCommand::Start { target, wait } => started(&target.scheduler, &target.post("start").await?, wait).await,
-        JobCommand::Pause(target) => set_paused(&target, "pause").await,
-        JobCommand::Resume(target) => set_paused(&target, "resume").await,
+        JobCommand::Pause(target) => change_schedule(&target, "pause").await,
+        JobCommand::Resume(target) => change_schedule(&target, "resume").await,
+        JobCommand::TakeOver(target) => change_schedule(&target, "take-over").await,
     }
+}
+
+/// The ids of all jobs and runs, for shell completion.
+pub(crate) async fn ids(matches: &clap::ArgMatches) -> Option<BTreeSet<String>> {
+    let scheduler = <JobScheduler as clap::FromArgMatches>::from_arg_matches(matches).ok()?;
+    let client = SchedulerClient::find_registered(&scheduler.args()).await.ok()?;
+    let jobs: Vec<JobStatus> = decode(client.request("GET", "/v1/jobs", None).await.ok()?).ok()?;
+    Some(
+        jobs.into_iter()
+            .flat_map(|job| [job.job_id().to_owned(), job.id])
+            .collect(),
+    )
 }
 
 /// Submits the job of `proffer run --detach` to the default scheduler.
@@ -310,7 +332,7 @@ async fn submit(scheduler: &JobScheduler, LocalJob { spec, archive }: LocalJob, 
 async fn started(scheduler: &JobScheduler, status: &JobStatus, wait: bool) -> Result<(), Failure> {
     output::lines([status.id.clone()])?;
     if let (Some(schedule), None) = (&status.schedule, status.run) {
-        eprintln!("next runs: {}", listing::next_times(&status.name, schedule));
+        eprintln!("next runs: {}", listing::next_times(status.job_id(), schedule));
     }
     match wait {
         true => wait::until_finished(scheduler, status).await,
@@ -318,10 +340,10 @@ async fn started(scheduler: &JobScheduler, status: &JobStatus, wait: bool) -> Re
     }
 }
 
-async fn set_paused(target: &Target, action: &str) -> Result<(), Failure> {
+async fn change_schedule(target: &Target, action: &str) -> Result<(), Failure> {
     let status: JobStatus = target.post(action).await?;
     if let Some(schedule) = &status.schedule {
-        eprintln!("next runs: {}", listing::next_times(&status.name, schedule));
+        eprintln!("next runs: {}", listing::next_times(status.job_id(), schedule));
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ pub(super) async fn run(target: &Target, args: &RetryArgs) -> Result<(), Failure
         upload: None,
     };
     let run = target.run_status().await?;
-    let target = target.with_id(&run.id);
+    let target = target.with_id(run.stable_id());
     if let Some(directory) = args.task.upload.clone().or(directory.flatten()) {
         // The programs that the upload must be able to start. An older scheduler has no route for them.
         let stored = target.spec().await.unwrap_or_default();

@@ -86,7 +86,7 @@ type Attempts = HashMap<(usize, u32), (u32, Option<Attempt>)>;
 
 pub(super) async fn run(target: &Target, args: &TasksArgs) -> Result<(), Failure> {
     let status = target.run_status().await?;
-    let mut steps: Vec<StepTasks> = target.with_id(&status.id).request("GET", "tasks", None).await?;
+    let mut steps: Vec<StepTasks> = target.with_id(status.stable_id()).request("GET", "tasks", None).await?;
     args.select(&status.id, &mut steps)?;
     let attempts = search(&target.scheduler, &status, &steps).await?;
     let mut unrecorded = 0_u64;
@@ -139,7 +139,7 @@ impl TasksArgs {
 async fn search(scheduler: &JobScheduler, run: &JobStatus, steps: &[StepTasks]) -> Result<Attempts, Failure> {
     let names = Vec::from_iter(steps.iter().map(|step| step.name.as_str()));
     let mut query = attempts::query(scheduler, run, &names, None).await?;
-    query.labels = vec![("job".to_owned(), run.id.clone())];
+    query.labels = vec![("job".to_owned(), run.plain_id().to_owned())];
     query.limit = Some(PAGE_SIZE);
     let (mut operator, mut attempts) = (scheduler.cluster.operator(), Attempts::new());
     let (mut active, mut missing) = (BTreeSet::new(), BTreeMap::new());

@@ -44,7 +44,7 @@ pub(super) async fn until_finished(scheduler: &JobScheduler, start: &JobStatus) 
     while status.finished_ms.is_none() {
         progress.report(&status);
         tokio::time::sleep(POLL_INTERVAL).await;
-        status = poll(scheduler, &mut client, &start.id, &progress)
+        status = poll(scheduler, &mut client, start.stable_id(), &progress)
             .await
             .inspect_err(|_| progress.clear())?;
     }
@@ -82,11 +82,16 @@ async fn poll(
     progress: &Progress,
 ) -> Result<JobStatus, Failure> {
     let (started, mut is_reported) = (Instant::now(), false);
+    let is_first = client.is_none();
     loop {
         let failure = match client {
             Some(known) => match known.request("GET", &path(id), None).await {
                 Ok(status) => return decode(status),
-                Err(failure) if failure.kind == FailureKind::NotFound => return Err(failure),
+                // The name is ambiguous. Later requests have an id with its team.
+                Err(failure) if failure.kind == FailureKind::Rejected && is_first => return Err(failure),
+                Err(failure) if failure.kind == FailureKind::NotFound || known.is_denied(&failure).await => {
+                    return Err(failure);
+                }
                 Err(failure) => failure,
             },
             None => match SchedulerClient::find(&scheduler.args()).await {

@@ -33,6 +33,12 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
             why,
         }));
     }
+    let stop_reason = job.schedule.as_ref().and_then(|schedule| schedule.stop_reason.as_ref());
+    rows.extend(stop_reason.map(|reason| ReasonRow {
+        job: job.job_id().to_owned(),
+        step: String::new(),
+        why: format!("the schedule is stopped: {reason}"),
+    }));
     if !rows.is_empty() || output.output != Format::Table {
         return Ok(output::print(output.output, &rows)?);
     }
@@ -40,7 +46,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
     let next_runs = job
         .schedule
         .as_ref()
-        .map(|schedule| listing::next_times(&job.name, schedule));
+        .map(|schedule| listing::next_times(job.job_id(), schedule));
     lines.extend(next_runs.map(|times| format!("next runs: {times}")));
     Ok(output::lines(lines).map(drop)?)
 }

@@ -33,7 +33,14 @@ pub(crate) fn group(run_id: &str, submitted_ms: Millis) -> String {
     format!("{run_id}@{submitted_ms}")
 }
 
-pub(crate) fn run_id(group: &str) -> &str {
+/// The job's name, the run's number and its time of submission.
+pub(crate) fn parse_group(group: &str) -> Option<(&str, u64, Millis)> {
+    let (id, submitted_ms) = group.split_once('@')?;
+    let (name, number) = id.split_once('.')?;
+    Some((name, number.parse().ok()?, submitted_ms.parse().ok()?))
+}
+
+fn run_id(group: &str) -> &str {
     group.split('@').next().unwrap_or(group)
 }
 

@@ -113,21 +113,24 @@ pub(crate) async fn call_agents(
     Ok(stream::iter(calls).buffer_unordered(PARALLEL).collect().await)
 }
 
-/// The results of a finished run that are to be removed.
+/// The results of finished runs that are to be removed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Removal {
     pub(crate) run_id: String,
     pub(crate) framework_id: String,
-    pub(crate) group: String,
+    pub(crate) groups: Vec<String>,
     /// The ids of the agents that are known to have some. Others may have logs.
     pub(crate) holders: BTreeSet<String>,
 }
 
 impl Removal {
     pub(crate) async fn run(&self, masters: &Masters) -> Result<Cleaned, RequestError> {
+        if self.groups.is_empty() {
+            return Ok(Cleaned::default());
+        }
         let request = |agent: &KnownAgent| {
             (agent.may_be_up || self.holders.contains(&agent.id)).then(|| ResultsRequest {
-                remove: vec![self.group.clone()],
+                remove: self.groups.clone(),
                 ..ResultsRequest::default()
             })
         };

@@ -21,9 +21,6 @@ use crate::status::{
     TaskGroup, TaskState,
 };
 
-/// The number of upcoming times in the status of a schedule.
-const NEXT_TIMES: usize = 3;
-
 impl Queue {
     /// The schedules and then the runs of the visible roles, without their steps.
     pub(crate) fn list(&self, is_visible: impl Fn(&str) -> bool) -> Vec<JobStatus> {
@@ -31,23 +28,18 @@ impl Queue {
             .schedules
             .values()
             .filter(|schedule| is_visible(schedule.spec.role()));
-        let can_read = false;
-        let schedules = schedules.map(|schedule| JobStatus {
-            steps: Vec::new(),
-            ..describe_schedule(schedule, can_read)
-        });
+        let schedules = schedules.map(schedule_summary);
         let runs = self.runs.values().filter(|run| is_visible(run.spec.role()));
         schedules.chain(runs.map(summary)).collect()
     }
 
     pub(crate) fn describe(&self, now: Millis, target: &Target, can_read: bool) -> JobStatus {
-        let name = &target.spec.name;
         let Some(key) = target.run else {
-            return describe_schedule(&self.schedules[name], can_read);
+            return describe_schedule(&self.schedules[&target.job], can_read);
         };
         let run = &self.runs[&key];
         let mut status = JobStatus {
-            schedule: self.schedules.get(name).map(times),
+            schedule: self.schedules.get(&target.job).map(times),
             ..describe_run(run, can_read)
         };
         let blocker = self
@@ -90,14 +82,14 @@ impl Queue {
     }
 
     /// The status that a job would have after its submission.
-    pub(crate) fn preview(&self, now: Millis, spec: &Arc<JobSpec>, caller: Option<&str>) -> JobStatus {
-        let submitted_by = caller.map(str::to_owned);
+    pub(crate) fn preview(&self, now: Millis, spec: &Arc<JobSpec>, owner: Option<&str>) -> JobStatus {
+        let submitted_by = owner.map(str::to_owned);
         let can_read = true;
-        if let Some(schedule) = self.new_schedule(now, spec, caller) {
+        if let Some(schedule) = self.new_schedule(now, spec, owner) {
             return describe_schedule(&schedule, can_read);
         }
         let record = RunRecord {
-            number: self.next_number(&spec.name),
+            number: self.next_number(&spec.job_id()),
             submitted_by,
             submitted_ms: now,
             ..RunRecord::default()
@@ -106,31 +98,52 @@ impl Queue {
     }
 }
 
-fn describe_schedule(schedule: &Schedule, can_read: bool) -> JobStatus {
-    let record = RunRecord {
+fn schedule_summary(schedule: &Schedule) -> JobStatus {
+    let (spec, total) = (&schedule.spec, schedule.spec.task_count());
+    JobStatus {
+        id: spec.name.clone(),
+        qualified_id: None,
+        name: spec.name.clone(),
+        run: None,
+        role: spec.role().to_owned(),
+        state: RunState::Scheduled,
+        priority: spec.priority,
         submitted_by: schedule.record.submitted_by.clone(),
         submitted_ms: schedule.record.submitted_ms,
-        ..RunRecord::default()
-    };
-    JobStatus {
-        id: schedule.spec.name.clone(),
-        run: None,
-        state: RunState::Scheduled,
+        scheduled_ms: None,
+        finished_ms: None,
+        tasks: TaskCounts {
+            total,
+            waiting: total,
+            ..TaskCounts::default()
+        },
         schedule: Some(times(schedule)),
-        ..describe_run(&Run::new(schedule.spec.clone(), record, |_| Vec::new()), can_read)
+        upload: None,
+        steps: Vec::new(),
+    }
+}
+
+fn describe_schedule(schedule: &Schedule, can_read: bool) -> JobStatus {
+    let run = Run::new(schedule.spec.clone(), RunRecord::default(), |_| Vec::new());
+    let JobStatus { steps, upload, .. } = describe_run(&run, can_read);
+    JobStatus {
+        steps,
+        upload,
+        ..schedule_summary(schedule)
     }
 }
 
 fn times(schedule: &Schedule) -> ScheduleStatus {
     let rules = schedule.rules();
-    let next = std::iter::successors(schedule.next_ms, |time| rules.times.after(*time));
-    let next_ms: Vec<Millis> = next.take(NEXT_TIMES).collect();
+    let next_ms = schedule.upcoming_ms.clone();
     ScheduleStatus {
         cron: rules.cron.clone(),
         time_zone: rules.time_zone.clone(),
         next_local: next_ms.iter().filter_map(|time| rules.times.format(*time)).collect(),
         next_ms,
         paused: schedule.record.is_paused,
+        owner: schedule.owner().map(str::to_owned),
+        stop_reason: schedule.record.stop_reason.clone(),
         skipped_ms: schedule.record.skipped_ms,
     }
 }
@@ -139,6 +152,7 @@ pub(super) fn summary(run: &Run) -> JobStatus {
     let steps = run.step_states().into_iter().enumerate();
     JobStatus {
         id: run.id(),
+        qualified_id: None,
         name: run.spec.name.clone(),
         run: Some(run.record.number),
         role: run.spec.role().to_owned(),

@@ -4,11 +4,20 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use proffer_proto::Rejection;
+use proffer_proto::internal::shares::{STATE_ENTRY_BYTES, Tenant, Usage};
 use proffer_proto::roles::team;
+use proffer_units::format_bytes;
 
 use super::{Key, Queue, RunKey};
 use crate::Millis;
-use crate::progress::chunks_of;
+use crate::job_id::JobId;
+use crate::request::RequestError;
+
+/// The name of these limits in `proffer status`.
+pub(crate) const STORED_JOBS: &str = "the stored batch jobs";
+
+/// The approximate size of a run's record and keys in the masters' state.
+const RUN_OVERHEAD_BYTES: u64 = 3 * STATE_ENTRY_BYTES + 320;
 
 /// The limits on the unfinished runs and the schedules of a team.
 const UNFINISHED_MAX: usize = 1000;
@@ -27,15 +36,51 @@ const RESULT_GRACE_MS: Millis = 60_000;
 const PRUNE_INTERVAL_MS: Millis = 60_000;
 
 impl Queue {
-    /// Checks that a team has room for another run or schedule of `size` bytes. The schedule named `replaced` is left
-    /// out of the totals.
-    pub(super) fn check_capacity(&self, role: &str, size: u64, replaced: &str) -> Result<(), Rejection> {
-        let runs = self.unfinished().map(|(_, run)| (run.spec.role(), run.size()));
+    /// Checks that a team's share of the masters' state has room for a run or a schedule of `size` bytes, in place of one
+    /// of `replaced` bytes. An administrator may also use the reserve.
+    pub(crate) fn check_share(
+        &self,
+        role: &str,
+        size: u64,
+        replaced: Option<u64>,
+        is_administrator: bool,
+    ) -> Result<(), RequestError> {
+        let runs = self.runs.values().map(|run| (run.spec.role(), run.size()));
+        // A schedule includes the room for one run, which is never refused.
         let schedules = self
             .schedules
             .values()
-            .filter(|schedule| schedule.spec.name != replaced);
-        let all = runs.chain(schedules.map(|schedule| (schedule.spec.role(), schedule.size)));
+            .map(|schedule| (schedule.spec.role(), 2 * schedule.size));
+        let mut by_team: BTreeMap<&str, u64> = BTreeMap::new();
+        for (role, size) in runs.chain(schedules) {
+            *by_team.entry(team(role)).or_default() += size + RUN_OVERHEAD_BYTES;
+        }
+        let mut usage = Usage::default();
+        for (team, bytes) in by_team {
+            usage.add(&Tenant::of_role(team), bytes);
+        }
+        let tenant = if is_administrator {
+            Tenant::System
+        } else {
+            Tenant::of_role(role)
+        };
+        let growth = replaced.map_or(size + RUN_OVERHEAD_BYTES, |replaced| size.saturating_sub(replaced));
+        usage.check(self.capacity.bytes(), &tenant, growth).map_err(|exceeded| {
+            let [used, share, growth] = [exceeded.used, exceeded.share, growth].map(format_bytes);
+            let problem = format!("needs {growth} of the masters' state, and {tenant} uses {used} for batch jobs");
+            let accepted = format!(
+                "up to its share of {share}; `proffer job rm` frees some, or an administrator can raise --state-bytes-max"
+            );
+            RequestError::AtShare(tenant.name(), Rejection::new("role", problem, accepted))
+        })
+    }
+
+    /// Checks that a team has room for another run or schedule of `size` bytes. The schedule of the job `replaced` is
+    /// left out of the totals.
+    pub(super) fn check_capacity(&self, role: &str, size: u64, replaced: &JobId) -> Result<(), RequestError> {
+        let runs = self.unfinished().map(|(_, run)| (run.spec.role(), run.size()));
+        let schedules = self.schedules.iter().filter(|(job, _)| *job != replaced);
+        let all = runs.chain(schedules.map(|(_, schedule)| (schedule.spec.role(), schedule.size)));
         let all = all.filter(|(other, _)| team(other) == team(role)).chain([(role, size)]);
         let (mut roles, sizes): (Vec<&str>, Vec<u64>) = all.unzip();
         roles.sort_unstable();
@@ -51,7 +96,8 @@ impl Queue {
             UNFINISHED_BYTES_MAX >> 20,
             team(role)
         );
-        Err(Rejection::new("role", "has too many unfinished jobs", accepted))
+        let rejection = Rejection::new("role", "has too many unfinished jobs", accepted);
+        Err(RequestError::AtShare(team(role).to_owned(), rejection))
     }
 
     /// Deletes the oldest finished runs that exceed a limit.
@@ -66,14 +112,14 @@ impl Queue {
         let is_past = |time: Millis| time <= now + RESULT_GRACE_MS;
         finished.sort_by_key(|(time, key, _)| Reverse((is_past(*time).then_some(*time), *key)));
         let is_clock_steady = self.is_clock_steady(now);
-        let (mut teams, mut jobs) = (BTreeMap::<&str, (usize, u64)>::new(), BTreeMap::<&str, usize>::new());
+        let (mut teams, mut jobs) = (BTreeMap::<&str, (usize, u64)>::new(), BTreeMap::<JobId, usize>::new());
         let mut expired = Vec::new();
         for (time, key, run) in finished {
-            let of_job = jobs.entry(&run.spec.name).or_default();
+            let of_job = jobs.entry(run.spec.job_id()).or_default();
             *of_job += 1;
             let is_surplus = *of_job > FINISHED_PER_JOB_MAX && (now - time).abs() > RESULT_GRACE_MS;
             // The latest result of a schedule is its health, however seldom it runs.
-            if *of_job == 1 && self.schedules.contains_key(&run.spec.name) {
+            if *of_job == 1 && self.schedules.contains_key(&run.spec.job_id()) {
                 continue;
             }
             if is_surplus || is_clock_steady && now - time > RETENTION_MS {
@@ -85,25 +131,31 @@ impl Queue {
             expired.extend((*count > FINISHED_MAX || *bytes > FINISHED_BYTES_MAX).then_some(key));
         }
         for key in expired {
-            let (spec, number) = (self.runs[&key].spec.clone(), self.runs[&key].record.number);
-            self.delete_run(key);
-            self.keep_number(now, &spec.name, number);
+            self.forget_run(now, key);
         }
+    }
+
+    /// Deletes a run, and keeps its number.
+    pub(super) fn forget_run(&mut self, now: Millis, key: RunKey) {
+        let (job, number) = (self.runs[&key].spec.job_id(), self.runs[&key].record.number);
+        self.delete_run(key);
+        self.keep_number(now, &job, number);
     }
 
     pub(super) fn delete_run(&mut self, key: RunKey) {
         let Some(run) = self.runs.remove(&key) else { return };
         self.unfinished.remove(&key);
-        if let Some(runs) = self.by_name.get_mut(&run.spec.name) {
+        let job = run.spec.job_id();
+        if let Some(runs) = self.by_job.get_mut(&job) {
             // After a retry, the number belongs to another key.
             runs.retain(|_, other| *other != key);
             if runs.is_empty() {
-                self.by_name.remove(&run.spec.name);
+                self.by_job.remove(&job);
             }
         }
         self.dirty.extend([Key::Spec(key), Key::Run(key)]);
-        for (step, spec) in run.spec.steps.iter().enumerate() {
-            let chunks = chunks_of(&spec.indices()).into_iter();
+        for (step, (progress, spec)) in run.steps.iter().zip(&run.spec.steps).enumerate() {
+            let chunks = progress.stored_chunks(spec).into_iter();
             self.dirty.extend(chunks.map(|chunk| Key::Tasks(key, step, chunk)));
         }
     }

@@ -1,11 +1,14 @@
 //! The numbers of runs. A job's last number outlives its runs and its schedule, so that a run id is not reused.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Key, Queue};
 use crate::Millis;
+use crate::job_id::JobId;
 
-/// The maximum number of [`LastNumber`]s. Above it, the oldest is deleted.
+/// The maximum number of [`LastNumber`]s. Above it, the team with the most loses its oldest.
 pub(super) const LAST_NUMBERS_MAX: usize = 10_000;
 
 /// The number of a job's latest run, after that run has left the history.
@@ -16,27 +19,54 @@ pub(super) struct LastNumber {
 }
 
 impl Queue {
-    pub(super) fn next_number(&self, name: &str) -> u64 {
-        let in_history = self.runs_of(name).next_back().map(|key| self.runs[&key].record.number);
-        let scheduled = self.schedules.get(name).map(|schedule| schedule.record.last_run);
-        let deleted = self.last_numbers.get(name).map(|last| last.number);
-        in_history.max(scheduled).max(deleted).unwrap_or(0) + 1
+    pub(super) fn next_number(&self, job: &JobId) -> u64 {
+        let in_history = self.runs_of(job).next_back().map(|key| self.runs[&key].record.number);
+        let scheduled = self.schedules.get(job).map(|schedule| schedule.record.last_run);
+        let deleted = self.last_numbers.get(job).map(|last| last.number);
+        // An older release has stored numbers without a team. They apply to the next team that uses the name.
+        let without_team = self.last_numbers.get(&JobId::new(&job.name, ""));
+        let inherited = without_team.filter(|_| !self.is_shared(job)).map(|last| last.number);
+        in_history.max(scheduled).max(deleted).max(inherited).unwrap_or(0) + 1
+    }
+
+    /// Gives a job the number that an older release has stored for its name, unless another team uses that name.
+    pub(super) fn claim_number(&mut self, job: &JobId) {
+        let without_team = JobId::new(&job.name, "");
+        if !self.is_shared(job)
+            && let Some(last) = self.last_numbers.remove(&without_team)
+        {
+            let own = self.last_numbers.entry(job.clone()).or_insert(last);
+            own.number = own.number.max(last.number);
+            self.dirty.extend([Key::Number(without_team), Key::Number(job.clone())]);
+        }
     }
 
     /// Stores the number of a deleted run, or the last one of a deleted schedule, unless a higher one is known.
-    pub(super) fn keep_number(&mut self, stored_ms: Millis, name: &str, number: u64) {
-        if number < self.next_number(name) {
+    pub(super) fn keep_number(&mut self, stored_ms: Millis, job: &JobId, number: u64) {
+        self.claim_number(job);
+        if number < self.next_number(job) {
             return;
         }
-        if self.last_numbers.len() >= LAST_NUMBERS_MAX && !self.last_numbers.contains_key(name) {
-            let oldest = self.last_numbers.iter().min_by_key(|(_, last)| last.stored_ms);
-            if let Some(oldest) = oldest.map(|(name, _)| name.clone()) {
-                self.last_numbers.remove(&oldest);
-                self.dirty.insert(Key::Number(oldest));
-            }
+        if self.last_numbers.len() >= LAST_NUMBERS_MAX && !self.last_numbers.contains_key(job) {
+            self.evict_number();
         }
-        self.last_numbers
-            .insert(name.to_owned(), LastNumber { number, stored_ms });
-        self.dirty.insert(Key::Number(name.to_owned()));
+        self.last_numbers.insert(job.clone(), LastNumber { number, stored_ms });
+        self.dirty.insert(Key::Number(job.clone()));
+    }
+
+    fn evict_number(&mut self) {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for job in self.last_numbers.keys() {
+            *counts.entry(&job.team).or_default() += 1;
+        }
+        let largest = counts.into_iter().max_by_key(|(_, count)| *count).map(|(team, _)| team);
+        let own = self
+            .last_numbers
+            .iter()
+            .filter(|(job, _)| Some(job.team.as_str()) == largest);
+        if let Some(oldest) = own.min_by_key(|(_, last)| last.stored_ms).map(|(job, _)| job.clone()) {
+            self.last_numbers.remove(&oldest);
+            self.dirty.insert(Key::Number(oldest));
+        }
     }
 }

@@ -4,7 +4,9 @@ use super::Queue;
 use super::describe::summary;
 use crate::Millis;
 use crate::cause::Cause;
+use crate::job_id::JobId;
 use crate::run::Run;
+use crate::schedule::Schedule;
 use crate::status::{JobStatus, RunState};
 
 /// The time for which a finished run of a job without a schedule counts as recent.
@@ -12,13 +14,17 @@ const RECENT_MS: Millis = 3_600_000;
 
 #[derive(Debug)]
 pub(crate) struct Overview<'a> {
-    pub(crate) name: &'a str,
+    pub(crate) id: &'a JobId,
+    /// True if another team has a job with the same name.
+    pub(crate) is_name_shared: bool,
     pub(crate) role: &'a str,
     /// The oldest unfinished run, or else the latest.
     pub(crate) run: Option<JobStatus>,
     pub(crate) unfinished_runs: usize,
     pub(crate) has_schedule: bool,
     pub(crate) is_paused: bool,
+    /// Why the owner of the schedule may no longer run it.
+    pub(crate) stop_reason: Option<&'a str>,
     pub(crate) next_ms: Option<Millis>,
     pub(crate) last_success_ms: Option<Millis>,
     /// True if the job has a schedule, or a run that is unfinished or has finished recently.
@@ -43,20 +49,20 @@ impl Overview<'_> {
 
 impl Queue {
     pub(crate) fn overviews(&self, now: Millis) -> impl Iterator<Item = Overview<'_>> {
-        let without_runs = self.schedules.keys().filter(|name| !self.by_name.contains_key(*name));
-        let names = self.by_name.keys().chain(without_runs);
-        names.filter_map(move |name| self.overview(now, name))
+        let without_runs = self.schedules.keys().filter(|job| !self.by_job.contains_key(*job));
+        let jobs = self.by_job.keys().chain(without_runs);
+        jobs.filter_map(move |job| self.overview(now, job))
     }
 
     /// The runs of a job, newest first and without their steps.
-    pub(crate) fn history(&self, name: &str) -> Vec<JobStatus> {
-        self.runs_of(name).rev().map(|key| summary(self.run(key))).collect()
+    pub(crate) fn history(&self, job: &JobId) -> Vec<JobStatus> {
+        self.runs_of(job).rev().map(|key| summary(self.run(key))).collect()
     }
 
-    fn overview<'a>(&'a self, now: Millis, name: &'a str) -> Option<Overview<'a>> {
-        let schedule = self.schedules.get(name);
-        let newest_first = || self.runs_of(name).rev().map(|key| self.run(key));
-        let (latest, unfinished) = (newest_first().next(), self.unfinished_of(name));
+    fn overview<'a>(&'a self, now: Millis, job: &'a JobId) -> Option<Overview<'a>> {
+        let schedule = self.schedules.get(job);
+        let newest_first = || self.runs_of(job).rev().map(|key| self.run(key));
+        let (latest, unfinished) = (newest_first().next(), self.unfinished_of(job));
         let spec = latest
             .map(|run| &run.spec)
             .or(schedule.map(|schedule| &schedule.spec))?;
@@ -72,13 +78,15 @@ impl Queue {
         let successes = newest_first().filter_map(|run| run.record.finished);
         let successes = successes.filter(|(state, _)| *state == RunState::Succeeded);
         Some(Overview {
-            name,
+            id: job,
+            is_name_shared: self.is_shared(job),
             role: spec.role(),
             run: unfinished.first().map(|key| self.run(*key)).or(latest).map(summary),
             unfinished_runs: unfinished.len(),
             has_schedule: schedule.is_some(),
             is_paused: schedule.is_some_and(|schedule| schedule.record.is_paused),
-            next_ms: schedule.and_then(|schedule| schedule.next_ms),
+            stop_reason: schedule.and_then(|schedule| schedule.record.stop_reason.as_deref()),
+            next_ms: schedule.and_then(Schedule::next_ms),
             last_success_ms: successes.map(|(_, time)| time).max(),
             is_current: schedule.is_some() || !unfinished.is_empty() || reported_run.is_some(),
             failure: reported_run.filter(|run| run.state() == RunState::Failed).map(failure),

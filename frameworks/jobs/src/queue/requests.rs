@@ -1,93 +1,79 @@
-//! Submission, cancellation and retry of jobs. Permissions are checked earlier, in `scheduler::requests`.
+//! Submission, cancellation, retry and removal of jobs. Permissions are checked earlier, in `scheduler::requests`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proffer_proto::Rejection;
+use proffer_proto::permissions::shell_word;
 
-use super::{Key, Queue, RunKey};
+use super::{Key, Queue, RunKey, Target};
 use crate::Millis;
-use crate::indices::Indices;
-use crate::progress::chunks_of;
+use crate::indices::{Indices, chunks_of};
+use crate::job_id::JobId;
 use crate::request::RequestError;
 use crate::retry::retry;
-use crate::run::{Run, RunRecord, size_of_spec};
+use crate::run::{RANGE_BYTES, Run, RunRecord, size_of_spec};
 use crate::schedule::{Schedule, ScheduleRecord};
-use crate::selection::{RetryOptions, Selection};
+use crate::selection::{RANGES_MAX, RetryOptions, Selection};
 use crate::spec::JobSpec;
-
-/// The job or run that an id names.
-#[derive(Clone, Debug)]
-pub(crate) struct Target {
-    /// The specification of the run, or else of the schedule.
-    pub(crate) spec: Arc<JobSpec>,
-    /// The named run, or the job's latest.
-    pub(crate) run: Option<RunKey>,
-    /// True if the id has no run number.
-    is_whole_job: bool,
-}
-
-impl Target {
-    /// The key of the run. Fails for a schedule that has none yet.
-    pub(crate) fn run_key(&self) -> Result<RunKey, RequestError> {
-        let no_run = || RequestError::Conflict(format!("the job `{}` has not run yet", self.spec.name));
-        self.run.ok_or_else(no_run)
-    }
-}
 
 /// The undo record of a submission, for a rollback if the commit fails.
 #[derive(Debug)]
 pub(crate) enum SubmissionUndo {
     Run(RunKey),
-    Schedule(String, Option<Schedule>),
+    Schedule(JobId, Option<Schedule>),
 }
 
 impl Queue {
-    /// Looks up `NAME` or `NAME.RUN`.
-    pub(crate) fn find(&self, id: &str) -> Option<Target> {
-        let run = match id.split_once('.') {
-            Some((name, number)) => Some(self.key_of(name, number.parse().ok()?)?),
-            None => self.runs_of(id).next_back(),
-        };
-        let spec = match run {
-            Some(key) => &self.runs[&key].spec,
-            None => &self.schedules.get(id)?.spec,
-        };
-        Some(Target {
-            spec: spec.clone(),
-            run,
-            is_whole_job: !id.contains('.'),
-        })
-    }
-
     /// Checks that a job can be submitted.
     pub(crate) fn check(&self, spec: &JobSpec) -> Result<(), RequestError> {
-        let name = &spec.name;
-        // All runs of a name must have the same role, so that a permission check against any one run holds for all.
-        if self.find(name).is_some_and(|owner| owner.spec.role() != spec.role()) {
+        let (job, name) = (spec.job_id(), &spec.name);
+        // All runs of a job must have the same role, so that a permission check against any one run holds for all.
+        if self
+            .current_spec(&job)
+            .is_some_and(|current| current.role() != spec.role())
+        {
             return Err(RequestError::Conflict(format!(
-                "the name `{name}` is in use in another role; choose another"
+                "the name `{name}` is in use in another role of the team {}; choose another, or run `proffer job rm {}`",
+                job.team,
+                shell_word(&job.to_string())
             )));
         }
         if !spec.has_schedule() {
-            if self.schedules.contains_key(name) {
-                let text =
-                    format!("the job `{name}` has a schedule; choose another name, or run `proffer job cancel {name}`");
-                return Err(RequestError::Conflict(text));
+            if self.schedules.contains_key(&job) {
+                return Err(RequestError::Conflict(format!(
+                    "the job `{name}` has a schedule; choose another name, or run `proffer job cancel {}`",
+                    shell_word(&self.unique_name(&job))
+                )));
             }
-            self.check_idle(name)?;
+            self.check_idle(&job)?;
         }
-        Ok(self.check_capacity(spec.role(), size_of_spec(spec), name)?)
+        self.check_capacity(spec.role(), size_of_spec(spec), &job)
     }
 
-    pub(super) fn check_idle(&self, name: &str) -> Result<(), RequestError> {
-        let Some(key) = self.unfinished_of(name).pop() else {
-            return Ok(());
-        };
-        let id = self.runs[&key].id();
-        Err(RequestError::Conflict(format!(
-            "the run `{id}` has not finished; wait for it, or run `proffer job cancel {id}`"
-        )))
+    /// Checks a submission against its team's share of the masters' state.
+    pub(crate) fn check_growth(&self, spec: &JobSpec, is_administrator: bool) -> Result<(), RequestError> {
+        let copies = if spec.has_schedule() { 2 } else { 1 };
+        let replaced = self.schedules.get(&spec.job_id()).map(|schedule| 2 * schedule.size);
+        self.check_share(spec.role(), copies * size_of_spec(spec), replaced, is_administrator)
+    }
+
+    pub(super) fn check_idle(&self, job: &JobId) -> Result<(), RequestError> {
+        self.unfinished_of(job)
+            .pop()
+            .map_or(Ok(()), |key| self.check_finished(key))
+    }
+
+    pub(crate) fn check_finished(&self, key: RunKey) -> Result<(), RequestError> {
+        let run = &self.runs[&key];
+        match run.is_finished() {
+            true => Ok(()),
+            false => Err(RequestError::Conflict(format!(
+                "the run `{}` has not finished; wait for it, or run `proffer job cancel {}`",
+                run.id(),
+                self.run_argument(run)
+            ))),
+        }
     }
 
     /// Starts a run, or creates or replaces a schedule.
@@ -95,71 +81,100 @@ impl Queue {
         &mut self,
         now: Millis,
         spec: JobSpec,
-        caller: Option<&str>,
+        owner: Option<&str>,
     ) -> Result<SubmissionUndo, RequestError> {
         self.check(&spec)?;
-        let (spec, submitted_by) = (Arc::new(spec), caller.map(str::to_owned));
-        let (name, number) = (spec.name.clone(), self.next_number(&spec.name));
-        let Some(schedule) = self.new_schedule(now, &spec, caller) else {
+        let (job, spec) = (spec.job_id(), Arc::new(spec));
+        self.claim_number(&job);
+        let Some(schedule) = self.new_schedule(now, &spec, owner) else {
             let record = RunRecord {
-                number,
-                submitted_by,
+                number: self.next_number(&job),
+                submitted_by: owner.map(str::to_owned),
                 submitted_ms: now,
                 ..RunRecord::default()
             };
             return Ok(SubmissionUndo::Run(self.create_run(spec, record)));
         };
-        self.dirty.insert(Key::Schedule(name.clone()));
-        let replaced = self.schedules.insert(name.clone(), schedule);
-        Ok(SubmissionUndo::Schedule(name, replaced))
+        self.dirty.insert(Key::of_schedule(&schedule));
+        let replaced = self.schedules.insert(job.clone(), schedule);
+        Ok(SubmissionUndo::Schedule(job, replaced))
     }
 
     /// The schedule after a submission; `None` if the job has none.
-    pub(super) fn new_schedule(&self, now: Millis, spec: &Arc<JobSpec>, caller: Option<&str>) -> Option<Schedule> {
+    pub(super) fn new_schedule(&self, now: Millis, spec: &Arc<JobSpec>, owner: Option<&str>) -> Option<Schedule> {
+        let (job, new) = (spec.job_id(), spec.schedule.as_ref()?);
         let mut record = ScheduleRecord {
-            submitted_by: caller.map(str::to_owned),
+            submitted_by: owner.map(str::to_owned),
+            is_owned: owner.is_some(),
             submitted_ms: now,
             handled_ms: now,
-            last_run: self.next_number(&spec.name) - 1,
+            last_run: self.next_number(&job) - 1,
             ..ScheduleRecord::default()
         };
-        if let (Some(old), Some(new)) = (self.schedules.get(&spec.name), &spec.schedule) {
-            record.is_paused = old.record.is_paused;
+        let mut has_team_key = self.with_plain_key(&job.name).is_some();
+        if let Some(old) = self.schedules.get(&job) {
+            (record.is_paused, has_team_key) = (old.record.is_paused, old.has_team_key);
+            if old.record.submitted_by == record.submitted_by {
+                record.is_owned = old.record.is_owned;
+                record.stop_reason.clone_from(&old.record.stop_reason);
+            }
             // Keeping the progress of the same times ensures that a due run is not lost.
-            if (&old.rules().cron, &old.rules().time_zone) == (&new.cron, &new.time_zone) {
+            let has_same_times = (&old.rules().cron, &old.rules().time_zone) == (&new.cron, &new.time_zone);
+            if has_same_times && old.record.stop_reason.is_none() {
                 record.handled_ms = old.record.handled_ms;
                 record.rewound_from_ms.clone_from(&old.record.rewound_from_ms);
             }
         }
-        Schedule::new(spec.clone(), record)
+        Some(Schedule {
+            has_team_key,
+            ..Schedule::new(spec.clone(), record)?
+        })
     }
 
     pub(crate) fn undo(&mut self, submission: SubmissionUndo) {
         match submission {
             SubmissionUndo::Run(key) => self.delete_run(key),
-            SubmissionUndo::Schedule(name, replaced) => {
-                self.schedules.remove(&name);
-                self.schedules.extend(replaced.map(|schedule| (name.clone(), schedule)));
-                self.dirty.insert(Key::Schedule(name));
+            SubmissionUndo::Schedule(job, replaced) => {
+                self.dirty
+                    .extend(self.schedules.remove(&job).as_ref().map(Key::of_schedule));
+                self.schedules.extend(replaced.map(|schedule| (job, schedule)));
             }
         }
     }
 
+    /// The named run, or all runs of the named job.
+    pub(crate) fn runs_in(&self, target: &Target) -> Vec<RunKey> {
+        let runs = self.runs_of(&target.job);
+        runs.filter(|key| target.is_whole_job || target.run == Some(*key))
+            .collect()
+    }
+
     /// Cancels one run, or all runs of a job and its schedule. Returns the ids of what was cancelled.
     pub(crate) fn cancel(&mut self, now: Millis, target: &Target) -> Vec<String> {
-        let name = &target.spec.name;
-        let mut keys = self.unfinished_of(name);
-        keys.retain(|key| target.is_whole_job || target.run == Some(*key));
+        let mut keys = self.runs_in(target);
+        keys.retain(|key| self.unfinished.contains(key));
         let mut ids: Vec<String> = keys.iter().map(|key| self.runs[key].id()).collect();
         keys.into_iter().for_each(|key| self.cancel_run(now, key));
-        if target.is_whole_job
-            && let Some(schedule) = self.schedules.remove(name)
-        {
-            self.keep_number(now, name, schedule.record.last_run);
-            self.dirty.insert(Key::Schedule(name.clone()));
-            ids.push(name.clone());
-        }
+        ids.extend(self.delete_schedule(now, target));
         ids
+    }
+
+    /// Deletes one finished run, or all runs of a job and its schedule. Returns the ids of what was deleted.
+    pub(crate) fn remove(&mut self, now: Millis, target: &Target) -> Result<Vec<String>, RequestError> {
+        let keys = self.runs_in(target);
+        keys.iter().try_for_each(|key| self.check_finished(*key))?;
+        let mut ids: Vec<String> = keys.iter().map(|key| self.runs[key].id()).collect();
+        keys.into_iter().for_each(|key| self.forget_run(now, key));
+        ids.extend(self.delete_schedule(now, target));
+        Ok(ids)
+    }
+
+    /// Deletes the schedule, if the target is a job that has one. Returns its name.
+    fn delete_schedule(&mut self, now: Millis, target: &Target) -> Option<String> {
+        let schedule = self.schedules.remove(target.is_whole_job.then_some(&target.job)?)?;
+        self.keep_number(now, &target.job, schedule.record.last_run);
+        self.dirty.insert(Key::of_schedule(&schedule));
+        Some(target.job.name.clone())
     }
 
     /// Cancels the selected tasks, or all members of a selected gang. Returns those that had not finished.
@@ -169,6 +184,10 @@ impl Queue {
         key: RunKey,
         selection: &Selection,
     ) -> Result<Indices, RequestError> {
+        // A list of ranges enlarges the run. A single range or a whole step can always be cancelled.
+        let ranges = selection.indices.as_ref().map_or(0, |indices| indices.ranges().len());
+        let growth = ranges.saturating_sub(1) as u64 * RANGE_BYTES;
+        self.check_share(self.runs[&key].spec.role(), growth, Some(0), false)?;
         let run = self.run_mut(key);
         let missing = || Rejection::new("step", "is missing", "`step`, `indices` or both");
         let step = run.spec.selected_step(selection)?.ok_or_else(missing)?;
@@ -177,6 +196,15 @@ impl Queue {
         }
         let spec = &run.spec.steps[step];
         let indices = selection.indices.clone().filter(|_| spec.gang.is_none());
+        let earlier = run.cancelled_ranges();
+        if indices
+            .as_ref()
+            .is_some_and(|indices| earlier + indices.ranges().len() > RANGES_MAX)
+        {
+            let problem = format!("adds to {earlier} cancelled ranges");
+            let accepted = format!("up to {RANGES_MAX} in one run; cancel the whole step or run");
+            return Err(Rejection::new("indices", problem, accepted).into());
+        }
         let cancelled = run.steps[step].cancel(spec, &indices.unwrap_or_else(|| spec.indices()));
         let chunks = chunks_of(&cancelled).into_iter();
         self.dirty.extend(chunks.map(|chunk| Key::Tasks(key, step, chunk)));
@@ -191,10 +219,10 @@ impl Queue {
         options: &RetryOptions,
         lost: &BTreeSet<String>,
     ) -> Result<Run, RequestError> {
-        let name = &self.runs[&key].spec.name;
-        self.check_idle(name)?;
+        let job = self.runs[&key].spec.job_id();
+        self.check_idle(&job)?;
         let run = retry(&self.runs[&key], options, lost)?;
-        self.check_capacity(run.spec.role(), run.size(), name)?;
+        self.check_capacity(run.spec.role(), run.size(), &job)?;
         Ok(run)
     }
 

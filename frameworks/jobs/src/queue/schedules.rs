@@ -1,9 +1,11 @@
 //! The start of scheduled runs, and the requests that control a schedule.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Key, Queue, RunKey};
+use super::{Key, Queue, RunKey, Target};
 use crate::Millis;
+use crate::job_id::JobId;
 use crate::request::RequestError;
 use crate::run::RunRecord;
 use crate::schedule::Schedule;
@@ -14,60 +16,75 @@ const UNFINISHED_MAX: usize = 100;
 
 impl Queue {
     pub(super) fn start_due_runs(&mut self, now: Millis) {
-        for (name, schedule) in &mut self.schedules {
+        for (job, schedule) in &mut self.schedules {
             if let Some(step_ms) = schedule.rewind(now) {
                 tracing::warn!(
-                    job = name,
+                    %job,
                     step_ms,
                     "the clock has gone back; the schedule continues from the new time"
                 );
-                self.dirty.insert(Key::Schedule(name.clone()));
+                self.dirty.insert(Key::of_schedule(schedule));
             }
         }
-        let due = self.schedules.iter().filter(|(_, schedule)| schedule.is_due(now));
-        for name in due.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        let may_start = |schedule: &Schedule| !self.are_owners_unchecked || schedule.owner().is_none();
+        let due = self
+            .schedules
+            .iter()
+            .filter(|(_, schedule)| schedule.is_due(now) && may_start(schedule));
+        let due = Vec::from_iter(due.map(|(job, schedule)| (job.clone(), schedule.size)));
+        // By team, the smallest run that had no room. A full team then costs few checks in each tick.
+        let mut refused_sizes: BTreeMap<String, u64> = BTreeMap::new();
+        for (job, size) in due {
             for _ in 0..UNFINISHED_MAX {
-                if !self.handle_due_time(now, &name) {
+                let (schedule, unfinished) = (&self.schedules[&job], self.unfinished_of(&job).len());
+                let is_refused = refused_sizes.get(&job.team).is_some_and(|refused| size >= *refused);
+                if !schedule.is_due(now) || unfinished >= UNFINISHED_MAX || is_refused {
                     break;
                 }
+                let room = self.check_capacity(schedule.spec.role(), size, &job);
+                refused_sizes.extend(room.is_err().then(|| (job.team.clone(), size)));
+                if let Err(refusal) = room.and_then(|()| self.check_backlog(schedule, false)) {
+                    self.refusals.insert(job.team.clone(), refusal.to_string());
+                    break;
+                }
+                self.handle_due_time(now, &job, unfinished > 0);
             }
         }
     }
 
-    /// Starts or skips the next due run of a schedule. Returns false if none is due, or there is no room for it.
-    fn handle_due_time(&mut self, now: Millis, name: &str) -> bool {
-        let unfinished = self.unfinished_of(name);
-        let has_room = |role, size| unfinished.len() < UNFINISHED_MAX && self.check_capacity(role, size, name).is_ok();
-        let schedule = &self.schedules[name];
-        if !schedule.is_due(now) || !has_room(schedule.spec.role(), schedule.size) {
-            return false;
+    /// Checks the team's share of the masters' state, if a new run of a schedule would be stored beside an unfinished one.
+    fn check_backlog(&self, schedule: &Schedule, is_administrator: bool) -> Result<(), RequestError> {
+        let may_overlap = matches!(schedule.rules().overlap, Overlap::Queue | Overlap::Allow);
+        match may_overlap && !self.unfinished_of(&schedule.spec.job_id()).is_empty() {
+            true => self.check_share(schedule.spec.role(), schedule.size, None, is_administrator),
+            false => Ok(()),
         }
-        self.dirty.insert(Key::Schedule(name.to_owned()));
-        let schedule = self.schedules.get_mut(name).expect("the schedule was looked up above");
-        let Some(time) = schedule.advance(now) else { return true };
-        if schedule.rules().overlap == Overlap::Skip && !unfinished.is_empty() {
-            schedule.record.skipped_ms = Some(time);
-            return true;
-        }
-        let submitted_by = schedule.record.submitted_by.clone();
-        self.create_scheduled_run(now, name, time, submitted_by);
-        true
     }
 
-    fn create_scheduled_run(&mut self, now: Millis, name: &str, time: Millis, submitted_by: Option<String>) -> RunKey {
-        let number = self.next_number(name);
-        let schedule = self
-            .schedules
-            .get_mut(name)
-            .expect("callers look up the schedule first");
+    /// Starts or skips the next due run of a schedule.
+    fn handle_due_time(&mut self, now: Millis, job: &JobId, has_unfinished_run: bool) {
+        let schedule = self.schedules.get_mut(job).expect("the caller has found the schedule");
+        self.dirty.insert(Key::of_schedule(schedule));
+        let Some(time) = schedule.advance(now) else { return };
+        if schedule.rules().overlap == Overlap::Skip && has_unfinished_run {
+            schedule.record.skipped_ms = Some(time);
+            return;
+        }
+        let submitted_by = schedule.record.submitted_by.clone();
+        self.create_scheduled_run(now, job, time, submitted_by);
+    }
+
+    fn create_scheduled_run(&mut self, now: Millis, job: &JobId, time: Millis, submitted_by: Option<String>) -> RunKey {
+        let number = self.next_number(job);
+        let schedule = self.schedules.get_mut(job).expect("callers look up the schedule first");
         schedule.record.last_run = number;
+        self.dirty.insert(Key::of_schedule(schedule));
         let spec = schedule.spec.clone();
         if schedule.rules().overlap == Overlap::Replace {
-            self.unfinished_of(name)
+            self.unfinished_of(job)
                 .into_iter()
                 .for_each(|key| self.cancel_run(now, key));
         }
-        self.dirty.insert(Key::Schedule(name.to_owned()));
         let record = RunRecord {
             number,
             submitted_by,
@@ -78,35 +95,60 @@ impl Queue {
         self.create_run(spec, record)
     }
 
-    fn schedule(&self, id: &str) -> Result<&Schedule, RequestError> {
-        self.schedules.get(id).ok_or_else(|| {
-            RequestError::Conflict(match id.split_once('.') {
-                Some((name, _)) => format!("`{id}` is a run; a schedule has the name of its job, `{name}`"),
-                None => format!("the job `{id}` has no schedule"),
+    pub(super) fn schedule(&self, target: &Target) -> Result<&Schedule, RequestError> {
+        let schedule = self.schedules.get(&target.job).filter(|_| target.is_whole_job);
+        schedule.ok_or_else(|| {
+            let name = self.unique_name(&target.job);
+            RequestError::Conflict(match target.run.filter(|_| !target.is_whole_job) {
+                Some(key) => format!(
+                    "`{}` is a run; a schedule has the name of its job, `{name}`",
+                    self.runs[&key].id()
+                ),
+                None => format!("the job `{name}` has no schedule"),
             })
         })
     }
 
     /// The specification of a job's future runs.
-    pub(crate) fn scheduled_spec(&self, name: &str) -> Result<Arc<JobSpec>, RequestError> {
-        Ok(self.schedule(name)?.spec.clone())
+    pub(crate) fn scheduled_spec(&self, target: &Target) -> Result<Arc<JobSpec>, RequestError> {
+        Ok(self.schedule(target)?.spec.clone())
     }
 
-    /// Starts a run of a schedule now, even if it is paused. The rule for overlaps applies.
-    pub(crate) fn start_now(&mut self, now: Millis, name: &str, caller: Option<&str>) -> Result<RunKey, RequestError> {
-        let schedule = self.schedule(name)?;
-        if schedule.rules().overlap == Overlap::Skip || self.unfinished_of(name).len() >= UNFINISHED_MAX {
-            self.check_idle(name)?;
+    /// Starts a run of a schedule now, even if it is paused. The rule for overlaps applies. Without a `starter`, as for
+    /// an administrator, the run belongs to the schedule's owner.
+    pub(crate) fn start_now(
+        &mut self,
+        now: Millis,
+        target: &Target,
+        starter: Option<&str>,
+    ) -> Result<RunKey, RequestError> {
+        self.check_owner(target)?;
+        let (schedule, job) = (self.schedule(target)?, &target.job);
+        if schedule.rules().overlap == Overlap::Skip || self.unfinished_of(job).len() >= UNFINISHED_MAX {
+            self.check_idle(job)?;
         }
-        self.check_capacity(schedule.spec.role(), schedule.size, name)?;
-        Ok(self.create_scheduled_run(now, name, now - now.rem_euclid(1000), caller.map(str::to_owned)))
+        self.check_capacity(schedule.spec.role(), schedule.size, job)?;
+        self.check_backlog(schedule, starter.is_none())?;
+        let submitted_by = starter.or(self.owner(job)).map(str::to_owned);
+        Ok(self.create_scheduled_run(now, job, now - now.rem_euclid(1000), submitted_by))
     }
 
-    pub(crate) fn set_paused(&mut self, now: Millis, name: &str, is_paused: bool) -> Result<(), RequestError> {
-        let mut schedule = self.schedule(name)?.clone();
-        schedule.set_paused(now, is_paused);
-        self.schedules.insert(name.to_owned(), schedule);
-        self.dirty.insert(Key::Schedule(name.to_owned()));
+    pub(crate) fn set_paused(&mut self, now: Millis, target: &Target, is_paused: bool) -> Result<(), RequestError> {
+        if !is_paused {
+            self.check_owner(target)?;
+        }
+        self.change_schedule(target, |schedule| schedule.set_paused(now, is_paused))
+    }
+
+    pub(super) fn change_schedule(
+        &mut self,
+        target: &Target,
+        change: impl FnOnce(&mut Schedule),
+    ) -> Result<(), RequestError> {
+        let mut schedule = self.schedule(target)?.clone();
+        change(&mut schedule);
+        self.dirty.insert(Key::of_schedule(&schedule));
+        self.schedules.insert(target.job.clone(), schedule);
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
 mod clock;
+mod limits;
 mod retries;
+mod teams;
 
 use std::collections::HashMap;
 
@@ -37,6 +39,7 @@ impl World {
 
     /// Stores the first dirty keys, in the order of a commit.
     fn commit(&mut self, writes: usize) {
+        self.queue.mark_shared_names();
         let dirty = std::mem::take(&mut self.queue.dirty).into_iter();
         let mut dirty: Vec<_> = dirty.map(|key| (self.queue.value(&key), key)).collect();
         dirty.sort_by_key(|(value, key)| key.phase(value.is_none()));
@@ -111,7 +114,11 @@ impl World {
     }
 
     fn target(&self, id: &str) -> Target {
-        self.queue.find(id).unwrap()
+        self.find(id).unwrap()
+    }
+
+    fn find(&self, id: &str) -> Option<Target> {
+        self.queue.find(&proffer_sdk::Caller::unrestricted(), id).ok()
     }
 
     fn status(&self, id: &str) -> JobStatus {
@@ -342,7 +349,7 @@ fn any_subset_of_the_keys_of_a_run_can_be_loaded() {
         world.fail_over_after(0);
         world.commit(usize::MAX);
         let is_whole = subset & 3 == 3;
-        assert_eq!(world.queue.find("a").is_some(), is_whole, "{subset}");
+        assert_eq!(world.find("a").is_some(), is_whole, "{subset}");
         assert_eq!(world.stored.is_empty(), !is_whole, "{subset}");
     }
 }
@@ -355,10 +362,10 @@ fn history_and_unfinished_runs_are_bounded() {
         world.round(|_| Ok(()));
     }
     world.tick_at(2 * MINUTE);
-    assert!(world.queue.find("a.10").is_none() && world.queue.find("a.11").is_some());
+    assert!(world.find("a.10").is_none() && world.find("a.11").is_some());
     world.pass(7 * 24 * 60);
     world.commit(usize::MAX);
-    assert_eq!(Vec::from_iter(world.stored.keys()), ["number/a"]);
+    assert_eq!(Vec::from_iter(world.stored.keys()), ["number/a@*"]);
 
     let job = |role: &str, number| parse(&format!("name: j{number}, role: {role}, command: x, array: 1-1000000"));
     let accepted = (0..20).filter(|number| world.queue.submit(0, job("a/x", *number), None).is_ok());
@@ -373,7 +380,7 @@ fn a_run_number_outlives_its_run_whichever_write_is_the_last() {
         world.round(|_| Ok(()));
         world.commit(usize::MAX);
         world.pass(7 * 24 * 60 + 2);
-        assert!(world.queue.find("a").is_none());
+        assert!(world.find("a").is_none());
         world.fail_over_after(writes);
         world.submit("name: a, command: x");
         assert_eq!(world.status("a").id, "a.2", "{writes}");
@@ -384,13 +391,19 @@ fn a_run_number_outlives_its_run_whichever_write_is_the_last() {
 fn stored_last_numbers_open_and_are_bounded() {
     let fixture = include_bytes!("../../fixtures/last-number.json");
     let mut queue = Queue::load(0, [("number/a", &fixture[..])].into_iter()).unwrap();
-    for job in 1..numbers::LAST_NUMBERS_MAX {
-        queue.keep_number(Millis::MAX, &job.to_string(), 1);
+    let job = JobId::new;
+    assert_eq!(queue.next_number(&job("a", "web")), 31);
+    queue.keep_number(0, &job("a", "web"), 31);
+    assert_eq!(
+        [job("a", "web"), job("a", "db")].map(|job| queue.next_number(&job)),
+        [32, 1]
+    );
+    for name in 0..numbers::LAST_NUMBERS_MAX {
+        queue.keep_number(1 + name as Millis, &job(&name.to_string(), "db"), 7);
     }
-    assert_eq!(queue.next_number("a"), 31);
-    queue.keep_number(0, "b", 7);
-    assert_eq!([queue.next_number("a"), queue.next_number("b")], [1, 8]);
-    assert!(queue.dirty.contains(&Key::Number("a".to_owned())));
+    let jobs = [job("a", "web"), job("0", "db"), job("1", "db")];
+    assert_eq!(jobs.map(|job| queue.next_number(&job)), [32, 1, 8]);
+    assert!(queue.value(&Key::Number(job("a", ""))).is_none());
 }
 
 #[test]

@@ -94,6 +94,10 @@ impl ClusterView {
         Some(self.cached_agent(agent_id)?.agent_info.hostname.clone())
     }
 
+    pub(super) fn operator(&mut self) -> &mut OperatorClient {
+        &mut self.operator
+    }
+
     pub(super) fn masters(&self) -> &Masters {
         &self.masters
     }

@@ -99,11 +99,8 @@ impl Jobs {
             is_requested.store(true, Relaxed);
             return Some(());
         }
-        let attempt = AttemptId::parse(&status.task_id.value)?;
-        let run = self
-            .queue
-            .run(self.queue.find(&format!("{}.{}", attempt.job, attempt.run))?.run?);
-        let step = run.spec.steps.iter().position(|step| step.name == attempt.step)?;
+        let (key, step, _) = self.queue.find_attempt(&task_id.value)?;
+        let run = self.queue.run(key);
         let (upload_id, has_inputs) = (run.spec.upload_id(), !run.spec.steps[step].inputs.is_empty());
         if upload_id.is_none() && !has_inputs {
             return None;
@@ -122,7 +119,7 @@ impl Jobs {
             Inputs {
                 masters: masters.clone(),
                 framework_id: framework_id.value.clone(),
-                run_id: run.id(),
+                run_id: self.queue.run_argument(run),
                 agents: agents.map(|agent| (agent.id.clone(), agent)).collect(),
                 sources,
             }
@@ -237,7 +234,7 @@ impl Jobs {
     }
 
     fn readable_run(&self, caller: &Caller, id: &str) -> Result<&Run, RequestError> {
-        let target = self.find(caller, id)?;
+        let target = self.queue.find(caller, id)?;
         caller.require(Right::Read, target.spec.role())?;
         Ok(self.queue.run(target.run_key()?))
     }

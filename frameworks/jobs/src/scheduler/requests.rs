@@ -1,7 +1,8 @@
 //! Authorization and execution of API requests.
 //!
 //! The masters see only the scheduler's credential when it launches a task. So the scheduler checks that the caller,
-//! the API client, may use the job's role and Unix users.
+//! the API client, may use the job's role and Unix users. An administrator acts on behalf of a job's owner: the job keeps
+//! its owner, and gets no Unix user that the owner may not use.
 
 use std::sync::Arc;
 
@@ -9,10 +10,12 @@ use proffer_proto::access::Right;
 use proffer_sdk::{Caller, Context, Roles};
 use serde_json::{Value, json};
 
+use super::owners::is_administrator;
 use super::{Jobs, now};
 use crate::queue::{SubmissionUndo, Target};
 use crate::request::{Action, Request, RequestError};
 use crate::spec::JobSpec;
+use crate::status::JobStatus;
 use crate::{metrics, store};
 
 impl Jobs {
@@ -30,62 +33,68 @@ impl Jobs {
             return Err(no_master());
         }
         match action {
-            Action::List => Ok(json!(self.queue.list(|role| caller.lists_in(role)))),
+            Action::List => Ok(self.qualified(caller, self.queue.list(|role| caller.lists_in(role)))),
             Action::Show(id) => {
-                let target = self.find(caller, &id)?;
+                let target = self.queue.find(caller, &id)?;
                 let mut status = self.queue.describe(now(), &target, caller.reads_in(target.spec.role()));
                 if context.is_connected() && target.run.is_some() {
                     self.explain(context, caller, (&target.spec, target.run), &mut status)
                         .await;
                 }
-                Ok(json!(status))
+                Ok(json!(self.queue.qualify(caller, status)))
             }
-            Action::Runs(id) => Ok(json!(self.queue.history(&self.find(caller, &id)?.spec.name))),
+            Action::Runs(id) => Ok(self.qualified(caller, self.queue.history(&self.queue.find(caller, &id)?.job))),
             Action::Tasks(id) => {
-                let target = self.find(caller, &id)?;
+                let target = self.queue.find(caller, &id)?;
                 Ok(json!(
                     self.queue.tasks(target.run_key()?, caller.reads_in(target.spec.role()))
                 ))
             }
             Action::Spec(id) => {
-                let target = self.find(caller, &id)?;
+                let target = self.queue.find(caller, &id)?;
                 if !caller.reads_in(target.spec.role()) {
                     caller.require(Right::Read, target.spec.role())?;
                 }
-                Ok(self.queue.scheduled_spec(&id).unwrap_or(target.spec).to_file().into())
+                Ok(self
+                    .queue
+                    .scheduled_spec(&target)
+                    .unwrap_or(target.spec)
+                    .to_file()
+                    .into())
             }
             Action::Metrics => {
                 let jobs = self.queue.overviews(now()).filter(|job| caller.lists_in(job.role));
                 Ok(String::from(metrics::page(context.is_connected(), jobs)).into())
             }
             Action::Plan(mut spec) => {
-                self.admit(context, caller, &mut spec).await?;
-                self.queue.check(&spec)?;
+                let owner = self.admit(context, caller, &mut spec).await?;
                 let spec = Arc::from(spec);
-                let mut status = self.queue.preview(now(), &spec, caller.name());
+                let mut status = self.queue.preview(now(), &spec, owner.as_deref());
                 self.explain(context, caller, (&spec, None), &mut status).await;
-                Ok(json!(status))
+                Ok(json!(self.queue.qualify(caller, status)))
             }
-            Action::Submit(mut spec) => {
-                self.admit(context, caller, &mut spec).await?;
-                self.check_upload(&spec)?;
-                let status = self.queue.preview(now(), &Arc::new((*spec).clone()), caller.name());
-                let submission = self.queue.submit(now(), *spec, caller.name())?;
-                if let Err(error) = self.commit_request(context).await {
-                    self.queue.undo(submission);
-                    return Err(error);
-                }
+            Action::Submit(spec) => self.submit(context, caller, *spec).await,
+            Action::PlanRemoval(id) => {
+                let key = self.find_to_change(caller, &id)?.run_key()?;
+                self.queue.check_finished(key)?;
+                tracing::info!(job = id, caller = caller.name(), "deleting the results of a run");
+                Ok(json!(self.plan_removal(context, &[key])))
+            }
+            Action::Remove(id) => {
+                let target = self.find_to_change(caller, &id)?;
+                let removal = self.plan_removal(context, &self.queue.runs_in(&target));
+                let removed = self.queue.remove(now(), &target)?;
+                self.commit_request(context).await?;
                 tracing::info!(
-                    job = status.id,
-                    role = status.role,
+                    ?removed,
+                    team = target.job.team,
                     caller = caller.name(),
-                    "submitted a job"
+                    "removed a job"
                 );
-                Ok(json!(status))
+                Ok(json!((removed, removal)))
             }
-            Action::PlanRemoval(id) => Ok(json!(self.plan_removal(context, caller, &id)?)),
-            Action::Removed(group) => {
-                self.refresh_results(&group);
+            Action::Removed(groups) => {
+                self.refresh_results(&groups);
                 Ok(Value::Null)
             }
             Action::ListOutputs(id) => Ok(json!(self.list_outputs(caller, &id)?)),
@@ -120,12 +129,20 @@ impl Jobs {
                     tasks.extend(stored.map(|(index, id, agent_id)| (id, agent_id, progress.manifests.get(&index))));
                 }
                 let framework_id = context.framework_id().map_or("", |id| &id.value);
-                Ok(json!((run.id(), framework_id, tasks)))
+                let id = format!("{}.{}", run.spec.job_id(), run.record.number);
+                Ok(json!((id, framework_id, tasks)))
             }
             Action::Retry(id, options, lost) => {
                 let old = self.find_to_change(caller, &id)?.run_key()?;
                 let run = self.queue.prepare_retry(old, &options, &lost)?;
                 self.authorize_launch(context, caller, &run.spec).await?;
+                let (previous, size) = (self.queue.run(old).spec.clone(), self.queue.run(old).size());
+                let owner = run.record.submitted_by.as_deref();
+                if let Some(owner) = owner.filter(|owner| acts_for(caller, Some(owner))) {
+                    self.check_added_users(context, owner, (&previous, &run.spec)).await?;
+                }
+                self.queue
+                    .check_share(run.spec.role(), run.size(), Some(size), is_administrator(caller))?;
                 let new = self.queue.begin_retry(run);
                 let committed = self.commit_request(context).await;
                 self.queue.finish_retry(old, new, committed.is_ok());
@@ -134,10 +151,10 @@ impl Jobs {
                 self.describe(caller, &id)
             }
             Action::Start(name) => {
-                self.find_to_change(caller, &name)?;
-                let spec = self.queue.scheduled_spec(&name)?;
-                self.authorize_launch(context, caller, &spec).await?;
-                let key = self.queue.start_now(now(), &name, caller.name())?;
+                let target = self.find_to_launch(context, caller, &name).await?;
+                self.recheck_owner(context, &target).await?;
+                let starter = caller.name().filter(|_| !is_administrator(caller));
+                let key = self.queue.start_now(now(), &target, starter)?;
                 if let Err(error) = self.commit_request(context).await {
                     self.queue.undo(SubmissionUndo::Run(key));
                     return Err(error);
@@ -145,9 +162,42 @@ impl Jobs {
                 tracing::info!(job = name, caller = caller.name(), "started a run of a schedule");
                 self.describe(caller, &name)
             }
+            Action::TakeOver(name) => {
+                let target = self.find_to_launch(context, caller, &name).await?;
+                self.queue.take_over(now(), &target, caller.name())?;
+                self.commit_request(context).await?;
+                tracing::info!(job = %target.job, caller = caller.name(), "took over a schedule");
+                self.describe(caller, &name)
+            }
             Action::Pause(name) => self.set_paused(context, caller, &name, true).await,
             Action::Resume(name) => self.set_paused(context, caller, &name, false).await,
         }
+    }
+
+    async fn submit(
+        &mut self,
+        context: &mut Context<Request>,
+        caller: &Caller,
+        mut spec: JobSpec,
+    ) -> Result<Value, RequestError> {
+        let owner = self.admit(context, caller, &mut spec).await?;
+        self.check_upload(&spec)?;
+        let mut status = self.queue.preview(now(), &Arc::new(spec.clone()), owner.as_deref());
+        let submission = self.queue.submit(now(), spec, owner.as_deref())?;
+        if let SubmissionUndo::Run(key) = &submission {
+            status.submitted_ms = self.queue.run(*key).record.submitted_ms;
+        }
+        if let Err(error) = self.commit_request(context).await {
+            self.queue.undo(submission);
+            return Err(error);
+        }
+        tracing::info!(
+            job = status.id,
+            role = status.role,
+            caller = caller.name(),
+            "submitted a job"
+        );
+        Ok(json!(self.queue.qualify(caller, status)))
     }
 
     async fn set_paused(
@@ -157,12 +207,12 @@ impl Jobs {
         name: &str,
         is_paused: bool,
     ) -> Result<Value, RequestError> {
-        self.find_to_change(caller, name)?;
-        let spec = self.queue.scheduled_spec(name)?;
+        let target = self.find_to_change(caller, name)?;
         if !is_paused {
-            self.authorize_launch(context, caller, &spec).await?;
+            self.find_to_launch(context, caller, name).await?;
+            self.recheck_owner(context, &target).await?;
         }
-        self.queue.set_paused(now(), name, is_paused)?;
+        self.queue.set_paused(now(), &target, is_paused)?;
         self.commit_request(context).await?;
         tracing::info!(
             job = name,
@@ -174,24 +224,40 @@ impl Jobs {
     }
 
     fn describe(&self, caller: &Caller, id: &str) -> Result<Value, RequestError> {
-        let target = self.find(caller, id)?;
-        Ok(json!(self.queue.describe(
-            now(),
-            &target,
-            caller.reads_in(target.spec.role())
-        )))
+        let target = self.queue.find(caller, id)?;
+        let status = self.queue.describe(now(), &target, caller.reads_in(target.spec.role()));
+        Ok(json!(self.queue.qualify(caller, status)))
     }
 
-    pub(super) fn find_to_change(&self, caller: &Caller, id: &str) -> Result<Target, RequestError> {
-        let target = self.find(caller, id)?;
+    fn qualified(&self, caller: &Caller, statuses: Vec<JobStatus>) -> Value {
+        json!(Vec::from_iter(
+            statuses.into_iter().map(|status| self.queue.qualify(caller, status))
+        ))
+    }
+
+    /// Finds a schedule for a request that lets it launch tasks.
+    async fn find_to_launch(
+        &mut self,
+        context: &mut Context<Request>,
+        caller: &Caller,
+        id: &str,
+    ) -> Result<Target, RequestError> {
+        let target = self.find_to_change(caller, id)?;
+        let spec = self.queue.scheduled_spec(&target)?;
+        self.authorize_launch(context, caller, &spec).await?;
+        Ok(target)
+    }
+
+    fn find_to_change(&self, caller: &Caller, id: &str) -> Result<Target, RequestError> {
+        let target = self.queue.find(caller, id)?;
+        caller.record_change(&target.spec.name, target.spec.role());
         caller.require(Right::Run, target.spec.role())?;
         Ok(target)
     }
 
-    /// A job that the caller may not list is reported as unknown.
-    pub(super) fn find(&self, caller: &Caller, id: &str) -> Result<Target, RequestError> {
-        let target = self.queue.find(id).filter(|target| caller.lists_in(target.spec.role()));
-        target.ok_or_else(|| RequestError::NotFound(id.to_owned()))
+    /// The framework's Unix user, which a step without `user` inherits.
+    pub(super) async fn default_user(&mut self, context: &mut Context<Request>) -> Result<String, RequestError> {
+        self.roles.user(context).await.map_err(|_| no_master())
     }
 
     async fn commit_request(&mut self, context: &mut Context<Request>) -> Result<(), RequestError> {
@@ -203,30 +269,46 @@ impl Jobs {
         Ok(())
     }
 
-    /// Fills in the role and the users, and checks them against the caller's permissions and the scheduler's.
+    /// Fills in the role and the users, and checks them against the caller's permissions and the scheduler's. Returns the
+    /// job's owner.
     async fn admit(
         &mut self,
         context: &mut Context<Request>,
         caller: &Caller,
         spec: &mut JobSpec,
-    ) -> Result<(), RequestError> {
-        let previous = self
-            .find(caller, &spec.name)
-            .ok()
-            .and_then(|target| target.spec.role.clone());
-        let role = spec
-            .role
-            .take()
-            .or(previous)
-            .unwrap_or_else(|| caller.default_role(self.roles.own()).to_owned());
+    ) -> Result<Option<String>, RequestError> {
+        let role = match spec.role.take() {
+            Some(role) => Some(role),
+            None => self.queue.previous_role(caller, &spec.name)?,
+        };
+        let role = role.unwrap_or_else(|| caller.default_role(self.roles.own()).to_owned());
+        caller.record_change(&spec.name, &role);
         caller.require(Right::Run, &role)?;
+        spec.role = Some(role.clone());
+        let job = spec.job_id();
+        let owner = self.queue.owner(&job).map(str::to_owned);
+        let previous = self.queue.current_spec(&job).cloned();
+        let previous = previous.filter(|previous| previous.role() == role && acts_for(caller, owner.as_deref()));
+        let represented = previous.as_deref().zip(owner.as_deref());
+        if let Some((previous, _)) = represented {
+            spec.inherit_users(previous);
+        }
         // The users of an image are not those of the host.
         for step in spec.steps.iter_mut().filter(|step| step.task.image.is_none()) {
-            let default = self.roles.user(context).await.map_err(|_| no_master())?;
+            let default = self.default_user(context).await?;
             step.task.user = caller.run_as(&role, step.task.user.as_deref(), Some(&default))?.user;
         }
-        spec.role = Some(role);
-        self.check_credential(spec).await
+        if let Some((previous, owner)) = represented {
+            self.check_added_users(context, owner, (previous, spec)).await?;
+        }
+        self.check_credential(spec).await?;
+        self.queue.check(spec)?;
+        self.queue.check_growth(spec, is_administrator(caller))?;
+        Ok(if previous.is_some() {
+            owner
+        } else {
+            caller.name().map(str::to_owned)
+        })
     }
 
     /// Checks a request that launches tasks of a stored job. They keep their users, so the caller needs all of them.
@@ -236,8 +318,8 @@ impl Jobs {
         caller: &Caller,
         spec: &JobSpec,
     ) -> Result<(), RequestError> {
-        for step in spec.steps.iter().filter(|step| step.task.image.is_none()) {
-            let default = self.roles.user(context).await.map_err(|_| no_master())?;
+        for step in spec.host_steps() {
+            let default = self.default_user(context).await?;
             caller.run_as(
                 spec.role(),
                 Some(step.task.user.as_deref().unwrap_or(&default)),
@@ -259,6 +341,11 @@ impl Jobs {
         }
         Ok(())
     }
+}
+
+/// Returns true if the caller is an administrator who changes the job of another owner.
+fn acts_for(caller: &Caller, owner: Option<&str>) -> bool {
+    is_administrator(caller) && caller.name() != owner
 }
 
 fn no_master() -> RequestError {

@@ -8,16 +8,16 @@ use proffer_proto::results;
 use proffer_proto::roles::is_within;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, TaskStatus};
-use proffer_sdk::{Caller, Context, Masters};
+use proffer_sdk::{Context, Masters};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Jobs, now};
 use crate::outputs::ledger::{self, Ledger};
 use crate::outputs::{self, KnownAgent, Removal};
-use crate::request::{Request, RequestError};
+use crate::queue::RunKey;
+use crate::request::Request;
 use crate::run::Run;
-use crate::task_id::AttemptId;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause before the next round if a round has learned of a wrong lease, or has failed.
@@ -79,10 +79,6 @@ async fn round(
 }
 
 impl Jobs {
-    fn run_named(&self, id: &str) -> Option<&Run> {
-        Some(self.queue.run(self.queue.find(id)?.run?))
-    }
-
     /// Accounts for the update of an active attempt, and adds the remedy to one that reports a lack of room.
     pub(super) fn observe_results(&mut self, status: &mut TaskStatus) -> Option<()> {
         let bytes = results::bytes(status);
@@ -91,8 +87,7 @@ impl Jobs {
         if bytes.is_none() && !lacks_room {
             return None;
         }
-        let attempt = AttemptId::parse(&status.task_id.value)?;
-        let run = self.run_named(&format!("{}.{}", attempt.job, attempt.run))?;
+        let run = self.queue.run(self.queue.find_attempt(&status.task_id.value)?.0);
         let (group, role) = (group_of(run), run.spec.role().to_owned());
         let (ledger, agent_id) = (&mut self.results.ledger, &status.agent_id.as_ref()?.value);
         if is_refusal(status) {
@@ -143,10 +138,11 @@ impl Jobs {
     }
 
     fn requests(&self) -> BTreeMap<String, Option<ResultsRequest>> {
-        let lease = |group: &str| match self
-            .run_named(ledger::run_id(group))
-            .filter(|run| group_of(run) == group)
-        {
+        let run_of = |group: &str| {
+            let (name, number, submitted_ms) = ledger::parse_group(group)?;
+            self.queue.find_submitted(name, number, submitted_ms)
+        };
+        let lease = |group: &str| match run_of(group) {
             Some(run) => ledger::lease(now(), run.record.finished.map(|(_, time)| time)),
             None => Duration::ZERO,
         };
@@ -208,37 +204,31 @@ impl Jobs {
         ))
     }
 
-    pub(super) fn plan_removal(
-        &self,
-        context: &Context<Request>,
-        caller: &Caller,
-        id: &str,
-    ) -> Result<Removal, RequestError> {
-        let run = self.queue.run(self.find_to_change(caller, id)?.run_key()?);
-        let (run_id, group) = (run.id(), group_of(run));
-        if !run.is_finished() {
-            return Err(RequestError::Conflict(format!(
-                "the run `{run_id}` has not finished; wait for it, or run `proffer job cancel {run_id}`"
-            )));
-        }
-        let mut holders: BTreeSet<String> = self.results.ledger.holders(&group).cloned().collect();
-        let sandboxes = run.steps.iter().flat_map(|progress| progress.sandboxes.values());
-        holders.extend(sandboxes.map(|(_, agent_id)| agent_id.clone()));
-        tracing::info!(job = run_id, caller = caller.name(), "deleting the results of a run");
-        Ok(Removal {
-            run_id,
+    /// Locates the results of finished runs.
+    pub(super) fn plan_removal(&self, context: &Context<Request>, keys: &[RunKey]) -> Removal {
+        let runs = || keys.iter().map(|key| self.queue.run(*key));
+        let groups = Vec::from_iter(runs().map(group_of));
+        let holders = groups.iter().flat_map(|group| self.results.ledger.holders(group));
+        let sandboxes = runs()
+            .flat_map(|run| &run.steps)
+            .flat_map(|progress| progress.sandboxes.values());
+        Removal {
+            run_id: runs().next_back().map(Run::id).unwrap_or_default(),
             framework_id: context.framework_id().cloned().unwrap_or_default().value,
-            group,
-            holders,
-        })
+            holders: holders
+                .chain(sandboxes.map(|(_, agent_id)| agent_id))
+                .cloned()
+                .collect(),
+            groups,
+        }
     }
 
     /// Asks the agents again on which a removal may have made room.
-    pub(super) fn refresh_results(&mut self, group: &str) {
+    pub(super) fn refresh_results(&mut self, groups: &[String]) {
         let Results {
             ledger, stale_agents, ..
         } = &mut self.results;
-        stale_agents.extend(ledger.holders(group).cloned());
+        stale_agents.extend(groups.iter().flat_map(|group| ledger.holders(group)).cloned());
         stale_agents.extend(ledger.full_agents().into_values().flatten().map(str::to_owned));
     }
 }

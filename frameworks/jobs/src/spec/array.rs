@@ -11,6 +11,8 @@ use crate::indices::Indices;
 pub(super) const ITEMS_MAX: usize = 100_000;
 const ITEM_BYTES_MAX: usize = 8192;
 const RANGES_MAX: usize = 1000;
+/// The indices that ranges with a step may expand to. They are merged before `RANGES_MAX` applies.
+const STEPPED_MAX: usize = 10 * RANGES_MAX;
 
 const ACCEPTED: &str = "ranges such as `1-100,250` or `1-99:2`, a list of items, or in a job file `{lines: FILE}`";
 
@@ -27,7 +29,7 @@ impl Array {
         let array = match value {
             Value::String(text) => {
                 let invalid = |problem| Rejection::new("", format!("is {text:?}, which {problem}"), ACCEPTED);
-                let indices: Indices = text.parse().map_err(invalid)?;
+                let indices = Indices::parse(&text, STEPPED_MAX).map_err(invalid)?;
                 if indices.ranges().len() > RANGES_MAX {
                     let problem = format!("has {} separate ranges or indices", indices.ranges().len());
                     let accepted =

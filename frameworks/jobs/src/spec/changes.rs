@@ -1,5 +1,7 @@
 //! The changes that a retry makes to the specification of a run. Steps, indices and items keep their meaning.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use serde_json::{Map, Value, json};
 
@@ -53,10 +55,15 @@ impl JobSpec {
         if let Some(checksum) = &self.upload {
             job.entry("upload").or_insert(json!(checksum));
         }
+        let mut seen = BTreeSet::new();
         for (name, step) in named_steps(&mut job) {
             let Some(old) = self.steps.iter().find(|old| old.name == name) else {
                 continue;
             };
+            // Each repetition would get a copy of the array before the specification is validated.
+            if !seen.insert(&old.name) {
+                return Err(Rejection::new("steps", format!("has {name} twice"), "unique names"));
+            }
             // The users of an image are not those of the host.
             let has_same_users = old.task.image.is_some() == step.contains_key("image");
             let user = old.task.user.as_ref().filter(|_| has_same_users);

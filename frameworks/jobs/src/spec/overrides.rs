@@ -1,5 +1,7 @@
 //! Fields that apply to several steps: defaults at the top level of a job with `steps`, and the flags of commands.
 
+use std::collections::BTreeSet;
+
 use proffer_proto::Rejection;
 use proffer_task_spec::values::check_count;
 use serde_json::{Map, Value};
@@ -69,8 +71,12 @@ pub fn apply_defaults(job: &mut Fields) -> Result<(), Rejection> {
         return Err(Rejection::new(field, problem, "this field in one of the steps"));
     }
     let defaults = SHARED.into_iter().filter_map(|field| Some((field, job.remove(field)?)));
+    let mut copied_bytes = 0;
     for (field, default) in Vec::from_iter(defaults) {
-        if default.to_string().len() * count > BYTES_MAX {
+        let steps = steps_mut(job).into_iter();
+        let copies = steps.filter(|step| field == "env" || !step.contains_key(field)).count();
+        copied_bytes += default.to_string().len() * copies;
+        if copied_bytes > BYTES_MAX {
             return Err(too_large("is too large to be copied into each step").within(field));
         }
         for step in steps_mut(job) {
@@ -115,7 +121,8 @@ pub(super) fn override_step(step: &mut Fields, fields: &Fields) {
         match (field.as_str(), step.get_mut(field), value) {
             ("env", Some(Value::Object(old)), Value::Object(new)) => old.extend(new.clone()),
             ("volumes", Some(Value::Array(old)), Value::Array(new)) => {
-                old.retain(|volume| new.iter().all(|other| other["path"] != volume["path"]));
+                let paths = BTreeSet::from_iter(new.iter().map(|volume| volume["path"].to_string()));
+                old.retain(|volume| !paths.contains(&volume["path"].to_string()));
                 old.extend(new.clone());
             }
             _ => drop(step.insert(field.clone(), value.clone())),

@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 
 use super::JobSpec;
-use crate::selection::{MESSAGE_RANGES_MAX, Selection};
+use crate::selection::{MESSAGE_RANGES_MAX, RANGES_MAX, Selection};
 
 impl JobSpec {
     /// The position of the selected step; `None` if the selection is empty.
@@ -24,6 +24,10 @@ impl JobSpec {
         let all = self.steps[step].indices();
         let problem = match &selection.indices {
             Some(indices) if indices.is_empty() => "is empty".to_owned(),
+            Some(indices) if indices.ranges().len() > RANGES_MAX => {
+                let problem = format!("has {} ranges", indices.ranges().len());
+                return Err(Rejection::new("indices", problem, format!("up to {RANGES_MAX}")));
+            }
             Some(indices) if !indices.without(&all).is_empty() => {
                 format!("has {}", indices.without(&all).abridged(MESSAGE_RANGES_MAX))
             }

@@ -56,6 +56,7 @@ async fn append(
     Query(Parameters { role, offset, length }): Query<Parameters>,
     chunk: Bytes,
 ) -> Result<Json<Value>, RequestError> {
+    caller.record_change(&checksum, &role);
     caller.require(Right::Run, &role)?;
     let received = blocking(move || uploads.append(&UploadId { role, checksum }, offset, length, &chunk)).await?;
     Ok(Json(json!({ "received": received })))

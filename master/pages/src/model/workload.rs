@@ -65,6 +65,24 @@ impl Workload {
         format!("{}{}", quoted(&self.name), self.framework_flag())
     }
 
+    /// Returns the name in the labels of its tasks. A batch job is published as `TEAM/NAME` if several teams use the name.
+    pub(crate) fn plain_name(&self) -> &str {
+        let qualified = self.name.split_once('/').filter(|_| self.kind == BATCH_JOB);
+        qualified.map_or(&self.name, |(_, name)| name)
+    }
+
+    /// Returns the role that distinguishes its tasks from those of workloads with the same plain name.
+    pub(crate) fn distinguishing_role(&self) -> Option<&str> {
+        (self.plain_name() != self.name).then_some(&self.role)
+    }
+
+    /// Returns true if a task's labels name this workload.
+    pub(crate) fn owns(&self, task: &Task) -> bool {
+        task.framework_id == self.framework_id
+            && task.workload() == Some((self.kind.as_str(), self.plain_name()))
+            && self.distinguishing_role().is_none_or(|role| role == task.role)
+    }
+
     /// Returns the flag that selects its scheduler, with a leading space; empty for the default scheduler name.
     pub(crate) fn framework_flag(&self) -> String {
         match (self.kind.as_str(), self.framework.as_str()) {
@@ -93,11 +111,10 @@ impl Model {
 
     /// Returns the unfinished tasks of a workload.
     pub fn active_tasks_of(&self, workload: &Workload) -> Vec<&Task> {
-        let tasks = self.tasks.iter().filter(|task| {
-            !task.has_finished()
-                && task.framework_id == workload.framework_id
-                && task.workload() == Some((workload.kind.as_str(), workload.name.as_str()))
-        });
+        let tasks = self
+            .tasks
+            .iter()
+            .filter(|task| !task.has_finished() && workload.owns(task));
         tasks.collect()
     }
 

@@ -213,14 +213,15 @@ fn failures(run: &Value) -> Option<Section> {
 
 /// Builds the table of the run's tasks: recently failed ones first, then unfinished ones.
 fn tasks(view: &View<'_>, job: &Workload, run: &Value) -> Option<Section> {
-    let id = text(&run["id"]);
-    let is_of_run = |task: &&Task| task.framework_id == job.framework_id && task.label("job") == Some(id);
+    let id = text(&run["id"]).rsplit('/').next().unwrap_or_default();
+    let is_of_run = |task: &&Task| job.owns(task) && task.label("job") == Some(id);
     let stored = view.extras.finished_tasks();
     let known = view.model.tasks.iter().filter(is_of_run);
     let known = known.filter(|task| stored.iter().all(|stored| stored.id != task.id));
     let mut tasks: Vec<&Task> = known.chain(stored).collect();
     tasks.sort_by_key(|task| (!is_failed(task.state), task.has_finished(), Reverse(task.start_time())));
-    let all = links::history(&[("framework", &job.framework_id), ("run", id)]);
+    let role = job.distinguishing_role().unwrap_or_default();
+    let all = links::history(&[("framework", &job.framework_id), ("run", id), ("role", role)]);
     finished::section(view, ("tasks", "Recent tasks"), tasks.into_iter().take(ROWS_MAX), all)
 }
 

@@ -89,7 +89,11 @@ pub(super) fn latest(view: &View<'_>, filters: &[(&str, &str)]) -> Option<Sectio
 pub(super) fn of_workload(view: &View<'_>, workload: &Workload) -> Option<Section> {
     latest(
         view,
-        &[("framework", &workload.framework_id), ("workload", &workload.name)],
+        &[
+            ("framework", &workload.framework_id),
+            ("workload", workload.plain_name()),
+            ("role", workload.distinguishing_role().unwrap_or_default()),
+        ],
     )
 }
 

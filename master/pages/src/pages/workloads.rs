@@ -124,12 +124,15 @@ pub(super) fn find<'a>(
             || !framework.is_empty() && workload.framework_id.starts_with(framework)
             || workload.framework == framework
     };
-    let mut named = view
-        .model
-        .workloads_of_kind(kind)
-        .filter(|workload| workload.name == id);
-    match named.find(matches_framework) {
-        Some(workload) if workload.framework_id == framework => Ok(workload),
+    let all = view.model.workloads_of_kind(kind).filter(matches_framework);
+    // The name of a batch job gains or loses its team when another team starts or stops using it.
+    let mut renamed = all.clone().filter(|workload| match id.split_once('/') {
+        Some((team, name)) => name == workload.name && team == proffer_proto::roles::team(&workload.role),
+        None => id == workload.plain_name(),
+    });
+    let renamed = renamed.next().filter(|_| renamed.next().is_none());
+    match all.clone().find(|workload| workload.name == id).or(renamed) {
+        Some(workload) if workload.framework_id == framework && workload.name == id => Ok(workload),
         Some(workload) => Err(Box::new(PageResult::Redirect(links::workload(workload)))),
         None => {
             let noun = if kind == SERVICE { "service" } else { "job" };
@@ -145,10 +148,7 @@ pub(super) fn find<'a>(
 pub(super) fn of_task<'a>(view: &View<'a>, task: &Task) -> Option<&'a Workload> {
     let workloads = view.model.workloads.iter();
     let mut workloads = workloads.filter(|workload| workload.framework_id == task.framework_id);
-    workloads.find(|workload| {
-        task.workload() == Some((workload.kind.as_str(), workload.name.as_str()))
-            || workload.instances.iter().any(|instance| instance.task == task.id)
-    })
+    workloads.find(|workload| workload.owns(task) || workload.instances.iter().any(|instance| instance.task == task.id))
 }
 
 /// Returns the heading of a workload's page.

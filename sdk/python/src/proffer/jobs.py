@@ -112,7 +112,10 @@ class JobFailed(JobError):
 
 
 class Job:
-    """A run such as `nightly.7`, or a job's name, which means its latest run. It outlives this process."""
+    """A run such as `nightly.7`, or a job's name, which means its latest run. It outlives this process.
+
+    `web/nightly` selects the job of the team `web`.
+    """
 
     def __init__(self, id: str, **options: Unpack[JobOptions]) -> None:
         """Refers to an existing job. Nothing is requested yet."""
@@ -145,7 +148,10 @@ class Job:
         Raises `JobFailed` unless all tasks succeeded. After a `TimeoutError` the job keeps running.
         """
         # A schedule may start another run in the meantime.
-        run = self if "." in self.id else Job(self.status().id, **self._options)
+        run = self
+        if "." not in self.id.rpartition("/")[2]:
+            latest = self.status()
+            run = Job(latest.raw.get("qualified_id", latest.id), **self._options)
         try:
             run._run("wait", "--", run.id, timeout=timeout)
         except JobError as error:
@@ -208,6 +214,14 @@ class Job:
     def resume(self) -> None:
         """Lets a paused schedule start runs again."""
         self._run("resume", "--", self.id)
+
+    def take_over(self) -> None:
+        """Makes the caller the owner of the schedule, which then depends on the caller's permissions."""
+        self._run("take-over", "--", self.id)
+
+    def remove(self) -> None:
+        """Removes the finished run with its outputs. For a job's name, removes all runs and the schedule."""
+        self._run("rm", "--", self.id)
 
     def _run(self, verb: str, *arguments: str, stdin: str = "", timeout: float | None = None) -> str:
         options = self._options

@@ -82,28 +82,31 @@ fn a_wrong_clock_neither_deletes_history_nor_delays_a_retry() {
     world.submit("name: often, command: x");
     world.round(|_| Ok(()));
     world.pass(120);
-    assert!(world.queue.find("old").is_some() && world.queue.find("often.26").is_some());
+    assert!(world.find("old").is_some() && world.find("often.26").is_some());
 }
 
 #[test]
 fn a_paused_schedule_starts_runs_only_on_request_and_misses_none() {
     let job = scheduled("*/10 * * * *", "all");
     let mut world = World::with(&job);
-    world.queue.set_paused(0, "a", true).unwrap();
+    world.queue.set_paused(0, &world.target("a"), true).unwrap();
     world.submit(&job);
     assert!(world.run_at(25 * MINUTE).is_empty());
-    world.queue.start_now(25 * MINUTE, "a", Some("anna")).unwrap();
+    world
+        .queue
+        .start_now(25 * MINUTE, &world.target("a"), Some("anna"))
+        .unwrap();
     assert_eq!(world.run_at(25 * MINUTE), [25]);
-    world.queue.set_paused(35 * MINUTE, "a", false).unwrap();
+    world.queue.set_paused(35 * MINUTE, &world.target("a"), false).unwrap();
     assert_eq!(world.run_at(40 * MINUTE), [40]);
-    assert!(world.queue.set_paused(0, "a.1", true).is_err());
+    assert!(world.queue.set_paused(0, &world.target("a.1"), true).is_err());
 
     world.submit("name: b, command: x, schedule: {cron: '30 2 * * *', time_zone: Asia/Tokyo}");
     assert_eq!(
         world.status("b").schedule.unwrap().next_local[0],
         "1970-01-02T02:30:00+09:00"
     );
-    world.queue.start_now(world.now, "b", None).unwrap();
-    let refused = world.queue.start_now(world.now, "b", None).unwrap_err();
+    world.queue.start_now(world.now, &world.target("b"), None).unwrap();
+    let refused = world.queue.start_now(world.now, &world.target("b"), None).unwrap_err();
     assert!(refused.to_string().contains("`b.1` has not finished"));
 }
