@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::autoscaler::AutoscaleStatus;
+use crate::claims::Claims;
 use crate::per_agent::Assignment;
 use crate::plan::agent_outage::Outage;
 use crate::plan::min_ready::MinReady;
@@ -36,6 +37,9 @@ pub struct Catalogue {
     pub services: BTreeMap<String, ServiceStatus>,
     /// Scheduler statistics.
     pub counts: SchedulerStats,
+    /// The claims of all roles. The visibility filter leaves them in place, so they are never serialized.
+    #[serde(skip)]
+    pub claims: Claims,
 }
 
 /// Launch and restart statistics.
@@ -66,6 +70,9 @@ pub struct ServiceStatus {
     /// The order of the proxy claims (host names and listeners that labels request) added after the service's creation.
     #[serde(skip_serializing_if = "ClaimSequences::is_empty")]
     pub claimed: ClaimSequences,
+    /// The explanations of labels that have no effect at proxies or in discovery.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignored_labels: Vec<String>,
     /// The progress of the rolling update.
     pub update: Update,
     /// True if the service is being removed.
@@ -225,7 +232,7 @@ pub struct Instance {
     /// The error of its last failed check, while it is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_error: Option<String>,
-    /// The ports that its task tried to bind without having them, as a sentence.
+    /// The ports that its task tried to bind without having them, and its refused connections, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_binds: Option<String>,
     /// Start-up progress, such as that of the image pull.
@@ -314,6 +321,7 @@ impl Catalogue {
     pub(crate) fn build(
         plan: &Plan,
         versions: &BTreeMap<String, Versions>,
+        claims: &Claims,
         default_role: &str,
         framework_id: Option<String>,
         connected: bool,
@@ -357,6 +365,7 @@ impl Catalogue {
                     .get(id)
                     .map(|versions| versions.claimed.clone())
                     .unwrap_or_default(),
+                ignored_labels: claims.index.notes(id).to_vec(),
                 update: update_status(service),
                 ready: service.serving(),
                 removed: service.removed,
@@ -378,6 +387,7 @@ impl Catalogue {
             connected,
             unreconciled: u32::try_from(unreconciled).unwrap_or(u32::MAX),
             outage: plan.outage().cloned(),
+            claims: claims.clone(),
             services,
             counts: SchedulerStats {
                 restarts,

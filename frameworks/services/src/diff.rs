@@ -7,6 +7,9 @@ use crate::spec::ServiceSpec;
 
 mod lines;
 
+/// The maximum number of lines in the unified diffs of one comparison. Further texts have only their two values.
+const LINES_MAX: usize = 20_000;
+
 /// The old and new value of a changed field. A list is compared as a whole; [`Self::details`] splits it up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
@@ -31,7 +34,19 @@ pub struct FieldDiff {
 /// Lists the values that differ between two specifications.
 pub fn compare(from: &ServiceSpec, to: &ServiceSpec) -> Vec<FieldDiff> {
     let differences = differences(Some(from), to);
-    differences.iter().flat_map(Difference::details).collect()
+    let mut remaining = LINES_MAX;
+    let within_limit = |mut diff: FieldDiff| {
+        match remaining.checked_sub(diff.lines.len()) {
+            Some(rest) => remaining = rest,
+            None => diff.lines = Vec::new(),
+        }
+        diff
+    };
+    differences
+        .iter()
+        .flat_map(Difference::details)
+        .map(within_limit)
+        .collect()
 }
 
 /// Lists the fields that differ. Without `from`, the whole specification is one difference with an empty path.

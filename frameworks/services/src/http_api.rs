@@ -18,6 +18,10 @@
 //! POST   /v1/services/{id}/instances/{index}/replace    with ?destroy_volumes=true; DELETE cancels
 //! POST   /v1/services/{id}/instances/{index}/move       with ?to=AGENT_ID; DELETE cancels
 //! POST   /v1/services/{id}/instances/{index}/move/commit    with ?id=MOVE_ID, after the copy
+//! PUT    /v1/services/{id}/links/{target}    lets it resolve the address of a service of another role
+//! GET    /v1/claims                    the grants, and the claims that services use or roles keep
+//! DELETE /v1/claims/{kind}/{value}     releases a kept claim
+//! PUT    /v1/grants/{kind}/{value}     with ?role=ROLE; DELETE revokes
 //! GET    /v1/discovery                 ready instances and a change index; supports long polling
 //! GET    /v1/endpoints                 the ports of ready instances; ?service=<id> for one service
 //! GET    /v1/catalogue                 a snapshot of all services and their instances
@@ -39,7 +43,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post, put as put_route};
 use axum::{Json, Router};
 use proffer_errors::with_causes;
 use proffer_http::metrics::CONTENT_TYPE;
@@ -57,6 +61,7 @@ use crate::spec::ServiceSpec;
 use crate::versions::Change;
 use crate::{ChangeError, InstanceChange, Remote, RequestError};
 
+mod claims;
 mod history;
 
 /// The size limit of a specification.
@@ -107,6 +112,13 @@ pub(crate) fn router(remote: Remote) -> Router {
             post(begin_move).delete(cancel_move),
         )
         .route("/v1/services/{id}/instances/{index}/move/commit", post(commit_move))
+        .route("/v1/services/{id}/links/{target}", put_route(claims::link))
+        .route("/v1/claims", get(claims::list))
+        .route("/v1/claims/{kind}/{value}", delete(claims::release))
+        .route(
+            "/v1/grants/{kind}/{value}",
+            put_route(claims::grant).delete(claims::revoke),
+        )
         .route("/v1/endpoints", get(endpoints))
         .route(
             "/v1/catalogue",
@@ -116,7 +128,7 @@ pub(crate) fn router(remote: Remote) -> Router {
         .route("/health", get(health))
         .layer(DefaultBodyLimit::max(READ_BYTES_MAX))
         .with_state(remote.clone())
-        .merge(discovery::http::router(remote.directory()))
+        .merge(discovery::http::router(remote.directory(), remote.publisher.clone()))
         .layer(from_fn(reject_cross_site))
 }
 
@@ -213,8 +225,18 @@ async fn generated(Authorized(remote): Authorized, Path(id): Path<String>) -> Re
 async fn change(remote: &Remote, id: &str, change: Change, params: ChangeParams) -> Response {
     let author = params.by.map(|by| by.chars().take(AUTHOR_LENGTH_MAX).collect());
     match remote.change_by(author, id, change, params.version).await {
-        Ok(accepted) if accepted.created => (StatusCode::CREATED, Json(accepted)).into_response(),
-        Ok(accepted) => Json(accepted).into_response(),
+        Ok(accepted) => {
+            let status = if accepted.created {
+                StatusCode::CREATED
+            } else {
+                StatusCode::OK
+            };
+            let (mut body, ignored) = (json!(accepted), remote.watch().borrow().claims.index.notes(id).to_vec());
+            if !ignored.is_empty() {
+                body["ignored_labels"] = ignored.into();
+            }
+            (status, Json(body)).into_response()
+        }
         Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
         Err(error) => failure_response(error),
     }
@@ -409,6 +431,9 @@ fn failure_response(error: RequestError) -> Response {
         }
         RequestError::Change(ChangeError::Taken(_)) => {
             field_error_response(StatusCode::CONFLICT, &error.to_string(), "id")
+        }
+        RequestError::Change(ChangeError::Claimed { field, message }) => {
+            field_error_response(StatusCode::CONFLICT, &message, field)
         }
         RequestError::Change(ChangeError::Forbidden(reason)) => error_response(StatusCode::FORBIDDEN, &reason),
         error => error_response(StatusCode::SERVICE_UNAVAILABLE, &with_causes(&error)),

@@ -11,6 +11,7 @@
 //! | [`placeholders`] | pure: `{{name}}` placeholders in commands, variables and files |
 //! | [`generated`] | random values that a service keeps, such as passwords |
 //! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and the order of claims |
+//! | [`claims`] | pure: the roles that hold host names, listeners, service names and fixed ports |
 //! | [`versions`] | pure: version history and rollback |
 //! | [`diff`] | pure: the comparison of two specifications |
 //! | [`per_agent`] | pure: the assignment of instance indices to agents for `instances: per-agent` |
@@ -35,6 +36,7 @@
 pub mod agent_metadata;
 pub mod autoscaler;
 pub mod catalogue;
+pub mod claims;
 pub mod diff;
 pub mod discovery;
 pub mod dns;

@@ -14,7 +14,7 @@ const OVERFLOW_LABEL: &str = "other services";
 /// Name, help text and value.
 type ServiceGauge = (&'static str, &'static str, fn(&ServiceStatus) -> u64);
 
-const GAUGES: [ServiceGauge; 8] = [
+const GAUGES: [ServiceGauge; 9] = [
     (
         "proffer_services_instances_wanted",
         "Desired number of instances",
@@ -62,6 +62,11 @@ const GAUGES: [ServiceGauge; 8] = [
                 .filter(|instance| instance.old_address.is_some())
                 .count() as u64
         },
+    ),
+    (
+        "proffer_services_labels_ignored",
+        "Whether proxies or discovery ignore a label of the service",
+        |service| u64::from(!service.ignored_labels.is_empty()),
     ),
     (
         "proffer_services_update_paused",

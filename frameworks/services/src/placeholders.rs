@@ -161,7 +161,11 @@ fn accepted_placeholders(ports: &[&str]) -> String {
         accepted.push_str(&format!(", {{{{port.{port}}}}}, {{{{peers.{port}}}}}"));
     }
     accepted.push_str("; {{{{ for two braces");
-    accepted
+    // An invalid name of a port can have any length.
+    match accepted.len() {
+        ..=8_192 => accepted,
+        _ => proffer_proto::rejection::shorten(accepted),
+    }
 }
 
 /// Expands the placeholders. An invalid template is returned unchanged.

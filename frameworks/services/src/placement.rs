@@ -15,7 +15,7 @@ pub mod volume_affinity;
 pub use crate::agent_metadata::AgentMetadata;
 pub use agent_selector::AgentSelector;
 pub use failed_ports::FailedPorts;
-pub(crate) use networks::missing_network;
+pub(crate) use networks::network_obstacle;
 pub use round::{InstancePlacement, PlacementRound};
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ mod reload_check;
 mod renderer;
 mod template;
 
+pub(crate) use claims::is_hostname;
+pub(crate) use listener::parse as parse_listener;
 pub use output::{Installed, Output, OutputError};
 pub use reload_check::Workers;
 pub use renderer::{RenderError, Renderer};

@@ -11,18 +11,19 @@ use proffer_proto::access::Right;
 use proffer_proto::permissions::ALL;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::wait_reason::ClusterSnapshot;
-use proffer_sdk::{CallError, Caller, Masters, Sender};
+use proffer_sdk::{CallError, Caller, Masters, Publisher, Sender};
 use proffer_units::unix_time;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::catalogue::{Catalogue, ServiceStatus};
+use crate::claims::{Claim, ListedClaim};
 use crate::discovery::{self, Directory};
 use crate::plan::InstanceId;
 use crate::preview::{self, Preview, Scope};
 use crate::scheduler::{
-    self, Accepted, ChangeError, InstanceAccepted, InstanceChange, InstanceRequest, Message, MoveAction, MoveOutcome,
-    MoveRequest, Request,
+    self, Accepted, ChangeError, ClaimChange, InstanceAccepted, InstanceChange, InstanceRequest, Message, MoveAction,
+    MoveOutcome, MoveRequest, Request,
 };
 use crate::spec::ServiceSpec;
 use crate::store::StoreError;
@@ -60,6 +61,7 @@ pub struct Remote {
     catalogue: watch::Receiver<Catalogue>,
     directory: watch::Receiver<discovery::LatestDirectory>,
     masters: Masters,
+    pub(crate) publisher: Publisher,
     role: String,
     cluster_cache: Arc<ClusterCache>,
     /// The caller whose permissions limit every request.
@@ -85,6 +87,7 @@ impl Remote {
         catalogue: watch::Receiver<Catalogue>,
         directory: watch::Receiver<discovery::LatestDirectory>,
         masters: Masters,
+        publisher: Publisher,
         role: String,
     ) -> Self {
         Self {
@@ -92,6 +95,7 @@ impl Remote {
             catalogue,
             directory,
             masters,
+            publisher,
             role,
             cluster_cache: Arc::default(),
             caller: Caller::unrestricted(),
@@ -337,6 +341,24 @@ impl Remote {
             Err(ChangeError::Store(error)) => Err(error.into()),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Lists the claims of the roles that the caller may list.
+    pub(crate) fn claims(&self) -> Vec<ListedClaim> {
+        let claims = self.catalogue.borrow().claims.clone();
+        claims.list(|role| self.caller.lists_in(role))
+    }
+
+    pub(crate) async fn change_claim(&self, claim: Claim, change: ClaimChange) -> Result<(), RequestError> {
+        let message = |reply| Message::ChangeClaim(self.caller.clone(), claim, change, reply);
+        Ok(self.call(message).await??)
+    }
+
+    /// Lets a service resolve its references to `target` in the current role of that service, which is returned.
+    pub(crate) async fn link(&self, id: String, target: String) -> Result<String, RequestError> {
+        Ok(self
+            .call(|reply| Message::Link(self.caller.clone(), id, target, reply))
+            .await??)
     }
 
     /// The current catalogue, filtered for the caller.

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::agent_metadata::AgentsById;
 use crate::catalogue::{Catalogue, SchedulerStats};
+use crate::claims::Claims;
 use crate::inventory::Inventory;
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, ObservedState, Plan};
@@ -29,23 +30,28 @@ mod agent_liveness;
 mod autoscaling;
 mod change;
 mod check_output;
+mod claims;
 mod connection_draining;
 mod demand;
 mod generated_values;
 mod holds;
+mod installation_names;
 mod instance_requests;
 mod launching;
+mod links;
 mod load_sampling;
 mod maintenance;
 mod message;
 mod moves;
 mod old_addresses;
 mod pending_actions;
+mod private_ports;
 mod publishing;
 mod references;
 mod refused_binds;
 mod roles;
 mod secret_changes;
+mod shares;
 mod stable_placement;
 mod stalls;
 mod state_repair;
@@ -66,7 +72,7 @@ use stalls::StallDetector;
 pub(crate) use stalls::heartbeats;
 
 pub use message::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
-pub(crate) use message::{InstanceRequest, Message, MoveAction, MoveOutcome, MoveRequest, Request};
+pub(crate) use message::{ClaimChange, InstanceRequest, Message, MoveAction, MoveOutcome, MoveRequest, Request};
 pub(crate) use task::shape;
 
 /// The delay before a failed write is retried.
@@ -83,7 +89,15 @@ pub struct Services {
     catalogue: watch::Sender<Catalogue>,
     /// The version history of each service that is not removed.
     versions: BTreeMap<String, Versions>,
+    /// The size that those versions count as in the share of their team.
+    stored_bytes: BTreeMap<String, u64>,
     version_counters: version_counters::VersionCounters,
+    claims: Claims,
+    has_unsaved_claims: bool,
+    /// True if the ids of services are DNS names.
+    serves_dns: bool,
+    /// The ids of the services whose links to other roles are not stored yet.
+    unsaved_links: BTreeSet<String>,
     counts: SchedulerStats,
     /// The placement time of each task that is not running yet.
     placed: HashMap<String, Instant>,
@@ -129,6 +143,7 @@ impl Services {
         catalogue: watch::Sender<Catalogue>,
         roles: Roles,
         secrets: State,
+        serves_dns: bool,
         seed: u64,
     ) -> (Self, Vec<KnownTask>) {
         let clock = Clock::start();
@@ -170,17 +185,18 @@ impl Services {
             let (service, requests) = (service.clone(), stored.stop_requests.clone());
             plan.step(now, Input::StopRequests { service, requests }, &mut queued_effects);
         }
-        // Publish now, so that clients see the services even before a master is connected.
-        let counts = SchedulerStats::default();
-        catalogue.send_replace(Catalogue::build(
-            &plan,
-            &versions,
-            roles.own(),
-            recovered.framework_id,
-            false,
-            &counts,
-        ));
-        let services = Self {
+        let sizes = versions
+            .iter()
+            .map(|(id, stored)| (id.clone(), shares::stored_bytes(stored)));
+        let mut services = Self {
+            stored_bytes: sizes.collect(),
+            claims: Claims {
+                ledger: Arc::new(recovered.claims),
+                ..Claims::default()
+            },
+            has_unsaved_claims: false,
+            serves_dns,
+            unsaved_links: BTreeSet::new(),
             plan,
             store,
             clock,
@@ -188,7 +204,7 @@ impl Services {
             catalogue,
             versions,
             version_counters,
-            counts,
+            counts: SchedulerStats::default(),
             placed: HashMap::new(),
             failed_ports: FailedPorts::default(),
             draining: HashSet::new(),
@@ -213,6 +229,18 @@ impl Services {
             stepped_at: now,
             registered: false,
         };
+        services.recover_claims();
+        services.narrow_links();
+        // Publish now, so that clients see the services even before a master is connected.
+        services.catalogue.send_replace(Catalogue::build(
+            &services.plan,
+            &services.versions,
+            &services.claims,
+            services.roles.own(),
+            recovered.framework_id,
+            false,
+            &services.counts,
+        ));
         (services, known_tasks)
     }
 
@@ -418,7 +446,9 @@ impl Scheduler for Services {
         }
         let is_truncated = decisions.is_truncated;
         self.accept(context, decisions);
+        let launched: BTreeSet<String> = launches.iter().map(|launch| launch.instance.service.clone()).collect();
         self.step(context, Input::Launched(launches));
+        self.keep_ports(&Vec::from_iter(launched));
         match is_truncated {
             true => self.request_offers(context),
             false => self.state_demand(context),
@@ -493,6 +523,16 @@ impl Scheduler for Services {
                 self.publish(context);
                 let _ = reply.send(result);
             }
+            Message::ChangeClaim(caller, claim, change, reply) => {
+                let result = self.change_claim(context, &caller, claim, change).await;
+                self.publish(context);
+                let _ = reply.send(result);
+            }
+            Message::Link(caller, id, target, reply) => {
+                let result = self.link(context, &caller, id, target).await;
+                self.publish(context);
+                let _ = reply.send(result);
+            }
             Message::Drained { task_id, grace_ms } => self.kill_after_drain(context, &task_id, grace_ms),
             Message::SwitchFailed { service, base } => self.step(context, Input::Switched { service, base }),
             Message::AgentLiveness(liveness) => self.step(context, Input::AgentLiveness(liveness)),
@@ -510,6 +550,10 @@ impl Scheduler for Services {
                 self.check_addresses(context);
                 self.expire_placement_state();
                 self.retry_volume_set(context);
+                if context.is_connected() {
+                    self.save_claims(context).await;
+                    self.save_links(context).await;
+                }
                 self.update_roles(context).await;
             }
             Message::Wake => self.step(context, Input::Tick),

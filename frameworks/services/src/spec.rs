@@ -56,7 +56,7 @@ pub use lifecycle::{AFTER_READY_MAX, AfterReadyStep, MembersPolicy, OnAddressCha
 pub use network::{DEFAULT_NETWORK, PORT_MAPPINGS_MAX, PortMapping, Protocol};
 pub use partition::Partition;
 pub use persistence::{Persistence, ScaleDown};
-pub use ports::{PORTS_MAX, PortSpec};
+pub use ports::{PORTS_MAX, PortClients, PortSpec};
 pub use preferences::{Affinity, AffinityTo, PREFERENCES_MAX, Spread};
 pub use proffer_task_spec::resources::{Limits, RESOURCES_MAX};
 pub use run::Run;
@@ -412,6 +412,9 @@ impl ServiceSpec {
         problems.push(self.validate_sidecars());
         let ports: Vec<&str> = self.ports.iter().map(|port| port.name.as_str()).collect();
         for (field, text) in self.templates() {
+            if problems.is_full() {
+                break;
+            }
             problems.push(placeholders::check(&field, text, &ports));
         }
         problems.push(constraints::validate(&self.constraints));

@@ -157,7 +157,9 @@ impl Program for ServicesProgram {
         let masters = term.masters().clone();
         let roles = Roles::new(role.clone(), term.framework(), masters.clone());
         let secrets = scheduler::secrets_client(masters.clone());
-        let (mut services, known_tasks) = Services::new(store, recovered, catalogue_tx, roles, secrets, seed);
+        let serves_dns = self.dns.is_some();
+        let (mut services, known_tasks) =
+            Services::new(store, recovered, catalogue_tx, roles, secrets, serves_dns, seed);
         let options = Options::new(masters.clone(), services.framework_for_subscribe())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
@@ -183,7 +185,8 @@ impl Program for ServicesProgram {
                 () = web_ui_task => {}
             }
         });
-        let remote = Remote::new(driver.sender(), catalogue, self.directory.subscribe(), masters, role);
+        let directory = self.directory.subscribe();
+        let remote = Remote::new(driver.sender(), catalogue, directory, masters, driver.publisher(), role);
         term.answer(http_api::router(remote.clone()));
         for path in ["/v1/discovery", "/v1/endpoints"] {
             term.open(path);
@@ -195,8 +198,10 @@ impl Program for ServicesProgram {
         for spec in mem::take(&mut self.specs) {
             let service = spec.id.clone();
             match remote.put(spec).await {
-                // A revoked role must not stop the services of the others.
-                Err(RequestError::Change(ChangeError::Forbidden(reason))) => {
+                // A revoked role or a lost claim must not stop the services of the others.
+                Err(RequestError::Change(
+                    ChangeError::Forbidden(reason) | ChangeError::Claimed { message: reason, .. },
+                )) => {
                     tracing::error!(service, reason, "failed to apply a --service file");
                 }
                 result => _ = result?,

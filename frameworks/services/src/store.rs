@@ -1,4 +1,4 @@
-//! The scheduler's persistent state: the framework id, service versions, restart counts, volumes and launches.
+//! The scheduler's persistent state: the framework id, service versions, restart counts, volumes, launches and claims.
 //!
 //! A *launch* is the record of a task. It is stored before the task's ACCEPT call is sent, so that a later scheduler
 //! never launches a duplicate. The state is in the masters ([`Replicated`]) or in a local directory ([`Directory`]).
@@ -16,6 +16,7 @@ use proffer_sdk::fenced_store;
 use proffer_sdk::leadership::Fence;
 use proffer_sdk::state::StateError;
 
+use crate::claims::Ledger;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
@@ -97,6 +98,7 @@ pub struct Recovered {
     pub volume_sets: Vec<VolumeSet>,
     /// The non-terminal tasks, in launch order.
     pub launches: Vec<Launch>,
+    pub claims: Ledger,
 }
 
 /// The persistent state of a running scheduler.
@@ -143,6 +145,21 @@ impl Store {
         match self {
             Self::Directory(directory) => directory.delete_service(id),
             Self::Masters(replicated) => replicated.delete_service(id).await,
+        }
+    }
+
+    pub(crate) async fn save_claims(&mut self, ledger: &Ledger) -> Result<(), StoreError> {
+        match self {
+            Self::Directory(directory) => directory.save_claims(ledger),
+            Self::Masters(replicated) => replicated.save_claims(ledger).await,
+        }
+    }
+
+    /// The number of bytes that the scheduler divides among teams.
+    pub(crate) fn capacity(&self) -> u64 {
+        match self {
+            Self::Directory(_) => u64::MAX,
+            Self::Masters(replicated) => replicated.capacity(),
         }
     }
 

@@ -59,8 +59,8 @@ pub struct Versions {
     /// [`SECOND_SIDE_START`](crate::plan::SECOND_SIDE_START).
     #[serde(default)]
     pub base: u32,
-    /// The permission to resolve `{{service.NAME.PORT}}` across roles. Maps each referenced service to the role in
-    /// which the author of the change was allowed to list that service, or to `all`.
+    /// The permission to resolve `{{service.NAME.PORT}}` across roles. Maps each referenced service to the one role
+    /// in which it may be, or to `by AUTHOR` until the author of the reference creates it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub visible_services: BTreeMap<String, String>,
     /// The requests to restart or replace single instances. Some may have been carried out.
@@ -185,6 +185,20 @@ impl Versions {
         })
     }
 
+    /// Drops the oldest versions, except the last stable one, until the record has at most this size as JSON.
+    pub(crate) fn trim_history(&mut self, bytes_max: u64) {
+        let (mut surplus, stable) = (json_bytes(self).saturating_sub(bytes_max), self.stable);
+        self.history.retain(|past| {
+            let stays = surplus == 0 || Some(past.version) == stable;
+            surplus = if stays {
+                surplus
+            } else {
+                surplus.saturating_sub(json_bytes(past))
+            };
+            stays
+        });
+    }
+
     /// Sets the scheduler's role in the versions that have none, so that naming this role later restarts nothing.
     pub(crate) fn pin_role(&mut self, default_role: &str) {
         for version in self.history.iter_mut().chain([&mut self.current]) {
@@ -252,6 +266,11 @@ impl Versions {
     pub fn version_numbers(&self) -> Vec<u64> {
         self.history.iter().map(|past| past.version).collect()
     }
+}
+
+/// The size of a value as JSON.
+pub(crate) fn json_bytes(value: &impl Serialize) -> u64 {
+    serde_json::to_vec(value).map_or(0, |json| json.len() as u64)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ impl Catalogue {
             connected: self.connected,
             unreconciled: self.unreconciled,
             outage: self.outage.clone(),
+            claims: self.claims.clone(),
             counts: SchedulerStats {
                 restarts: services.values().map(|service| service.restarts).sum(),
                 ..self.counts.clone()

@@ -23,6 +23,9 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum number of volume ids in a workload's details.
 const VOLUMES_MAX: usize = 200;
 
+/// More instances than this never fit into a published workload.
+const PARTS_MAX: usize = 5_000;
+
 /// Publishes each change until the catalogue's sender is dropped.
 pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher: Publisher) {
     loop {
@@ -79,7 +82,7 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
             metric("version", service.version as f64),
             metric("restarts", service.restarts as f64),
         ],
-        parts: instances.into_iter().map(to_part).collect(),
+        parts: instances.into_iter().take(PARTS_MAX).map(to_part).collect(),
         path: Some(format!("/v1/services/{id}")),
         details: Some(details.to_string()),
         reason: health.reason.or_else(|| waits_for(id, service)),
@@ -185,6 +188,17 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> Subject {
             finding: Some("service-restarts".to_owned()),
             reason: worst.last_exit.clone(),
             ..summary(Condition::Troubled, "restarts", text)
+        };
+    }
+    if let Some(reason) = service.ignored_labels.first().filter(|_| !is_degraded) {
+        return Subject {
+            finding: Some("service-labels".to_owned()),
+            reason: Some(reason.clone()),
+            ..summary(
+                Condition::Troubled,
+                "labels ignored",
+                format!("A label of {id} is ignored."),
+            )
         };
     }
     if let Some(reason) = service.no_agent_reason.filter(|_| wanted == 0) {

@@ -98,6 +98,8 @@ struct InstanceRow<'a> {
     update: &'a Value,
     #[serde(skip_serializing_if = "Value::is_null")]
     recent_failures: &'a Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    ignored_labels: &'a Value,
 }
 
 columns!(row: InstanceRow<'_> {
@@ -144,6 +146,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             service_version: &service["version"],
             update: &service["update"],
             recent_failures: &service["recent_failures"],
+            ignored_labels: &service["ignored_labels"],
             waits_for: optional(text(&instance["waits_for"])),
             check_output: optional(text(&instance["check_output"])),
             refused_binds: optional(text(&instance["refused_binds"])),
@@ -162,6 +165,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             role(service),
             super::scaling::notes(service),
             wait_reasons(service),
+            ignored_labels(service),
             recent_failures(service),
             check_outputs(service),
             instance_notes(service, "refused_binds", ""),
@@ -189,6 +193,13 @@ fn recent_failures(service: &Value) -> Vec<String> {
 /// The desired number of instances. Older schedulers have it only in the specification.
 pub(super) fn wanted(service: &Value) -> Option<u64> {
     service["wanted"].as_u64().or(service["spec"]["instances"].as_u64())
+}
+
+/// Describes the labels that have no effect, from a service's status or from the response to a change.
+pub(super) fn ignored_labels(service: &Value) -> Vec<String> {
+    items(&service["ignored_labels"])
+        .map(|note| plain(&text(note)))
+        .collect()
 }
 
 /// Describes the role, which older schedulers do not report.

@@ -3,6 +3,7 @@
 //! Commands that need a cluster call the control API of the services scheduler, which they find through the masters.
 
 pub(super) mod apply;
+mod claims;
 mod generated;
 mod history;
 mod instance;
@@ -140,6 +141,11 @@ pub(crate) enum ServiceCommand {
         /// Id of the service.
         id: String,
     },
+    /// List, grant and release the host names, listeners, service names and fixed ports that roles hold.
+    #[command(subcommand)]
+    Claims(claims::ClaimsCommand),
+    /// Let a service resolve the address of a service of another role. Needs `list` for that role.
+    Link(OnScheduler<claims::LinkArgs>),
     /// Render a template with the addresses of instances, such as a proxy configuration.
     Render(OnScheduler<render::RenderArgs>),
     /// Print a built-in template: `haproxy` or `nginx`.
@@ -293,6 +299,8 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             run::change(&client, &id, "POST", "/rollback", body, &change).await
         }
         ServiceCommand::Stop { scheduler, id } => scheduler.request("DELETE", &path(&id), None).await.map(drop),
+        ServiceCommand::Claims(command) => claims::run(command).await,
+        ServiceCommand::Link(OnScheduler { scheduler, args }) => claims::link(&scheduler, &args).await,
         ServiceCommand::Render(OnScheduler { scheduler, args }) => render::run(&scheduler, &args).await,
         ServiceCommand::Template { name } => render::show(&name),
         ServiceCommand::Schema(format) => local::schema(format.output),

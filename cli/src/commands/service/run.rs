@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::listing::{wait_reasons, wanted};
+use super::listing::{ignored_labels, wait_reasons, wanted};
 use super::manifests::merge_failures;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::SchedulerClient;
@@ -56,6 +56,9 @@ pub(super) async fn submit(
         .as_u64()
         .map(|same_as| format!(", the same as version {same_as}"));
     output::text(&format!("{id}: version {version}{}\n", same_as.unwrap_or_default()))?;
+    for note in ignored_labels(&accepted) {
+        eprintln!("{id}: warning: {note}");
+    }
     Ok(Rollout {
         id: id.to_owned(),
         version,

@@ -9,6 +9,10 @@ const CONTEXT_LINES: usize = 3;
 /// The search for a shortest edit script stops at this length, and the whole text counts as replaced.
 const EDITS_MAX: usize = 500;
 
+/// The search also stops after this many steps for each byte of the texts, beyond a minimum.
+const STEPS_PER_BYTE: usize = 8;
+const STEPS_MIN: usize = 2_000;
+
 /// A line with its terminator, and its sign: `-`, `+` or a space.
 type Edit<'a> = (char, &'a str);
 
@@ -26,13 +30,19 @@ pub(super) fn unified(from: &str, to: &str) -> Vec<String> {
     // One-line texts rarely end in a newline, so the "No newline" note is shown only if exactly one text ends in one.
     let notes_terminator = !from.is_empty() && !to.is_empty() && from.ends_with('\n') != to.ends_with('\n');
     let mut lines = Vec::new();
+    // The lines that earlier hunks have added and removed. All lines between hunks are unchanged.
+    let (mut added, mut removed) = (0, 0);
     for hunk in hunks {
-        let span = |other_sign: char| {
-            let count = |edits: &[Edit<'_>]| edits.iter().filter(|(sign, _)| *sign != other_sign).count();
-            let (before, length) = (count(&edits[..hunk.start]), count(&edits[hunk.clone()]));
+        let span = |other_sign: char, earlier: &mut usize| {
+            let others = edits[hunk.clone()]
+                .iter()
+                .filter(|(sign, _)| *sign == other_sign)
+                .count();
+            let (before, length) = (hunk.start - *earlier, hunk.len() - others);
+            *earlier += others;
             format!("{},{length}", before + usize::from(length > 0))
         };
-        lines.push(format!("@@ -{} +{} @@", span('+'), span('-')));
+        lines.push(format!("@@ -{} +{} @@", span('+', &mut added), span('-', &mut removed)));
         for (sign, line) in &edits[hunk] {
             lines.push(format!("{sign}{}", line.strip_suffix('\n').unwrap_or(line)));
             if notes_terminator && !line.ends_with('\n') {
@@ -44,16 +54,17 @@ pub(super) fn unified(from: &str, to: &str) -> Vec<String> {
 }
 
 fn edits<'a>(from: &'a str, to: &'a str) -> Vec<Edit<'a>> {
+    let steps_max = STEPS_MIN + STEPS_PER_BYTE * (from.len() + to.len());
     let [from, to] = [from, to].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
-    shortest_edits(&from, &to).unwrap_or_else(|| signed('-', &from).chain(signed('+', &to)).collect())
+    shortest_edits(&from, &to, steps_max).unwrap_or_else(|| signed('-', &from).chain(signed('+', &to)).collect())
 }
 
 fn signed<'a>(sign: char, lines: &[&'a str]) -> impl DoubleEndedIterator<Item = Edit<'a>> {
     lines.iter().map(move |line| (sign, *line))
 }
 
-/// Returns `None` if more than [`EDITS_MAX`] lines are added or removed.
-fn shortest_edits<'a>(from: &[&'a str], to: &[&'a str]) -> Option<Vec<Edit<'a>>> {
+/// Returns `None` if more than [`EDITS_MAX`] lines are added or removed, or after `steps_max` steps.
+fn shortest_edits<'a>(from: &[&'a str], to: &[&'a str], mut steps_max: usize) -> Option<Vec<Edit<'a>>> {
     // `rounds[edits][removals]` is the furthest position in `from` that a path reaches with `edits` edits, of which
     // `removals` are removals. The position in `to` is computed from these three numbers.
     let mut rounds: Vec<Vec<usize>> = Vec::new();
@@ -67,6 +78,7 @@ fn shortest_edits<'a>(from: &[&'a str], to: &[&'a str]) -> Option<Vec<Edit<'a>>>
             if (end, in_to(end)) == (from.len(), to.len()) {
                 return Some(backtrack(&rounds, removals, from, to));
             }
+            steps_max = steps_max.checked_sub(1 + end - start)?;
             round.push(end);
         }
         rounds.push(round);

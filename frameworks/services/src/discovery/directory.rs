@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
+use crate::claims::FilteredLabels;
 use crate::proxy_labels::ClaimSequences;
 
 /// A snapshot of all services.
@@ -68,6 +69,9 @@ pub struct Entry {
     /// This entry, serialized.
     #[serde(skip)]
     pub json: String,
+    /// Set if values were removed from `labels`: the filter's result, and the entry with the service's own labels.
+    #[serde(skip)]
+    original: Option<(Arc<FilteredLabels>, Arc<Entry>)>,
 }
 
 /// The directory entry of one instance.
@@ -183,11 +187,12 @@ impl View {
             let discovered: Vec<_> = discoverable(status, addresses)
                 .filter(|(instance, _)| include(instance))
                 .collect();
+            let filtered = catalogue.claims.index.filtered(id);
             if !is_visible(catalogue, id)
                 || self
                     .services
                     .get(id)
-                    .is_some_and(|entry| entry.matches(status, &discovered))
+                    .is_some_and(|entry| entry.matches(status, filtered, &discovered))
             {
                 continue;
             }
@@ -195,8 +200,8 @@ impl View {
             if self.services.get(id).is_some_and(|entry| entry.role != status.role) {
                 self.last_removal_index = next_index;
             }
-            self.services
-                .insert(id.clone(), Arc::new(Entry::new(next_index, status, &discovered)));
+            let entry = Entry::new(next_index, status, &discovered).with_labels(filtered);
+            self.services.insert(id.clone(), Arc::new(entry));
         }
         if changed {
             self.index = next_index;
@@ -210,6 +215,14 @@ impl View {
     pub(crate) fn filter_roles(&self, is_listed: impl Fn(&str) -> bool) -> Self {
         let mut view = self.clone();
         view.services.retain(|_, entry| is_listed(&entry.role));
+        for entry in view.services.values_mut() {
+            if let Some((filtered, original)) = &entry.original
+                && let Some(keepers) = &filtered.keepers
+                && !keepers.iter().any(|role| is_listed(role))
+            {
+                *entry = Arc::clone(original);
+            }
+        }
         view.roles.retain(|role| is_listed(role));
         view.index = view
             .services
@@ -262,6 +275,18 @@ impl Entry {
                 .map(|(instance, cached)| InstanceEntry::new(instance, cached))
                 .collect(),
             json: String::new(),
+            original: None,
+        };
+        entry.with_derived_fields()
+    }
+
+    fn with_labels(self, filtered: Option<&Arc<FilteredLabels>>) -> Self {
+        let Some(filtered) = filtered else { return self };
+        let entry = Self {
+            labels: filtered.labels.clone(),
+            claimed: filtered.claimed.clone(),
+            original: Some((Arc::clone(filtered), Arc::new(self.clone()))),
+            ..self
         };
         entry.with_derived_fields()
     }
@@ -279,14 +304,21 @@ impl Entry {
     }
 
     /// Returns true if the entry is up to date. Runs at every catalogue change, so it does not allocate.
-    fn matches(&self, status: &ServiceStatus, discovered: &[(&Instance, &[IpAddr])]) -> bool {
+    fn matches(
+        &self,
+        status: &ServiceStatus,
+        filtered: Option<&Arc<FilteredLabels>>,
+        discovered: &[(&Instance, &[IpAddr])],
+    ) -> bool {
+        let original = self.original.as_ref().map_or(self, |(_, original)| &**original);
         let names = || status.spec.ports.iter().map(|port| &port.name);
         self.instances.len() == discovered.len()
             && self.created == status.created
-            && self.claimed == status.claimed
+            && self.original.as_ref().map(|(filtered, _)| filtered) == filtered
+            && original.claimed == status.claimed
             && self.role == status.role
             && self.publish_unready == publishes_unready(status)
-            && self.labels == status.spec.labels
+            && original.labels == status.spec.labels
             && self.ports.iter().eq(names())
             && self
                 .instances

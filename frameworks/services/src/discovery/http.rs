@@ -16,16 +16,18 @@ use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
 use axum::{Router, routing::get};
 use futures_util::stream::{self, Stream};
+use parking_lot::Mutex;
 use proffer_proto::Rejection;
+use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
 use proffer_proto::permissions::ALL;
-use proffer_sdk::Caller;
 use proffer_sdk::http_api::{error_response, rejected};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use proffer_sdk::{Caller, Publisher};
+use tokio::sync::watch;
 
 use super::{Directory, LatestDirectory, View};
 
-/// The maximum number of concurrent watchers.
-const WATCHERS_MAX: usize = 1_024;
+/// The maximum number of concurrent watchers in each of the two pools.
+const WATCHERS_MAX: u64 = limit_for_share(1_024);
 
 /// The default long-poll timeout, in seconds.
 const WAIT_SECONDS_DEFAULT: f64 = 60.0;
@@ -42,20 +44,54 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 struct HandlerState {
     latest: watch::Receiver<LatestDirectory>,
-    watchers: Arc<Semaphore>,
-    /// A separate pool of permits for callers who may list only some roles, so that they cannot use up the permits that
-    /// proxies need.
-    restricted_watchers: Arc<Semaphore>,
+    /// The watchers of proxies, which list all roles and belong to no team. Teams cannot use up this pool.
+    proxy_watchers: Arc<Mutex<Usage>>,
+    other_watchers: Arc<Mutex<Usage>>,
+    publisher: Publisher,
 }
 
-pub(crate) fn router(latest: watch::Receiver<LatestDirectory>) -> Router {
-    let permits = || Arc::new(Semaphore::new(WATCHERS_MAX));
+/// One watcher's part of its pool, which is released on drop.
+struct WatcherPermit(Arc<Mutex<Usage>>, Tenant);
+
+impl Drop for WatcherPermit {
+    fn drop(&mut self) {
+        self.0.lock().release(&self.1, 1);
+    }
+}
+
+impl HandlerState {
+    fn admit_watcher(&self, caller: &Caller) -> Result<WatcherPermit, String> {
+        let is_unauthenticated = caller.name().is_none() && !caller.runs_in(ALL);
+        let tenant = match is_unauthenticated {
+            true => Tenant::Principal("(unauthenticated)".to_owned()),
+            false => Tenant::from_name(&caller.tenant()),
+        };
+        let is_proxy = caller.lists_in(ALL) && !is_unauthenticated && !matches!(tenant, Tenant::Team(_));
+        let pool = if is_proxy {
+            &self.proxy_watchers
+        } else {
+            &self.other_watchers
+        };
+        let mut usage = pool.lock();
+        if let Err(exceeded) = usage.check(WATCHERS_MAX, &tenant, 1) {
+            let refusal = format!("too many watchers: {exceeded}; close some, or retry later");
+            self.publisher
+                .report_share(&tenant.name(), "the discovery watchers", &refusal);
+            return Err(refusal);
+        }
+        usage.add(&tenant, 1);
+        Ok(WatcherPermit(Arc::clone(pool), tenant))
+    }
+}
+
+pub(crate) fn router(latest: watch::Receiver<LatestDirectory>, publisher: Publisher) -> Router {
     Router::new()
         .route("/v1/discovery", get(discovery))
         .with_state(HandlerState {
             latest,
-            watchers: permits(),
-            restricted_watchers: permits(),
+            proxy_watchers: Arc::default(),
+            other_watchers: Arc::default(),
+            publisher,
         })
 }
 
@@ -138,17 +174,14 @@ async fn discovery(
 ) -> Response {
     let request = match DiscoveryRequest::parse(&query) {
         Ok(request) => DiscoveryRequest {
-            restricted_caller: Some(caller).filter(|caller| !caller.lists_in(ALL)),
+            restricted_caller: Some(caller.clone()).filter(|caller| !caller.lists_in(ALL)),
             ..request
         },
         Err(rejection) => return rejected(&rejection),
     };
-    let watchers = match request.restricted_caller {
-        Some(_) => state.restricted_watchers,
-        None => state.watchers,
-    };
-    let Ok(permit) = watchers.try_acquire_owned() else {
-        return unavailable(&format!("too many watchers: the limit is {WATCHERS_MAX}"));
+    let permit = match state.admit_watcher(&caller) {
+        Ok(permit) => permit,
+        Err(refusal) => return unavailable(&refusal),
     };
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(|accept| accept.contains("text/event-stream")) {
@@ -186,7 +219,7 @@ async fn discovery(
 fn events(
     latest: watch::Receiver<LatestDirectory>,
     request: DiscoveryRequest,
-    permit: OwnedSemaphorePermit,
+    permit: WatcherPermit,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
     stream::unfold((latest, request, permit), async |(mut latest, mut request, permit)| {
         let directory = latest

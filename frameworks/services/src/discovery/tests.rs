@@ -120,7 +120,7 @@ async fn a_standby_mirrors_the_active_directory() {
     let (tell, told) = tokio::sync::watch::channel(Some(Arc::new(directory.clone())));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let active = listener.local_addr().unwrap().to_string();
-    let server = tokio::spawn(axum::serve(listener, http::router(told)).into_future());
+    let server = tokio::spawn(axum::serve(listener, http::router(told, Default::default())).into_future());
     let (known, mut heard) = tokio::sync::watch::channel(None);
     let repeating = tokio::spawn(mirror(
         active.clone(),

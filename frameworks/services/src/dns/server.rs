@@ -1,13 +1,15 @@
 //! The UDP and TCP listeners of the DNS server.
 
-use std::net::{SocketAddr, TcpListener as StdListener, UdpSocket as StdSocket};
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr, TcpListener as StdListener, UdpSocket as StdSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_sdk::program;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 
 use super::DnsConfig;
 use super::message::{Transport, respond};
@@ -20,7 +22,8 @@ use proffer_sdk::restart_backoff::Jitter;
 /// The size limit of a UDP query.
 const QUERY_BYTES_MAX: usize = 4_096;
 
-/// The maximum number of concurrent connections. Further ones wait in the kernel's backlog.
+/// The maximum number of concurrent connections. A further one replaces the oldest of the address that has the most,
+/// because a query names no team.
 const CONNECTIONS_MAX: usize = 256;
 
 /// The idle, read and write timeout of a connection.
@@ -140,19 +143,26 @@ async fn serve_udp(socket: UdpEndpoint, responder: Arc<Responder>) {
 }
 
 async fn accept(listener: TcpListener, responder: Arc<Responder>) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut connections: BTreeMap<IpAddr, VecDeque<JoinHandle<()>>> = BTreeMap::new();
     loop {
-        let Ok(permit) = permits.clone().acquire_owned().await else {
-            return;
-        };
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, peer)) => {
+                connections.retain(|_, open| {
+                    open.retain(|connection| !connection.is_finished());
+                    !open.is_empty()
+                });
+                if connections.values().map(VecDeque::len).sum::<usize>() >= CONNECTIONS_MAX
+                    && let Some(most) = connections.values_mut().max_by_key(|open| open.len())
+                    && let Some(oldest) = most.pop_front()
+                {
+                    oldest.abort();
+                }
                 let responder = responder.clone();
-                tokio::spawn(async move {
+                let connection = tokio::spawn(async move {
                     // A disconnected or slow client needs no error report.
                     let _ = serve_connection(stream, &responder).await;
-                    drop(permit);
                 });
+                connections.entry(peer.ip()).or_default().push_back(connection);
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a dns connection");

@@ -16,7 +16,9 @@ use super::*;
 use crate::{Config, Handle};
 
 mod after_ready;
+mod claims;
 mod references;
+mod shares;
 
 /// A scheduler with the role `base` and the framework user root.
 struct Bench {
@@ -292,7 +294,13 @@ async fn the_unix_user_is_checked_after_the_defaults_in_every_change() {
         let users = (status != 403).then_some((spec.user.as_deref(), spec.host_user.as_deref()));
         assert_eq!(users, expected, "{fields}: {answer}");
     }
-    assert_eq!(bench.put(&Caller::unrestricted(), "web", "command: y").await.0, 200);
+    let admin = Caller::unrestricted();
+    bench.put(&anna(), "web", "image: app, user: root").await;
+    let (status, refusal) = bench.put(&admin, "web", "command: y, user: root").await;
+    assert_eq!((status, &refusal["field"]), (400, &json!("user")));
+    assert_eq!(bench.put(&admin, "web", "command: y, host_user: root").await.0, 200);
+    bench.put(&anna(), "web", "image: app").await;
+    assert_eq!(bench.put(&admin, "web", "command: y").await.0, 200);
     let as_root = bench.status("web");
     assert_eq!((as_root.role.as_str(), as_root.spec.user), ("a", None));
     for (what, body) in [("scale", r#"{"instances": 2}"#), ("restart", "")] {
@@ -379,9 +387,10 @@ async fn the_framework_follows_the_roles_in_use_and_each_gets_its_own_offers() {
 async fn a_later_claim_of_a_host_is_numbered_after_every_earlier_one() {
     let bench = Bench::start().await;
     let claim = "command: x, ports: [{name: http}], labels: {proxy.http.host: shop.test}";
-    bench.put(&bert(), "old", "command: x").await;
+    bench.put(&anna(), "old", "command: x").await;
     bench.put(&anna(), "shop", claim).await;
-    bench.put(&bert(), "old", claim).await;
+    let ignored = bench.put(&anna(), "old", claim).await.1["ignored_labels"].to_string();
+    assert!(ignored.contains("`shop` claimed it first"), "{ignored}");
     assert!(bench.status("old").claimed["host shop.test"] > bench.status("shop").created);
     assert!(bench.status("shop").claimed.is_empty());
 }

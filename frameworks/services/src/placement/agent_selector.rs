@@ -9,7 +9,9 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
-use crate::spec::constraints::{agent_filter, regex};
+use proffer_task_spec::patterns;
+
+use crate::spec::constraints::agent_filter;
 use crate::spec::{AffinityTo, Constraint, Operator, ServiceSpec};
 
 use super::AgentMetadata;
@@ -240,9 +242,9 @@ impl GroupBy {
 
 /// Matches the whole attribute value. Validation has already rejected invalid patterns.
 fn matches(attribute: &str, pattern: &str) -> impl Fn(&AgentMetadata) -> bool + use<> {
-    let (attribute, pattern) = (attribute.to_owned(), regex("", pattern));
+    let (attribute, pattern) = (attribute.to_owned(), pattern.to_owned());
     move |agent| {
         let value = agent.value(&attribute);
-        value.is_some_and(|value| pattern.as_ref().is_ok_and(|pattern| pattern.is_match(value)))
+        value.is_some_and(|value| patterns::matches(&pattern, value))
     }
 }

@@ -1,13 +1,30 @@
-//! Networks as a placement constraint: an instance runs only on an agent that has its network.
+//! Networks as a placement constraint: an instance runs only on an agent that has its network, grants it to its role,
+//! and enforces its private ports.
 
+use proffer_proto::internal::private_ports;
 use proffer_proto::networks::has_network;
 use proffer_proto::v1::Attribute;
+use proffer_sdk::unschedulable::Obstacle;
 
 use crate::spec::{ServiceSpec, network};
 
-/// Returns the name of the service's network if the agent's attributes show that it lacks that network. An agent that
-/// lists no networks is assumed to have all.
-pub(crate) fn missing_network<'a>(spec: &'a ServiceSpec, attributes: &[Attribute]) -> Option<&'a str> {
+/// Returns the reason why an agent with these attributes cannot run the service. An agent that lists no networks is
+/// assumed to have all. Grants are checked only if the role is known.
+pub(crate) fn network_obstacle(spec: &ServiceSpec, role: Option<&str>, attributes: &[Attribute]) -> Option<Obstacle> {
+    if spec.ports.iter().any(|port| port.allow.is_some()) && private_ports::host(attributes).is_none() {
+        let (singular, plural) = (
+            "cannot enforce private ports".to_owned(),
+            "cannot enforce private ports".to_owned(),
+        );
+        return Some(Obstacle::Rule { singular, plural });
+    }
     let wanted = network::name(spec.network.as_deref(), &spec.port_mappings)?;
-    (!has_network(attributes, wanted)?).then_some(wanted)
+    if has_network(attributes, wanted) == Some(false) {
+        return Some(Obstacle::MissingNetwork(wanted.to_owned()));
+    }
+    let role = spec.role.as_deref().or(role)?;
+    (!private_ports::is_granted(private_ports::grants(attributes), wanted, role)).then(|| Obstacle::Rule {
+        singular: format!("does not grant the network `{wanted}` to the role {role}"),
+        plural: format!("do not grant the network `{wanted}` to the role {role}"),
+    })
 }

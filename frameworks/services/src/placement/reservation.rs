@@ -202,6 +202,19 @@ pub fn without_dedicated(offer: &Offer, held_ports: &BTreeSet<u16>) -> Offer {
     offer
 }
 
+/// The offer without these ports, unless they are reserved for its role.
+pub(crate) fn without_unreserved_ports(offer: &Offer, ports: &BTreeSet<u16>) -> Offer {
+    let (mut offer, removed) = (offer.clone(), ranges_of(ports.iter().copied()));
+    let unreserved = offer
+        .resources
+        .iter_mut()
+        .filter(|resource| resource.reservations.is_empty());
+    for resource in unreserved.filter(|resource| resource.name == "ports") {
+        resource.ranges = Some((&port_ranges(resource).difference(&removed)).into());
+    }
+    offer
+}
+
 /// The value of a label on any reservation of the resource.
 pub fn label_of<'a>(resource: &'a Resource, key: &str) -> Option<&'a str> {
     let mut reservations = resource.reservations.iter();

@@ -7,7 +7,7 @@ use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
 use crate::spec::ServiceSpec;
 
-use super::{AgentMetadata, AgentSelector, missing_network};
+use super::{AgentMetadata, AgentSelector, network_obstacle};
 
 #[derive(Clone, Debug)]
 pub struct InstancePlacement {
@@ -23,6 +23,8 @@ pub struct PlacementRound {
     agents: Vec<AgentMetadata>,
     /// The set-valued attributes of each agent, which [`AgentMetadata`] omits.
     agent_set_attributes: Vec<Vec<Attribute>>,
+    /// The role of the offers, unless they are made up for a preview.
+    role: Option<String>,
     matchers: Vec<Matcher>,
     /// The free millicores of each agent.
     capacity: Vec<u64>,
@@ -45,6 +47,9 @@ impl PlacementRound {
                 .map(|offers| AgentMetadata::from_offer(offers[0]))
                 .collect(),
             agent_set_attributes: grouped.iter().map(|offers| set_attributes(offers[0])).collect(),
+            role: offers
+                .first()
+                .and_then(|offer| offer.allocation_info.as_ref()?.role.clone()),
             capacity: grouped.iter().map(|offers| offered_millicores(offers)).collect(),
             matchers: grouped.into_iter().map(Matcher::new).collect(),
         }
@@ -100,7 +105,9 @@ impl PlacementRound {
     ) -> Vec<InstancePlacement> {
         let mut selector = AgentSelector::new(spec, &self.agents, self.capacity.clone(), placed, has_instance_on);
         for (agent, agent_set_attributes) in self.agent_set_attributes.iter().enumerate() {
-            if missing_network(spec, agent_set_attributes).is_some() || !is_allowed(&self.agents[agent]) {
+            if network_obstacle(spec, self.role.as_deref(), agent_set_attributes).is_some()
+                || !is_allowed(&self.agents[agent])
+            {
                 selector.exclude(agent);
             }
         }
@@ -140,7 +147,7 @@ impl PlacementRound {
         let mut decisions = Vec::new();
         for (position, agent) in self.agents.iter().enumerate() {
             if let Some(index) = indices.get(agent.agent_id.as_str())
-                && missing_network(spec, &self.agent_set_attributes[position]).is_none()
+                && network_obstacle(spec, self.role.as_deref(), &self.agent_set_attributes[position]).is_none()
                 && let Some(placement) = self.matchers[position].place(shape)
             {
                 self.capacity[position] = self.capacity[position].saturating_sub(millicores);

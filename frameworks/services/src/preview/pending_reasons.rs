@@ -13,10 +13,10 @@ use proffer_sdk::wait_reason::{WaitCause, WaitingTasks, free_offer};
 
 use super::{Cluster, Scope, agent_metadata, impact, occupied_agent, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
-use crate::placement::{AgentMetadata, missing_network, reservation, volume_affinity};
+use crate::claims::fixed_ports;
+use crate::placement::{AgentMetadata, network_obstacle, reservation, volume_affinity};
 use crate::plan::Millis;
 use crate::scheduler::shape;
-use crate::spec::constraints::regex;
 use crate::spec::{Constraint, Operator, ServiceSpec};
 
 /// Returns the reason for each instance that is not ready, by index.
@@ -158,8 +158,10 @@ pub fn check_move(
     {
         return Err(reject(&problem));
     }
-    if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
-        return Err(reject(&format!("has no network `{network}`")));
+    match network_obstacle(spec, Some(&status.role), &agent.agent_info.attributes) {
+        Some(Obstacle::MissingNetwork(network)) => return Err(reject(&format!("has no network `{network}`"))),
+        Some(Obstacle::Rule { singular, .. }) => return Err(reject(&singular)),
+        _ => {}
     }
     let offer = free_offer(agent, &status.role).ok_or_else(|| reject("is not active"))?;
     let shape = volume_affinity::shape_with(&shape(spec), spec.persistent_volumes().map(|(_, size)| size).sum());
@@ -222,9 +224,9 @@ pub(super) fn explain_placement<'a>(
     let rule = |agent: &Agent| {
         let metadata = agent_metadata(agent);
         let violated = constraints.iter().find_map(|rule| violation(rule, &metadata, &placed));
-        let network = || missing_network(spec, &agent.agent_info.attributes);
+        let violated = violated.or_else(|| kept_port(spec, catalogue, agent, scope.role));
         let violated = violated.map(|(singular, plural)| Obstacle::Rule { singular, plural });
-        violated.or_else(|| Some(Obstacle::MissingNetwork(network()?.to_owned())))
+        violated.or_else(|| network_obstacle(spec, Some(scope.role), &agent.agent_info.attributes))
     };
     let tasks = WaitingTasks::new(scope.role, &shape)
         .noun("instance")
@@ -257,6 +259,29 @@ pub(super) fn explain_placement<'a>(
         }
         _ => reason.describe(),
     }
+}
+
+/// If a fixed port is free on the agent but stays with another role, describes that in singular and plural.
+fn kept_port(spec: &ServiceSpec, catalogue: &Catalogue, agent: &Agent, role: &str) -> Option<(String, String)> {
+    let is_kept = |port: &u16| {
+        let unreserved = agent
+            .total_resources
+            .iter()
+            .filter(|resource| resource.reservations.is_empty());
+        let mut ranges = unreserved.flat_map(|resource| impact::ports(std::slice::from_ref(resource)));
+        ranges.any(|range| range.contains(port))
+            && !impact::ports(&agent.allocated_resources).any(|range| range.contains(port))
+            && catalogue
+                .claims
+                .ledger
+                .foreign_ports(role, Some(agent_id_of(agent)))
+                .contains(port)
+    };
+    let port = fixed_ports(spec).find(is_kept)?;
+    let rest = format!(
+        "port {port} for another role, until that role or the administrator runs `proffer service claims release port {port}`"
+    );
+    Some((format!("keeps {rest}"), format!("keep {rest}")))
 }
 
 /// All ports of an agent, as in `31000-31999`.
@@ -299,8 +324,7 @@ fn violation(rule: &Constraint, metadata: &AgentMetadata, placed: &[&AgentMetada
         |one: &str, plural_verb: &str, rest: String| Some((format!("{one} {rest}"), format!("{plural_verb} {rest}")));
     let mismatch =
         |wanted: String| singular_and_plural("does not match", "do not match", format!("`{attribute}` {wanted}"));
-    let matches =
-        |pattern: &str| value.is_some_and(|value| regex("", pattern).is_ok_and(|regex| regex.is_match(value)));
+    let matches = |pattern: &str| value.is_some_and(|value| proffer_task_spec::patterns::matches(pattern, value));
     if let Operator::Unlike(pattern) = &rule.operator {
         return if matches(pattern) {
             mismatch(format!("UNLIKE {pattern}"))

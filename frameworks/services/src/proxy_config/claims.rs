@@ -4,8 +4,8 @@
 //! service can hijack another's traffic with a label. A claim that cannot be granted is skipped with a warning, because
 //! a proxy rejects an invalid configuration as a whole.
 
-use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
@@ -59,7 +59,7 @@ pub(super) fn assign_claims(services: &mut [Value], limits: ProxyLimits<'_>) -> 
     claims.sort_by_key(|(sequence, id, ..)| (*sequence, *id));
     let mut granted = GrantedClaims {
         limits,
-        listeners: Vec::new(),
+        listeners: HashMap::new(),
         hosts: HashMap::new(),
         host_counts: HashMap::new(),
     };
@@ -89,7 +89,7 @@ pub(super) fn assign_claims(services: &mut [Value], limits: ProxyLimits<'_>) -> 
 }
 
 /// Returns true for a valid host name. No part of the name may begin with `-`, which HAProxy would read as a flag.
-pub(super) fn is_hostname(text: &str) -> bool {
+pub(crate) fn is_hostname(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let is_label =
         |label: &str| (1..=63).contains(&label.len()) && !label.starts_with('-') && label.chars().all(is_allowed);
@@ -99,7 +99,8 @@ pub(super) fn is_hostname(text: &str) -> bool {
 /// The granted claims, each with its service and port.
 struct GrantedClaims<'a> {
     limits: ProxyLimits<'a>,
-    listeners: Vec<(SocketAddr, String)>,
+    /// By port and address. A wildcard is the only address of its port.
+    listeners: HashMap<u16, BTreeMap<IpAddr, String>>,
     hosts: HashMap<String, String>,
     /// The number of granted host names, by service id.
     host_counts: HashMap<String, usize>,
@@ -121,15 +122,14 @@ impl GrantedClaims<'_> {
                 limits.ports.end()
             ));
         }
-        if let Some((_, other)) = self
-            .listeners
-            .iter()
-            .find(|(other, _)| listener::overlap(*other, address))
-        {
+        let at_port = self.listeners.entry(address.port()).or_default();
+        let first = at_port.first_key_value();
+        let overlapping = first.filter(|(ip, _)| listener::overlap(SocketAddr::new(**ip, address.port()), address));
+        if let Some(other) = overlapping.map(|(_, other)| other).or(at_port.get(&address.ip())) {
             return Err(format!("the address is already claimed by {other}"));
         }
         // A claim that cannot be bound now is still recorded, or a later claim could take the port permanently.
-        self.listeners.push((address, owner));
+        at_port.insert(address.ip(), owner);
         if is_catch_all { Ok(()) } else { (limits.probe)(address) }
     }
 

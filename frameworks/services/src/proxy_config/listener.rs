@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 /// Parses `PORT`, `IPV4:PORT` or `[IPV6]:PORT`. The address `*`, or none, means 0.0.0.0.
-pub(super) fn parse(text: &str) -> Option<SocketAddr> {
+pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.rsplit_once(':').unwrap_or(("*", text));
     let port = port.parse().ok().filter(|_| !port.starts_with(['0', '+']))?;
     let address = match address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {

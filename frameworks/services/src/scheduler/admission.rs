@@ -2,60 +2,16 @@
 //! the write.
 //!
 //! The masters see only the scheduler's credential, not the caller's. So the scheduler itself checks that the caller
-//! may use the service's role and Unix user, after it has filled in their defaults. A *team* is a top-level role with
-//! its descendants.
+//! may use the service's role and Unix user, after it has filled in their defaults.
 
+use proffer_proto::Rejection;
 use proffer_proto::access::Right;
 use proffer_proto::permissions::ROOT;
-use proffer_proto::{Rejection, roles};
 use proffer_sdk::{Caller, Context};
 
 use super::{ChangeError, Message, Services};
-use crate::per_agent::AgentList;
 use crate::spec::{AffinityTo, ServiceSpec, marathon};
-use crate::versions::{Change, Versions};
-
-/// The instance limits for each team and for the whole scheduler. Each instance uses the scheduler's memory, even if it
-/// never starts.
-const INSTANCES_MAX: Limit = Limit {
-    per_team: 200_000,
-    total: 500_000,
-};
-
-/// The limit on roles in use.
-const ROLES_MAX: Limit = Limit {
-    per_team: 100,
-    total: 1_000,
-};
-
-struct Limit {
-    per_team: u64,
-    total: u64,
-}
-
-impl Limit {
-    /// Checks both limits. `amounts` has the usage by role. The per-team limit is checked only for the team that
-    /// contains `role`.
-    fn check<'a>(
-        &self,
-        field: &str,
-        role: &str,
-        amounts: impl Iterator<Item = (&'a str, u64)>,
-    ) -> Result<(), Rejection> {
-        let team = roles::team(role);
-        let (mut per_team, mut total) = (0, 0);
-        for (role, amount) in amounts {
-            per_team += if roles::team(role) == team { amount } else { 0 };
-            total += amount;
-        }
-        let accepted = match (per_team > self.per_team, total > self.total) {
-            (true, _) => format!("up to {} in the role {team} and below it", self.per_team),
-            (_, true) => format!("up to {} in one scheduler", self.total),
-            _ => return Ok(()),
-        };
-        Err(Rejection::new(field, "exceeds the scheduler's limit", accepted))
-    }
-}
+use crate::versions::{Change, Version, Versions};
 
 impl Services {
     /// The role that owns a service id. That is the role of the service, even while it is being removed, or else the
@@ -83,6 +39,7 @@ impl Services {
             .owner(id)
             .filter(|role| self.versions.contains_key(id) && caller.lists_in(role));
         let role = role.ok_or_else(|| ChangeError::Unknown(id.to_owned()))?;
+        caller.record_change(id, role);
         Ok(caller.require(Right::Run, role)?)
     }
 
@@ -106,11 +63,13 @@ impl Services {
             spec.check_expansion()?;
             if let Some(stored) = &mut stored {
                 marathon::same_application(&stored.current.spec, spec)?;
+                check_image_user(caller, stored, spec)?;
                 if spec.role.is_some() {
                     stored.pin_role(self.roles.own());
                 }
             }
-            self.check_totals(spec)?;
+            self.check_shares(context, caller, spec)?;
+            self.check_claims(caller, spec)?;
             self.check_credential(spec).await?;
             return Ok((change, stored));
         }
@@ -127,7 +86,14 @@ impl Services {
             if let Some(user) = self.host_user(context, caller, spec).await? {
                 caller.run_as(spec.role_or(self.roles.own()), Some(&user), Some(&user))?;
             }
-            self.check_totals(spec)?;
+            self.check_rollback(caller, current, &change)?;
+            // An automatic rollback must go ahead. A claim that it loses is shown to the owner.
+            if matches!(change, Change::Scale(instances) if instances > current.current.spec.instances)
+                || matches!(change, Change::Rollback(_))
+            {
+                self.check_shares(context, caller, spec)?;
+                self.check_claims(caller, spec)?;
+            }
             if spec.instances > current.current.spec.instances {
                 spec.check_expansion()?;
             }
@@ -150,6 +116,7 @@ impl Services {
             .as_deref()
             .or(visible)
             .unwrap_or_else(|| caller.default_role(default));
+        caller.record_change(&spec.id, role);
         caller.require(Right::Run, role)?;
         if owner != visible {
             return Err(ChangeError::Taken(spec.id.clone()));
@@ -179,6 +146,7 @@ impl Services {
                 return Err(Rejection::new("role", problem, accepted).into());
             }
         }
+        self.check_installation_name(spec)?;
         if role == "*" && !spec.is_stateful() && spec.references().members {
             let problem = "is `*`, which cannot reserve the ports that `{{members}}` lists";
             let accepted = "a named role, or a scheduler started with `--role NAME`";
@@ -194,7 +162,8 @@ impl Services {
     }
 
     /// Checks the user of the commands without an image. If the specification names no user and the caller may not use
-    /// the framework's user, the commands get the caller's default user. Images keep their own users.
+    /// the framework's user, the commands get the caller's default user. A service that has a user never falls back to
+    /// the framework's, or an administrator who runs a team's file would change it. Images keep their own users.
     async fn fill_in_user(
         &mut self,
         context: &mut Context<Message>,
@@ -207,9 +176,16 @@ impl Services {
         let requested_user = spec.user_of(None);
         let granted = caller.run_as(spec.role_or(self.roles.own()), requested_user, Some(&user))?;
         if requested_user.is_none() {
+            let role = spec.role_or(self.roles.own());
+            let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
+            let current = current.filter(|current| current.role_or(self.roles.own()) == role);
+            let kept = current.and_then(host_user_of).flatten();
+            let kept = kept
+                .filter(|kept| caller.run_as(role, Some(*kept), Some(*kept)).is_ok())
+                .map(str::to_owned);
             let has_image = spec.images().any(|image| image.is_some());
             let field = if has_image { &mut spec.host_user } else { &mut spec.user };
-            *field = granted.user;
+            *field = granted.user.or(kept);
         }
         Ok(())
     }
@@ -256,33 +232,28 @@ impl Services {
         Ok(())
     }
 
-    /// Checks the scheduler-wide limits if the change increases their usage.
-    fn check_totals(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
-        let default = self.roles.own();
-        let role = spec.role_or(default);
-        let mut roles = self.roles_in_use();
-        if roles.insert(role.to_owned()) {
-            ROLES_MAX.check("role", role, roles.iter().map(|role| (role.as_str(), 1)))?;
-        }
-        let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
-        let agents = self.plan.agents().map_or(0, AgentList::count) as u64;
-        let most = |spec: &ServiceSpec| {
-            if spec.per_agent {
-                agents
-            } else {
-                spec.instances_max().into()
-            }
-        };
-        if current.is_some_and(|current| current.role_or(default) == role && most(current) >= most(spec)) {
+    /// A rollback restores the role and the user that an earlier author had. The team may have lost them since.
+    fn check_rollback(&self, caller: &Caller, stored: &Versions, change: &Change) -> Result<(), Rejection> {
+        let number = stored.target(change).filter(|_| matches!(change, Change::Rollback(_)));
+        let Some(target) = stored.history.iter().find(|past| Some(past.version) == number) else {
             return Ok(());
-        }
-        let others = self.versions.values().map(|stored| &stored.current.spec);
-        let all = others.filter(|other| other.id != spec.id).chain([spec]);
-        INSTANCES_MAX.check(
-            "instances",
-            role,
-            all.map(|service| (service.role_or(default), most(service))),
-        )
+        };
+        let (default, current, spec) = (self.roles.own(), &stored.current.spec, &target.spec);
+        let user = host_user_of(spec);
+        let problem = match () {
+            () if !may_lend(caller, target) => return Ok(()),
+            () if spec.role_or(default) != current.role_or(default) => "role",
+            () if user.is_some() && user != host_user_of(current) => "Unix user",
+            () => return Ok(()),
+        };
+        let (id, number) = (&spec.id, target.version);
+        Err(Rejection::new(
+            "version",
+            format!("is {number}, which is by another author and has another {problem}"),
+            format!(
+                "its specification, once you have read it: `proffer service inspect {id} {number} | proffer service run -`"
+            ),
+        ))
     }
 
     /// Rejects a role or user that the scheduler's own credential lacks.
@@ -295,15 +266,32 @@ impl Services {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns true if the caller may have permissions that the author of a version lacks: it is someone else, and is not
+/// confined to one role.
+fn may_lend(caller: &Caller, version: &Version) -> bool {
+    version.author.is_some() && version.author.as_deref() != caller.name() && caller.default_role("").is_empty()
+}
 
-    #[test]
-    fn a_limit_counts_a_role_with_those_below_it_and_all_roles_together() {
-        let check = |amounts: &[(&str, u64)]| INSTANCES_MAX.check("instances", "a/x", amounts.iter().copied()).is_ok();
-        assert!(check(&[("a", 100_000), ("a/x", 100_000), ("ab", 300_000)]));
-        assert!(!check(&[("a/y", 100_001), ("a/x", 100_000)]));
-        assert!(!check(&[("b", 500_000), ("a/x", 1)]));
+/// The user of an image needs no grant, so it must not become a user of the host through another caller's change.
+fn check_image_user(caller: &Caller, stored: &Versions, spec: &ServiceSpec) -> Result<(), Rejection> {
+    let current = &stored.current.spec;
+    let is_new_on_host = host_user_of(current).is_none() && host_user_of(spec).is_some();
+    let mut versions = stored.history.iter().chain([&stored.current]);
+    let inherited = spec
+        .user
+        .as_ref()
+        .filter(|_| spec.user == current.user && spec.host_user.is_none());
+    match inherited.filter(|_| is_new_on_host && versions.any(|version| may_lend(caller, version))) {
+        Some(user) => Err(Rejection::new(
+            "user",
+            format!("is {user:?}, which another author chose for an image, and would now apply on the host"),
+            "a `host_user` for the commands without an image",
+        )),
+        None => Ok(()),
     }
+}
+
+/// The user that a specification names for its commands without an image; `None` if it has no such command.
+fn host_user_of(spec: &ServiceSpec) -> Option<Option<&str>> {
+    spec.images().any(|image| image.is_none()).then(|| spec.user_of(None))
 }

@@ -5,7 +5,7 @@ use proffer_proto::Rejection;
 use proffer_sdk::{Caller, Context};
 
 use super::launching::OfferDecisions;
-use super::{Accepted, ChangeError, Message, Request, STORE_RETRY, Services, send_after};
+use super::{Accepted, ChangeError, Message, Request, STORE_RETRY, Services, send_after, shares};
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{DesiredService, Effect, Input, Launch};
 use crate::proxy_labels;
@@ -248,6 +248,7 @@ impl Services {
             Change::Scale(_) => stored.is_some_and(|stored| stored.current.spec.validate().is_ok()),
             Change::Restart | Change::Rollback(_) | Change::Revert(_) => false,
         };
+        let is_submitted = matches!(change, Change::Spec(_));
         let restored_version = stored.and_then(|stored| stored.target(&change));
         let all = self.versions.values();
         let sequences = all.flat_map(|versions| versions.claimed.values().chain([&versions.created]));
@@ -265,8 +266,8 @@ impl Services {
             }
         };
         versions.current.author = author;
-        if versions.current.rollback_reason.is_none() {
-            self.grant_references(&caller, &mut versions);
+        if is_submitted {
+            self.link_new_references(&caller, stored, &mut versions);
         }
         if let Some(stored) = stored {
             versions.claimed =
@@ -278,6 +279,8 @@ impl Services {
         versions.generated = self.generated_values(&id);
         versions.generated.create_missing(&versions.current.spec.generated);
         self.record_secret_versions(&mut versions).await?;
+        self.trim_history(&mut versions);
+        self.keep_claims(context, &id, Some(&versions.current.spec)).await;
         if let Err(error) = self.store.save_service(&versions).await {
             self.step_down_if_fenced(context, &error);
             return Err(match error {
@@ -304,11 +307,17 @@ impl Services {
             "service updated"
         );
         let desired = desired_service(&versions);
-        let role = versions.current.spec.role_or(self.roles.own());
+        let role = versions.current.spec.role_or(self.roles.own()).to_owned();
         if self.owner(&id).is_some_and(|owner| owner != role) {
             self.check_outputs.remove(&id);
         }
-        self.versions.insert(id, versions);
+        self.stored_bytes.insert(id.clone(), shares::stored_bytes(&versions));
+        self.versions.insert(id.clone(), versions);
+        self.update_claims(context, &caller, &id).await;
+        if accepted.created {
+            self.link_pending_references(&caller, &id, &role);
+            self.save_links(context).await;
+        }
         self.step(context, Input::Put(Box::new(desired)));
         self.update_roles(context).await;
         Ok(accepted)
@@ -321,6 +330,7 @@ impl Services {
         id: String,
     ) -> Result<(), ChangeError> {
         self.require_run(caller, &id)?;
+        self.keep_claims(context, &id, None).await;
         let deleted = match self.copy_generated_to_volumes(context, &id).await {
             Ok(()) => self.store.delete_service(&id).await,
             Err(error) => Err(error),
@@ -330,6 +340,8 @@ impl Services {
             return Err(error.into());
         }
         self.versions.remove(&id);
+        self.stored_bytes.remove(&id);
+        self.update_claims(context, caller, &id).await;
         tracing::info!(service = id, "removing service");
         context.report("removed", &id, "");
         self.step(context, Input::Remove(id));

@@ -7,6 +7,7 @@ use proffer_sdk::{Context, Demand, RequestOptions};
 use proffer_task_spec::offer_constraints::role_constraints;
 
 use super::{Message, Services, task};
+use crate::claims::{Claim, fixed_ports};
 use crate::placement::volume_affinity;
 use crate::plan::{InstanceId, Service};
 use crate::spec::{Constraint, Operator};
@@ -58,6 +59,20 @@ impl Services {
             // Resources that the master held on these agents could not be used.
             let used = self.member_agents(service, &[]).into_iter();
             options.avoid = used.map(|agent| agent.agent_id.into()).collect();
+        }
+        // The master would hold a port for this service that another role keeps.
+        let (role, ledger) = (self.role_of(service), &self.claims.ledger);
+        for port in fixed_ports(spec) {
+            let kept = ledger.kept.iter().filter(|kept| kept.claim == Claim::Port(port));
+            for kept in kept.filter(|kept| kept.role != role) {
+                if kept.agents.is_empty() {
+                    demand.any_offers(role);
+                    return;
+                }
+                options
+                    .avoid
+                    .extend(kept.agents.iter().map(|agent| agent.as_str().into()));
+            }
         }
         let volumes_mib = spec.persistent_volumes().map(|(_, size)| size).sum();
         let shape = volume_affinity::shape_with(&task::shape(spec), volumes_mib);

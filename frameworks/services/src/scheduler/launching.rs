@@ -21,6 +21,9 @@ use crate::spec::ServiceSpec;
 /// The size limit of the tasks in the ACCEPT call for one agent. gRPC's default message limit is 4 MiB.
 const LAUNCH_BYTES_MAX: usize = 3 << 20;
 
+/// The size limit of the tasks that one service builds in one round, for all agents.
+const ROUND_BYTES_MAX: usize = 32 << 20;
+
 /// A placed instance that is ready to launch.
 #[derive(Debug)]
 pub(super) struct PlacedInstance {
@@ -50,6 +53,12 @@ pub(super) struct OfferDecisions {
 }
 
 impl OfferDecisions {
+    /// Adds the instances that were built for a number of placements.
+    fn add(&mut self, placements: usize, built: Vec<PlacedInstance>) {
+        self.is_truncated |= built.len() < placements;
+        self.placed.extend(built);
+    }
+
     /// Drops an agent's placements beyond [`LAUNCH_BYTES_MAX`], but always keeps its first one.
     fn truncate_to_call_limit(mut self) -> Self {
         let mut by_agent: HashMap<String, usize> = HashMap::new();
@@ -59,7 +68,7 @@ impl OfferDecisions {
             *used_bytes += placed.bytes;
             *used_bytes <= LAUNCH_BYTES_MAX || *used_bytes == placed.bytes
         });
-        self.is_truncated = self.placed.len() < before;
+        self.is_truncated |= self.placed.len() < before;
         self
     }
 }
@@ -89,6 +98,7 @@ impl Services {
     }
 
     fn place_for_role(&self, role: &str, framework_id: &str, offers: &[Offer], decisions: &mut OfferDecisions) {
+        let offers = &*self.without_foreign_ports(role, offers);
         // Fast path: no instance has or needs a stable identity, no offer has dedicated resources, and no offer is
         // from an agent to avoid (upcoming maintenance, or recently unresponsive).
         let is_plain =
@@ -120,7 +130,7 @@ impl Services {
             let assigned = |index| Some((index, service.assignment(index)?.agent_id.as_str()));
             let (spec, assigned) = (&service.spec, indices.into_iter().filter_map(assigned));
             let placements = round.decide_assigned(spec, &task::shape(spec), assigned);
-            decisions.placed.extend(self.build_instances(service, placements));
+            decisions.add(placements.len(), self.build_instances(service, placements));
         }
         for (service, mut indices) in others {
             if last_resort {
@@ -142,7 +152,7 @@ impl Services {
                 self.has_instance_on(role),
                 |agent| self.plan.avoids(now, &service.spec.id, &agent.agent_id),
             );
-            decisions.placed.extend(self.build_instances(service, placements));
+            decisions.add(placements.len(), self.build_instances(service, placements));
         }
     }
 
@@ -221,15 +231,17 @@ impl Services {
         // Tasks beyond the call size limit would be dropped, and could take gigabytes. One of them is built, so that
         // `truncate_to_call_limit` notices that there are more.
         let mut built: HashMap<&str, (usize, usize)> = HashMap::new();
+        let mut round_bytes = 0;
         let tasks: Vec<_> = launches
             .iter()
             .map(|(_, launch)| {
                 let (count, total) = built.entry(&launch.agent.agent_id).or_default();
-                if *count > 1 && *total > LAUNCH_BYTES_MAX {
+                if *count > 1 && *total > LAUNCH_BYTES_MAX || round_bytes > ROUND_BYTES_MAX {
                     return None;
                 }
                 let context = values.context(launch);
                 let (task, bytes) = task::build(spec, &context);
+                round_bytes += bytes;
                 (*count, *total) = (*count + 1, *total + bytes);
                 Some((task, bytes, service.references().held_by(&context)))
             })

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::agent_metadata::{AgentMetadata, AgentsById};
+use crate::claims::Claim;
 use crate::inventory::Inventory;
 use crate::per_agent::AgentList;
 use crate::plan::InstanceId;
@@ -33,6 +34,9 @@ pub enum Message {
     Versions(String, oneshot::Sender<Option<Versions>>),
     /// Removes a service.
     Remove(Caller, String, oneshot::Sender<Result<(), ChangeError>>),
+    ChangeClaim(Caller, Claim, ClaimChange, oneshot::Sender<Result<(), ChangeError>>),
+    /// Links the references of the first service to the second one. The reply has the role of the second.
+    Link(Caller, String, String, oneshot::Sender<Result<String, ChangeError>>),
     /// The drain period of an instance is over.
     Drained {
         task_id: String,
@@ -88,6 +92,17 @@ pub struct Request {
     pub author: Option<String>,
     /// The caller to authorize.
     pub caller: Caller,
+}
+
+/// A change of the role that holds a claim.
+#[derive(Debug)]
+pub enum ClaimChange {
+    /// Restrict it to this role.
+    Grant(String),
+    /// Remove the grant to this role.
+    Revoke(String),
+    /// Forget that a role keeps it.
+    Release,
 }
 
 /// A request about one instance.
@@ -164,6 +179,9 @@ pub enum ChangeError {
     /// A service with this id exists in a role that the caller may not list.
     #[error("the name `{0}` is taken; choose another `id`")]
     Taken(String),
+    /// A host name, listener, name or port belongs to another role.
+    #[error("{message}")]
+    Claimed { field: &'static str, message: String },
     /// The caller or the scheduler lacks a permission.
     #[error("{0}")]
     Forbidden(String),

@@ -66,6 +66,7 @@ impl Services {
     fn move_to_cancel(&self, caller: &Caller, instance: &InstanceId) -> Result<(&VolumeSet, &VolumeSet), ChangeError> {
         let role = self.owner(&instance.service).filter(|role| caller.lists_in(role));
         let role = role.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
+        caller.record_change(&instance.service, role);
         caller.require(Right::Run, role)?;
         let source = self.plan.volume_sets().of(instance);
         let both = source.and_then(|source| Some((source, source.move_target.as_deref()?)));

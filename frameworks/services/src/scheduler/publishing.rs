@@ -48,6 +48,7 @@ impl Services {
         let mut catalogue = Catalogue::build(
             &self.plan,
             &self.versions,
+            &self.claims,
             self.roles.own(),
             framework_id,
             context.is_connected(),

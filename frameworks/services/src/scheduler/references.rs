@@ -1,22 +1,22 @@
 //! Placeholders that refer to other instances and services: their values, and launches that wait for those values.
 //!
-//! `{{service.NAME.PORT}}` resolves within the service's role. A service of another role resolves only if a user who
-//! changed the referring service had permission to list the target. Otherwise the target appears not to exist.
+//! `{{service.NAME.PORT}}` resolves within the service's role. A service of another role resolves only with a
+//! [link](super::links). Otherwise the target appears not to exist.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use proffer_proto::permissions::ALL;
-use proffer_sdk::{Caller, Context};
+use proffer_sdk::Context;
 
 use super::{Message, Services};
 use crate::catalogue::{ServiceStatus, State};
 use crate::placeholders::{InstanceContext, Member, SERVICE_ADDRESSES_MAX, ServiceAddresses, ServicePort};
 use crate::plan::{Input, InstanceId, Launch, PortAssignment, Service, Slot};
-use crate::versions::Versions;
 
 /// The maximum number of unplaced instances that are listed in the reason why a launch waits.
 const LISTED_INSTANCES_MAX: usize = 5;
+
+const NOT_VISIBLE: &str = "that service does not exist, or is not visible to the waiting service";
 
 /// The values that the templates of all instances of a service share.
 #[derive(Debug)]
@@ -72,12 +72,10 @@ impl Services {
         let granted = versions.and_then(|versions| versions.visible_services.get(&named.service));
         let is_visible = |target: &&Service| {
             let role = self.role_of(target);
-            role == self.role_of(service) || granted.is_some_and(|granted| granted == role || granted == ALL)
+            role == self.role_of(service) || granted.is_some_and(|granted| granted == role)
         };
         let target = self.plan.services().get(&named.service).filter(is_visible);
-        let target = target
-            .filter(|target| !target.removed)
-            .ok_or("that service does not exist, or is not visible to the waiting service")?;
+        let target = target.filter(|target| !target.removed).ok_or(NOT_VISIBLE)?;
         if target.spec.ports.iter().all(|port| port.name != named.port) {
             return Err("that service has no such port");
         }
@@ -132,7 +130,12 @@ impl Services {
         };
         let address = self.missing_address(service).map(|(named, reason)| {
             let ServicePort { service, port } = named;
-            format!("it waits for the address of `{service}`, port `{port}`: {reason}")
+            let link = format!(
+                "; for one of another role, run `proffer service link {} {service}`",
+                status.spec.id
+            );
+            let remedy = if reason == NOT_VISIBLE { link.as_str() } else { "" };
+            format!("it waits for the address of `{service}`, port `{port}`: {reason}{remedy}")
         });
         let instances = status.instances.iter_mut();
         for instance in instances.filter(|instance| instance.state == State::Missing && instance.moving.is_none()) {
@@ -147,24 +150,6 @@ impl Services {
             if let Some(reason) = address.clone().or_else(members) {
                 instance.pending_reason = Some(reason);
             }
-        }
-    }
-
-    /// Records which referenced services the author of a change may list.
-    pub(super) fn grant_references(&self, caller: &Caller, versions: &mut Versions) {
-        let default = self.roles.own();
-        for named in versions.current.spec.references().services {
-            let target = self.plan.services().get(&named.service);
-            let roles = [ALL, target.map_or(default, |target| self.role_of(target))];
-            if let Some(role) = roles.into_iter().find(|role| caller.lists_in(role)) {
-                versions.visible_services.insert(named.service, role.to_owned());
-            }
-        }
-        if !versions.visible_services.is_empty() {
-            let all = versions.history.iter().chain([&versions.current]);
-            let named = all.flat_map(|version| version.spec.references().services);
-            let named: std::collections::BTreeSet<String> = named.map(|named| named.service).collect();
-            versions.visible_services.retain(|service, _| named.contains(service));
         }
     }
 }

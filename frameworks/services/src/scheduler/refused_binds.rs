@@ -1,8 +1,9 @@
-//! Agents' reports that an instance tried to bind a port that is not allocated to it.
+//! Agents' reports that an instance tried to bind a port that is not allocated to it, or that a private port has
+//! refused a connection from or to it.
 
 use std::collections::HashMap;
 
-use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
+use proffer_proto::internal::private_ports::refusals;
 use proffer_proto::v1::TaskStatus;
 use proffer_sdk::is_over;
 
@@ -15,11 +16,10 @@ pub(super) struct RefusedBinds(HashMap<String, String>);
 
 impl RefusedBinds {
     pub(super) fn record(&mut self, status: &TaskStatus) {
-        let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
         if is_over(status.state()) {
             self.0.remove(&status.task_id.value);
-        } else if let Some(label) = labels.find(|label| label.key == REFUSED_BINDS_LABEL) {
-            self.0.insert(status.task_id.value.clone(), label.value().to_owned());
+        } else if let Some(report) = refusals(status.labels.as_ref()) {
+            self.0.insert(status.task_id.value.clone(), report);
         }
     }
 

@@ -17,7 +17,7 @@ use proffer_task_spec::task_info::{
 };
 use prost::Message as _;
 
-use super::Message;
+use super::{Message, private_ports};
 use crate::placeholders::{InstanceContext, fill, generated_names};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
@@ -78,7 +78,11 @@ pub(crate) fn ports(spec: &ServiceSpec, placement: &Placement) -> Vec<PortAssign
 
 /// Builds an instance, and returns it with its approximate encoded size.
 pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launchable, usize) {
-    let main = main_task(spec, context);
+    let mut main = main_task(spec, context);
+    let mut private_ports = private_ports::labels(spec, context.ports);
+    if spec.sidecars.is_empty() {
+        main.labels.get_or_insert_default().labels.append(&mut private_ports);
+    }
     let mut bytes = main.encoded_len();
     let main = with_resources(Task::from(main), spec.cpus, spec.mem, spec.disk);
     let main = spec
@@ -92,7 +96,9 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
     if spec.sidecars.is_empty() {
         return (Launchable::Task(Box::new(main)), bytes);
     }
-    let mut pod = Pod::new(context.task, main).networks(networks(spec, context));
+    let mut pod = Pod::new(context.task, main)
+        .networks(networks(spec, context))
+        .labels(private_ports);
     if let Some(disk) = spec.shared_disk {
         pod = pod.shared_disk(disk);
     }

@@ -1,9 +1,10 @@
 //! The placeholders, such as `{{port.http}}`, in a service's commands, variables and files: what they refer to, and the
-//! limits on their expansion.
+//! limits on their expansion and on that of its regular expressions.
 
 use proffer_proto::Rejection;
+use proffer_task_spec::patterns::PatternBudget;
 
-use super::ServiceSpec;
+use super::{AffinityTo, ServiceSpec, constraints};
 use crate::placeholders::{self, References};
 
 /// The maximum number of placeholders in one service.
@@ -53,6 +54,17 @@ impl ServiceSpec {
                 return Err(Rejection::new(field, problem, accepted));
             }
         }
+        self.check_patterns()
+    }
+
+    fn check_patterns(&self) -> Result<(), Rejection> {
+        let mut budget = PatternBudget::default();
+        constraints::check_patterns(&self.constraints, &mut budget)?;
+        for (index, affinity) in self.affinity.iter().enumerate() {
+            if let AffinityTo::Attribute { attribute, like } = &affinity.to {
+                budget.add(&format!("affinity[{index}].like"), attribute, like)?;
+            }
+        }
         Ok(())
     }
 }
@@ -60,6 +72,19 @@ impl ServiceSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pattern_limits_apply_to_new_services_but_not_to_stored_ones() {
+        let value = serde_json::json!({
+            "id": "web",
+            "command": "x",
+            "constraints": [["rack", "LIKE", "a{2000}"], ["rack", "UNLIKE", "b{2000}"]],
+            "affinity": [{"attribute": "rack", "like": "c{2000}"}],
+        });
+        let rejection = ServiceSpec::from_yaml(&value.to_string()).unwrap_err();
+        assert_eq!(rejection.field, "affinity[0].like");
+        ServiceSpec::from_value(value).unwrap();
+    }
 
     #[test]
     fn expansion_limits_apply_to_new_services_but_not_to_stored_ones() {

@@ -94,7 +94,26 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
             ));
         }
     }
+    problems.push(check_private_ports(name(network, mappings), mappings, ports));
     problems
+}
+
+/// Checks that the kernel can tell the packets of each private port from others.
+fn check_private_ports(network: Option<&str>, mappings: &[PortMapping], ports: &[PortSpec]) -> Result<(), Rejection> {
+    for (index, port) in ports.iter().enumerate().filter(|(_, port)| port.allow.is_some()) {
+        let field = format!("ports[{index}].allow");
+        if let Some(network) = network.filter(|network| *network != DEFAULT_NETWORK) {
+            let problem = format!("cannot be enforced in the network `{network}`");
+            return Err(Rejection::new(field, problem, "the host's or the default network"));
+        }
+        let (own, others): (Vec<&PortMapping>, Vec<_>) = mappings.iter().partition(|mapping| mapping.port == port.name);
+        let mut others = others.into_iter();
+        if let Some(other) = others.find(|other| own.iter().any(|own| own.container_port == other.container_port)) {
+            let problem = format!("is set, but `{}` is mapped to the same container port", other.port);
+            return Err(Rejection::new(field, problem, "a container port of its own"));
+        }
+    }
+    Ok(())
 }
 
 /// The network that an instance joins; `None` for the host's.

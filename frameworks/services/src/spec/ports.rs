@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use proffer_proto::Rejection;
+use proffer_proto::internal::private_ports::PortPolicy;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -20,13 +21,44 @@ pub struct PortSpec {
     pub name: String,
     /// A fixed host port, or 0 for any.
     pub port: u16,
+    /// Makes the port private.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow: Option<PortClients>,
+}
+
+/// The clients that a private port admits besides the tasks of the service's own role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct PortClients {
+    /// Each includes the roles below it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<String>,
+    /// The addresses or CIDR blocks of clients outside the cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<String>,
+}
+
+impl PortClients {
+    fn read(value: Value) -> Result<Self, Problems> {
+        let mut fields = FieldReader::new(value)?;
+        let clients = PortClients {
+            roles: fields.optional("roles", "a list of roles").unwrap_or_default(),
+            networks: fields
+                .optional("networks", "a list of IP addresses or CIDR blocks")
+                .unwrap_or_default(),
+        };
+        fields.finish(clients)
+    }
 }
 
 impl PortSpec {
     /// A port with any free number.
     pub fn any(name: impl Into<String>) -> Self {
         let name = name.into();
-        Self { name, port: 0 }
+        Self {
+            name,
+            port: 0,
+            allow: None,
+        }
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
@@ -36,6 +68,7 @@ impl PortSpec {
             port: fields
                 .optional("port", "a port from 1 to 65535, or 0 for any")
                 .unwrap_or(0),
+            allow: fields.nested("allow", PortClients::read),
         };
         fields.finish(port)
     }
@@ -51,6 +84,10 @@ pub(super) fn validate(ports: &[PortSpec]) -> Problems {
             let problem = format!("repeats `{}`", port.name);
             let rejection = Rejection::new(field, problem, "unique port names");
             problems.push(rejection);
+        }
+        if let Some(allow) = &port.allow {
+            let checked = PortPolicy::new(port.port, &allow.roles, &allow.networks).map(drop);
+            problems.push(checked.map_err(|rejection| rejection.within(format!("ports[{index}].allow"))));
         }
         if port.port != 0 && !numbers.insert(port.port) {
             let problem = format!("repeats {}", port.port);
@@ -69,7 +106,7 @@ pub(super) fn check_port_exists(field: &str, name: &str, ports: &[PortSpec]) -> 
     let names: Vec<_> = ports.iter().map(|port| port.name.as_str()).collect();
     let accepted = match names.as_slice() {
         [] => "the name of a port in `ports`, which is empty".to_owned(),
-        names => format!("the name of a port: {}", names.join(", ")),
+        names => proffer_proto::rejection::shorten(format!("the name of a port: {}", names.join(", "))),
     };
     Err(Rejection::new(field, format!("is {name:?}"), accepted))
 }

@@ -1,10 +1,11 @@
 //! Placement preferences: `spread` and `affinity`. Unlike constraints, they never prevent a placement.
 
 use proffer_proto::Rejection;
+use proffer_task_spec::patterns;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::constraints::{check_attribute, regex};
+use super::constraints::check_attribute;
 use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{check_count, check_label};
@@ -93,7 +94,7 @@ impl Affinity {
         match &self.to {
             AffinityTo::Attribute { attribute: name, like } => {
                 check_attribute("attribute", name)?;
-                regex("like", like)?;
+                patterns::check_syntax("like", like)?;
             }
             AffinityTo::Service { service } => check_label("service", service)?,
         }

@@ -5,32 +5,41 @@ use std::collections::BTreeMap;
 use proffer_proto::redact;
 use proffer_sdk::HIDDEN;
 
-use super::{Artifact, Probe, Run, ServiceSpec};
+use super::{Artifact, AutoscaleTarget, Probe, Run, ServiceSpec, Sidecar};
 
 impl ServiceSpec {
     /// Redacts the specification for callers who have the `list` permission, but not `read`.
     pub(crate) fn hide_contents(&mut self) {
-        redact_task(&mut self.run, &mut self.env, &mut self.artifacts);
-        self.init.iter_mut().for_each(|step| redact_command(&mut step.run));
-        let inline = self.files.iter_mut().filter(|file| file.secret.is_none());
+        // Every field is named, so that a new one does not compile until it is either kept or redacted.
+        #[rustfmt::skip]
+        let Self {
+            run, env, artifacts, init, files, annotations, before_stop, members, after_ready, health, readiness,
+            autoscale, sidecars,
+            id: _, role: _, image: _, instances: _, per_agent: _, cpus: _, mem: _, disk: _, shared_disk: _, limits: _,
+            gpus: _, resources: _, ports: _, network: _, port_mappings: _, labels: _, generated: _,
+            on_secret_change: _, on_address_change: _, volumes: _, persistence: _, user: _, host_user: _,
+            constraints: _, spread: _, affinity: _, drain_seconds: _, stop_signal: _, kill_grace_seconds: _,
+            backoff: _, partition: _, update: _,
+        } = self;
+        redact_task(run, env, artifacts);
+        init.iter_mut().for_each(|step| redact_command(&mut step.run));
+        let inline = files.iter_mut().filter(|file| file.secret.is_none());
         inline.for_each(|file| hide(&mut file.content));
-        self.annotations.values_mut().for_each(hide);
-        self.before_stop.iter_mut().for_each(hide);
-        self.members
-            .iter_mut()
-            .flat_map(|members| &mut members.gate)
-            .for_each(hide);
-        self.after_ready.iter_mut().for_each(|step| hide(&mut step.command));
-        self.health.iter_mut().for_each(|check| redact_probe(&mut check.probe));
-        self.readiness
-            .iter_mut()
-            .for_each(|check| redact_probe(&mut check.probe));
-        for sidecar in &mut self.sidecars {
-            redact_task(&mut sidecar.run, &mut sidecar.env, &mut sidecar.artifacts);
-            sidecar
-                .health
-                .iter_mut()
-                .for_each(|check| redact_probe(&mut check.probe));
+        annotations.values_mut().for_each(hide);
+        before_stop.iter_mut().for_each(hide);
+        members.iter_mut().flat_map(|members| &mut members.gate).for_each(hide);
+        after_ready.iter_mut().for_each(|step| hide(&mut step.command));
+        health.iter_mut().for_each(|check| redact_probe(&mut check.probe));
+        readiness.iter_mut().for_each(|check| redact_probe(&mut check.probe));
+        match autoscale.as_mut().map(|autoscale| &mut autoscale.target) {
+            Some(AutoscaleTarget::Metric(metric)) => metric.path = redact::uri(&metric.path),
+            Some(AutoscaleTarget::Cpu(_)) | None => {}
+        }
+        for sidecar in sidecars {
+            #[rustfmt::skip]
+            let Sidecar { run, env, artifacts, health, name: _, image: _, cpus: _, mem: _, disk: _, optional: _ } = sidecar;
+            redact_task(run, env, artifacts);
+            health.iter_mut().for_each(|check| redact_probe(&mut check.probe));
         }
     }
 }
@@ -76,6 +85,9 @@ mod tests {
               sidecars: [{{name: b, image: app, arguments: [MARKER], {task}}}]}}"
         );
         let mut spec = ServiceSpec::from_yaml(&text).unwrap();
+        let scaled = "{id: a, command: x, ports: [{name: http}],
+            autoscale: {min: 1, max: 2, metric: {port: http, path: '/load?key=MARKER', target: 1}}}";
+        spec.autoscale = ServiceSpec::from_yaml(scaled).unwrap().autoscale;
         spec.hide_contents();
         let shown = serde_json::to_string(&spec).unwrap();
         assert!(!shown.contains("MARKER"), "{shown}");

@@ -4,6 +4,7 @@
 //! <state-dir>/
 //!   lock                  held by the one process that may use the directory
 //!   framework-id
+//!   claims.json           the grants, and the claims that roles keep
 //!   services/<id>.json    {"version": 3, "spec": {...}, "history": [...], ...}: a service's versions
 //!   homes/<id>.json       the persistent volumes of an instance
 //!   restarts/<id>         the restart count of a service
@@ -25,6 +26,7 @@ use proffer_files::platform::OpenOptionsExt as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::claims::Ledger;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
@@ -33,7 +35,15 @@ use super::{Recovered, StoreError};
 
 /// The scheduler's entries in the directory. Only their owner may read them, because specifications contain environment
 /// variables and file contents.
-const PRIVATE_ENTRIES: [&str; 6] = ["lock", "framework-id", "services", "homes", "restarts", "tasks.log"];
+const PRIVATE_ENTRIES: [&str; 7] = [
+    "lock",
+    "framework-id",
+    "claims.json",
+    "services",
+    "homes",
+    "restarts",
+    "tasks.log",
+];
 /// The log is compacted when it has this many obsolete lines.
 const STALE_LINES_MAX: usize = 4_096;
 
@@ -75,6 +85,7 @@ impl Directory {
             restarts: read_restarts(&restarts)?,
             volume_sets: read_json_files(&volume_sets)?,
             launches: launches.clone(),
+            claims: read_claims(&directory.join("claims.json"))?,
         };
         let path = directory.join("tasks.log");
         let log = OpenOptions::new()
@@ -105,6 +116,10 @@ impl Directory {
 
     pub(super) fn save_service(&self, versions: &Versions) -> Result<(), StoreError> {
         write_json(&self.service_path(&versions.current.spec.id), versions)
+    }
+
+    pub(super) fn save_claims(&self, ledger: &Ledger) -> Result<(), StoreError> {
+        write_json(&self.directory.join("claims.json"), ledger)
     }
 
     pub(super) fn delete_service(&self, id: &str) -> Result<(), StoreError> {
@@ -240,6 +255,13 @@ fn read_framework_id(path: &Path) -> Result<Option<String>, StoreError> {
     }
 }
 
+fn read_claims(path: &Path) -> Result<Ledger, StoreError> {
+    match read_json(path) {
+        Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(Ledger::default()),
+        result => result,
+    }
+}
+
 fn read_services(directory: &Path) -> Result<Vec<Versions>, StoreError> {
     let mut services: Vec<Versions> = read_json_files(directory)?;
     for versions in &mut services {
@@ -273,14 +295,17 @@ fn read_json_files<T: DeserializeOwned>(directory: &Path) -> Result<Vec<T>, Stor
         if path.extension().is_none_or(|extension| extension != "json") {
             continue;
         }
-        let text = fs::read(&path).map_err(io_error("read", &path))?;
-        let value = serde_json::from_slice(&text).map_err(|error| StoreError::Corrupt {
-            path: path.clone(),
-            reason: error.to_string(),
-        })?;
-        all.push(value);
+        all.push(read_json(&path)?);
     }
     Ok(all)
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, StoreError> {
+    let text = fs::read(path).map_err(io_error("read", path))?;
+    serde_json::from_slice(&text).map_err(|error| StoreError::Corrupt {
+        path: path.to_owned(),
+        reason: error.to_string(),
+    })
 }
 
 fn remove(path: &Path) -> Result<(), StoreError> {

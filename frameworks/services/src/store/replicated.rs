@@ -3,6 +3,7 @@
 //! ```text
 //! leader                the active scheduler
 //! framework-id
+//! claims                the grants, and the claims that roles keep
 //! service/<id>          the versions of a service
 //! past/<id>/<version>   the *overflow version*: the last fully ready version, if `service/<id>` has no room for it
 //! task/<task id>        a launch: the record of a task
@@ -21,10 +22,11 @@ use futures_util::future::try_join_all;
 use proffer_sdk::Masters;
 use proffer_sdk::fenced_store::{FencedStore, Layout};
 use proffer_sdk::leadership::Fence;
-use proffer_sdk::state::{Entry, State, StateError};
+use proffer_sdk::state::{Capacity, Entry, State, StateError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::claims::Ledger;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
 use crate::versions::{Version, Versions};
@@ -34,13 +36,15 @@ use super::{Namespace, Recovered, StoreError};
 
 /// The key of the framework's id.
 pub(crate) const FRAMEWORK_ID: &str = "framework-id";
+const CLAIMS: &str = "claims";
 const SERVICE: &str = "service/";
 const OVERFLOW: &str = "past/";
 const TASK: &str = "task/";
 const VOLUME_SET: &str = "home/";
 const RESTARTS: &str = "restarts/";
 
-const LAYOUT: Layout = Layout::claiming(&[FRAMEWORK_ID, SERVICE]).unclaimed(&[OVERFLOW, TASK, VOLUME_SET, RESTARTS]);
+const LAYOUT: Layout =
+    Layout::claiming(&[FRAMEWORK_ID, CLAIMS, SERVICE]).unclaimed(&[OVERFLOW, TASK, VOLUME_SET, RESTARTS]);
 
 /// The masters' size limit for a value.
 const VALUE_BYTES_MAX: usize = 1024 * 1024;
@@ -63,6 +67,7 @@ struct StoredService {
 #[derive(Debug)]
 pub struct Replicated {
     store: FencedStore,
+    capacity: Capacity,
     write_behind: WriteBehind,
     /// The number of the overflow version (the one under a `past/` key), by service id.
     overflow: HashMap<String, u64>,
@@ -106,12 +111,14 @@ impl Replicated {
             recovered.volume_sets.push(parse_volume_set(entry, claimed_at)?);
         }
         recovered.launches = under(TASK).map(parse).collect::<Result<_, _>>()?;
+        recovered.claims = under(CLAIMS).next().map(parse).transpose()?.unwrap_or_default();
         let id = under(FRAMEWORK_ID).next();
         recovered.framework_id = id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
         // No service refers to these any more.
         let unused: Vec<_> = past.into_keys().map(|key| (key, None)).collect();
         store.write(&unused).await?;
         let replicated = Self {
+            capacity: store.state().capacity().await,
             write_behind: WriteBehind::start(store.clone()),
             store,
             overflow,
@@ -122,6 +129,14 @@ impl Replicated {
 
     pub(super) async fn save_framework_id(&self, id: &str) -> Result<(), StoreError> {
         Ok(self.store.put(FRAMEWORK_ID, id.to_owned()).await?)
+    }
+
+    pub(super) fn capacity(&self) -> u64 {
+        self.capacity.bytes()
+    }
+
+    pub(super) async fn save_claims(&self, ledger: &Ledger) -> Result<(), StoreError> {
+        Ok(self.store.put(CLAIMS, encode(ledger)).await?)
     }
 
     pub(super) async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {

@@ -51,6 +51,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         instance_version: 1,
         created: 1,
         claimed: ClaimSequences::new(),
+        ignored_labels: Vec::new(),
         update: Update {
             state: UpdateState::Done,
             outdated: 0,

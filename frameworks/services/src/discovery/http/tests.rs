@@ -21,7 +21,7 @@ impl Bench {
         Self {
             sender,
             directory: Directory::new(100),
-            router: router(latest),
+            router: router(latest, Publisher::default()),
         }
     }
 
@@ -108,10 +108,46 @@ async fn the_number_of_watchers_is_limited() {
     assert_eq!(bench.ask("").await.0, 200);
 }
 
+#[test]
+fn a_team_at_its_share_of_watchers_leaves_room_for_the_others() {
+    use proffer_proto::access::{Grant, Grants, Right};
+
+    let caller = |name: &str, rights: &[(Right, &str)]| {
+        let grant = |(right, role): &(Right, &str)| Grant {
+            right: (*right).into(),
+            roles: vec![(*role).to_owned()],
+        };
+        let rights = rights.iter().map(grant).collect();
+        Caller::new(
+            name,
+            Grants {
+                rights,
+                ..Grants::default()
+            },
+        )
+    };
+    let state = HandlerState {
+        latest: watch::channel(None).1,
+        proxy_watchers: Arc::default(),
+        other_watchers: Arc::default(),
+        publisher: Publisher::default(),
+    };
+    let fill = |caller: Caller| Vec::from_iter(std::iter::from_fn(|| state.admit_watcher(&caller).ok()));
+    let held = [
+        caller("bert", &[(Right::Run, "b"), (Right::List, ALL)]),
+        caller("berta", &[(Right::Run, "b/x")]),
+        caller("anna", &[(Right::Run, "a")]),
+        caller("ingress", &[(Right::List, ALL)]),
+        Caller::unrestricted(),
+    ]
+    .map(fill);
+    assert_eq!(held.each_ref().map(Vec::len), [1024, 0, 512, 1024, 1316]);
+}
+
 #[tokio::test]
 async fn a_slow_stream_reader_skips_to_the_latest_state() {
     let mut bench = Bench::new();
-    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+    let permit = WatcherPermit(Arc::default(), Tenant::System);
     let mut stream = pin!(events(bench.sender.subscribe(), DiscoveryRequest::default(), permit));
     bench.becomes(&[true]);
     let told = |event: Option<Result<Event, Infallible>>| format!("{:?}", event.unwrap().unwrap());

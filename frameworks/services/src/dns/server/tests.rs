@@ -161,3 +161,22 @@ fn a_port_that_is_taken_is_an_error() {
     let taken = StdListener::bind("127.0.0.1:0").unwrap();
     listen(taken.local_addr().unwrap()).unwrap_err();
 }
+
+#[test]
+fn idle_connections_do_not_lock_out_a_new_client() {
+    let (server, _sender) = start(1);
+    let connect = || {
+        let stream = StdStream::connect(server.address()).unwrap();
+        stream.set_read_timeout(Some(CONNECTION_TIMEOUT / 2)).unwrap();
+        stream
+    };
+    let query = b"\0\x25\0\x01\0\0\0\x01\0\0\0\0\0\0\x03web\x07default\x07proffer\0\0\x01\0\x01";
+    let ask = |_| {
+        let mut stream = connect();
+        stream.write_all(query).unwrap();
+        stream.read_exact(&mut [0; 2]).unwrap();
+        stream
+    };
+    let mut streams = Vec::from_iter((0..=CONNECTIONS_MAX).map(ask));
+    assert!(streams[0].read_to_end(&mut Vec::new()).is_ok(), "the oldest is closed");
+}

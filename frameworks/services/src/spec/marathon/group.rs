@@ -1,15 +1,26 @@
 //! Marathon documents with any number of applications: groups, lists and API responses.
 
+use std::collections::HashMap;
+
 use proffer_proto::Rejection;
 use serde_json::Value;
 
-use super::super::ServiceSpec;
 use super::super::fields::FieldReader;
 use super::super::problems::Problems;
+use super::super::{PORT_MAPPINGS_MAX, ServiceSpec};
 use super::{Application, dependencies, ids, is_application};
 
 /// The maximum number of application ids in an error message.
 const SHOWN_MAX: usize = 20;
+
+const APPLICATIONS_MAX: usize = 2_000;
+const LIST_LENGTH_MAX: usize = 256;
+
+/// The number of unsupported fields of groups after which the rest of a document is skipped.
+const UNSUPPORTED_MAX: usize = 1_000;
+
+/// The size limit of a group's absolute id, which each of its applications repeats.
+const GROUP_ID_BYTES_MAX: usize = 256;
 
 /// The applications of a document.
 #[derive(Clone, Debug)]
@@ -33,6 +44,26 @@ pub(crate) fn is_document(value: &Value) -> bool {
             !is_native && (is_api_response || is_list("apps") || is_list("groups") || is_application(value))
         }
         _ => false,
+    }
+}
+
+/// Refuses a list that no service could have, before its elements are converted and compared with each other.
+fn check_list_lengths(field: &str, value: &Value) -> Result<(), Rejection> {
+    let max = match field {
+        "args" | "tasks" | "dependencies" | "readinessCheckResults" => return Ok(()),
+        "ports" | "portDefinitions" | "portMappings" => PORT_MAPPINGS_MAX,
+        _ => LIST_LENGTH_MAX,
+    };
+    match value {
+        Value::Array(elements) if elements.len() > max => {
+            let problem = format!("has {} elements", elements.len());
+            Err(Rejection::new("", problem, format!("up to {max}")))
+        }
+        Value::Array(elements) => { elements.iter().enumerate() }
+            .try_for_each(|(index, element)| check_list_lengths("", element).map_err(|problem| problem.at(index))),
+        Value::Object(fields) => { fields.iter() }
+            .try_for_each(|(name, value)| check_list_lengths(name, value).map_err(|problem| problem.within(name))),
+        _ => Ok(()),
     }
 }
 
@@ -87,7 +118,8 @@ impl Applications {
     /// The rejection lists the invalid and unsupported fields of all applications.
     pub fn into_single(mut self) -> Result<ServiceSpec, Rejection> {
         let mut problems = Problems::default();
-        if self.applications.len() != 1 {
+        // An oversized application is skipped, and has its own problem.
+        if self.applications.len() > 1 || self.applications.is_empty() && self.unsupported.is_empty() {
             let mut ids: Vec<_> = self
                 .applications
                 .iter()
@@ -114,6 +146,13 @@ impl Applications {
     }
 
     fn add_application(&mut self, path: &str, value: Value, group: &str) {
+        if let Err(rejection) = check_list_lengths("", &value) {
+            return self.unsupported.push(if path.is_empty() {
+                rejection
+            } else {
+                rejection.within(path)
+            });
+        }
         let mut application = Application::read(value, group);
         if !path.is_empty() {
             let with_prefix = |result: Vec<Rejection>| Problems(result).within(path).0;
@@ -125,12 +164,21 @@ impl Applications {
     }
 
     fn add_applications(&mut self, path: &str, values: Vec<Value>, group: &str) {
+        if self.applications.len() + values.len() > APPLICATIONS_MAX {
+            let accepted = format!("up to {APPLICATIONS_MAX} in one document");
+            return self
+                .unsupported
+                .push(Rejection::new(path, "has too many applications", accepted));
+        }
         for (index, value) in values.into_iter().enumerate() {
             self.add_application(&format!("{path}[{index}]"), value, group);
         }
     }
 
     fn add_group(&mut self, path: &str, value: Value, parent: &str) {
+        if self.unsupported.len() >= UNSUPPORTED_MAX {
+            return;
+        }
         let with_prefix = |name: &str| match path {
             "" => name.to_owned(),
             path => format!("{path}.{name}"),
@@ -141,6 +189,12 @@ impl Applications {
         };
         let id: Option<String> = fields.nullable("id", "a string");
         let id = ids::absolute(&id.unwrap_or_default(), parent);
+        if id.len() > GROUP_ID_BYTES_MAX {
+            let (problem, accepted) = (format!("has {} bytes", id.len()), format!("up to {GROUP_ID_BYTES_MAX}"));
+            return self
+                .unsupported
+                .push(Rejection::new(with_prefix("id"), problem, accepted));
+        }
         let apps: Option<Vec<Value>> = fields.nullable("apps", "a list of applications");
         let groups: Option<Vec<Value>> = fields.nullable("groups", "a list of groups");
         let dependencies = dependencies::read(&mut fields, &id);
@@ -157,15 +211,13 @@ impl Applications {
             })
         };
         problems.0.into_iter().for_each(&mut report);
-        for (name, value) in rest {
-            let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
+        let is_set = |(_, value): &(String, Value)| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty);
+        for (name, _) in rest.into_iter().filter(is_set).take(UNSUPPORTED_MAX) {
             let accepted = match name.as_str() {
                 "pods" => "applications; use a service with `sidecars` instead of a pod",
                 _ => "omitting the field",
             };
-            if !empty {
-                report(Rejection::new(name, "is not supported", accepted));
-            }
+            report(Rejection::new(name, "is not supported", accepted));
         }
         let first = self.applications.len();
         self.add_applications(&with_prefix("apps"), apps.unwrap_or_default(), &id);
@@ -179,22 +231,47 @@ impl Applications {
 
     /// Rejects applications whose ids map to the same service id.
     fn reject_duplicate_ids(&mut self) {
-        for index in 1..self.applications.len() {
-            let (before, rest) = self.applications.split_at_mut(index);
-            let Some(application) = rest.first_mut() else { return };
-            let same = before
-                .iter()
-                .find(|other| !application.draft.id.is_empty() && other.draft.id == application.draft.id);
-            if let Some(other) = same {
+        let mut first_ids: HashMap<String, String> = HashMap::new();
+        for application in self.applications.iter_mut().filter(|one| !one.draft.id.is_empty()) {
+            if let Some(other) = first_ids.get(&application.draft.id) {
                 let problem = format!(
                     "is {}, which maps to the same service `{}` as {}",
-                    application.id, application.draft.id, other.id
+                    application.id, application.draft.id, other
                 );
                 let accepted = "an id that is still unique after / and . are replaced by -";
                 application
                     .invalid
                     .push(Rejection::new(format!("{}id", application.path), problem, accepted));
+            } else {
+                first_ids.insert(application.draft.id.clone(), application.id.clone());
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_oversized_document_is_refused_before_it_is_converted() {
+        let app = json!({"id": "/a", "cmd": "x"});
+        for (document, expected) in [
+            (json!({"apps": vec![json!({}); 50_000]}), "too many applications"),
+            (json!({"id": "x".repeat(1_000), "apps": [app]}), "`id` has 1001 bytes"),
+            (
+                json!({"id": "/a", "cmd": "x", "ports": vec![0; 50_000]}),
+                "`ports` has 50000 elements",
+            ),
+        ] {
+            let refusal = Applications::read(document)
+                .unwrap()
+                .into_single()
+                .unwrap_err()
+                .to_string();
+            assert!(refusal.contains(expected) && refusal.len() < 200, "{refusal}");
         }
     }
 }

@@ -52,7 +52,11 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut DraftSpec) {
             draft.numbered_ports.push((number, name.clone()));
         }
         let port = if required { number } else { 0 };
-        draft.spec.ports.push(PortSpec { name, port });
+        draft.spec.ports.push(PortSpec {
+            name,
+            port,
+            allow: None,
+        });
     }
 }
 
@@ -65,6 +69,7 @@ pub(super) fn ensure_fixed_port(draft: &mut DraftSpec, number: u16) -> String {
     draft.spec.ports.push(PortSpec {
         name: name.clone(),
         port: number,
+        allow: None,
     });
     name
 }
@@ -146,7 +151,11 @@ fn convert_mapping(path: &str, value: Value, names: &[String], draft: &mut Draft
     draft.finish_object(path, fields);
     draft.map_path(format!("ports[{}]", draft.spec.ports.len()), path.to_owned());
     let port = host.unwrap_or(0);
-    draft.spec.ports.push(PortSpec { name, port });
+    draft.spec.ports.push(PortSpec {
+        name,
+        port,
+        allow: None,
+    });
 }
 
 /// Converts `networks`, or the older `docker.network`.

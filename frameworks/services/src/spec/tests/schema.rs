@@ -91,7 +91,7 @@ fn scaled() -> [Value; 3] {
         json!({"id": "web", "command": "x", "instances": "per-agent"}),
         json!({"id": "web", "command": "x", "autoscale": {"min": 1, "max": 8, "cpu": 0.7, "scale_down_after_seconds": 9}}),
         json!({
-            "id": "web", "command": "x", "ports": [{"name": "http"}],
+            "id": "web", "command": "x", "ports": [{"name": "http", "allow": {"roles": ["a"], "networks": ["10.0.0.0/8"]}}],
             "autoscale": {"min": 1, "max": 8, "metric": {"port": "http", "path": "/load", "target": 100}},
         }),
     ]

@@ -1,0 +1,96 @@
+//! `proffer service claims` and `link`: the host names, listeners, service names and fixed ports that roles hold, and
+//! references to services of other roles.
+
+use serde::{Deserialize, Serialize};
+
+use super::path;
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::{OutputArgs, percent_encoded};
+use crate::exit::Failure;
+use crate::output::{self, columns};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum ClaimsCommand {
+    /// List the grants, and the claims that services use or roles keep.
+    Ls {
+        #[command(flatten)]
+        scheduler: SchedulerArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Restrict a domain, a listener's port or a service name to a role. Needs `run` for all roles.
+    Grant(GrantArgs),
+    /// Remove a grant.
+    Revoke(GrantArgs),
+    /// Release a claim that a role keeps and no longer uses.
+    Release(ClaimArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ClaimArgs {
+    #[command(flatten)]
+    scheduler: SchedulerArgs,
+    /// Kind of the claim.
+    #[arg(value_parser = ["host", "listen", "name", "port"])]
+    kind: String,
+    /// Host name, listen address, service id or port. The grant of a host name includes all names below it.
+    value: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct GrantArgs {
+    #[command(flatten)]
+    claim: ClaimArgs,
+    /// Role that may make the claim, with the roles below it.
+    #[arg(long, value_name = "ROLE")]
+    role: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct LinkArgs {
+    /// Id of the service with the placeholder.
+    id: String,
+    /// Id of the service that the placeholder names.
+    target: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ClaimRow {
+    kind: String,
+    value: String,
+    state: String,
+    role: String,
+    service: Option<String>,
+}
+
+columns!(row: ClaimRow {
+    "KIND" => row.kind,
+    "VALUE" => row.value,
+    "STATE" => row.state,
+    "ROLE" => row.role,
+    "SERVICE" => row.service.clone().unwrap_or_default(),
+});
+
+pub(super) async fn run(command: ClaimsCommand) -> Result<(), Failure> {
+    let (method, collection, claim, role) = match command {
+        ClaimsCommand::Ls { scheduler, output } => {
+            let listed = scheduler.request("GET", "/v1/claims", None).await?;
+            let rows: Vec<ClaimRow> = serde_json::from_value(listed).map_err(anyhow::Error::from)?;
+            return Ok(output::print(output.output, &rows)?);
+        }
+        ClaimsCommand::Grant(GrantArgs { claim, role }) => ("PUT", "grants", claim, Some(role)),
+        ClaimsCommand::Revoke(GrantArgs { claim, role }) => ("DELETE", "grants", claim, Some(role)),
+        ClaimsCommand::Release(claim) => ("DELETE", "claims", claim, None),
+    };
+    let query = role.map(|role| format!("?role={}", percent_encoded(&role)));
+    let (value, query) = (percent_encoded(&claim.value), query.unwrap_or_default());
+    let path = format!("/v1/{collection}/{}/{value}{query}", claim.kind);
+    claim.scheduler.request(method, &path, None).await.map(drop)
+}
+
+pub(super) async fn link(scheduler: &SchedulerArgs, LinkArgs { id, target }: &LinkArgs) -> Result<(), Failure> {
+    let path = format!("{}/links/{}", path(id), percent_encoded(target));
+    let linked = scheduler.request("PUT", &path, None).await?;
+    let role = linked["role"].as_str().unwrap_or_default();
+    Ok(output::text(&format!("{id} resolves {target} in the role {role}\n"))?)
+}

@@ -1,0 +1,63 @@
+//! The routes that list, grant and release claims, and the one that links a reference.
+
+use axum::Json;
+use axum::extract::{Path, Query};
+use axum::response::{IntoResponse, Response};
+use proffer_sdk::http_api::rejected;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Authorized, failure_response, not_found};
+use crate::claims::Claim;
+use crate::scheduler::ClaimChange;
+use crate::{ChangeError, Remote, RequestError};
+
+/// The kind and the value of a claim.
+type ClaimPath = Path<(String, String)>;
+
+#[derive(Deserialize)]
+pub(super) struct GrantQuery {
+    role: String,
+}
+
+pub(super) async fn list(Authorized(remote): Authorized) -> Response {
+    Json(remote.claims()).into_response()
+}
+
+pub(super) async fn release(Authorized(remote): Authorized, path: ClaimPath) -> Response {
+    change(&remote, path, ClaimChange::Release).await
+}
+
+pub(super) async fn grant(
+    Authorized(remote): Authorized,
+    path: ClaimPath,
+    Query(query): Query<GrantQuery>,
+) -> Response {
+    change(&remote, path, ClaimChange::Grant(query.role)).await
+}
+
+pub(super) async fn revoke(
+    Authorized(remote): Authorized,
+    path: ClaimPath,
+    Query(query): Query<GrantQuery>,
+) -> Response {
+    change(&remote, path, ClaimChange::Revoke(query.role)).await
+}
+
+async fn change(remote: &Remote, Path((kind, value)): ClaimPath, change: ClaimChange) -> Response {
+    match Claim::parse(&kind, &value) {
+        Ok(claim) => match remote.change_claim(claim, change).await {
+            Ok(()) => Json(json!({})).into_response(),
+            Err(error) => failure_response(error),
+        },
+        Err(rejection) => rejected(&rejection),
+    }
+}
+
+pub(super) async fn link(Authorized(remote): Authorized, Path((id, target)): Path<(String, String)>) -> Response {
+    match remote.link(id, target).await {
+        Ok(role) => Json(json!({ "role": role })).into_response(),
+        Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
+        Err(error) => failure_response(error),
+    }
+}

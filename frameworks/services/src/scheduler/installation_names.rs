@@ -1,0 +1,37 @@
+//! The names of package installations, each of which belongs to one role.
+//!
+//! `proffer package` finds the services of an installation by a label and the start of their ids.
+
+use proffer_proto::Rejection;
+
+use super::Services;
+use crate::spec::ServiceSpec;
+
+/// The label with the name of a service's installation.
+const LABEL: &str = "proffer/installation";
+
+impl Services {
+    /// Rejects a service that joins an installation whose name only other roles have.
+    pub(super) fn check_installation_name(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let Some(name) = installation_of(spec) else {
+            return Ok(());
+        };
+        let default = self.roles.own();
+        let all = self.plan.services().values().map(|service| &service.spec);
+        let members: Vec<&ServiceSpec> = all.filter(|other| installation_of(other) == Some(name)).collect();
+        // A member may move to another role.
+        let is_own = |member: &&ServiceSpec| member.id == spec.id || member.role_or(default) == spec.role_or(default);
+        if members.is_empty() || members.iter().any(is_own) {
+            return Ok(());
+        }
+        let problem = format!("is {name:?}, the name of an installation in another role");
+        let accepted = "another name; `proffer package install` takes it with --name";
+        Err(Rejection::new(format!("labels.{LABEL}"), problem, accepted))
+    }
+}
+
+fn installation_of(spec: &ServiceSpec) -> Option<&str> {
+    let name = spec.labels.get(LABEL)?;
+    let rest = spec.id.strip_prefix(name.as_str())?;
+    (rest.is_empty() || rest.starts_with('-')).then_some(name)
+}
