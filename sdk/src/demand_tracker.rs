@@ -6,6 +6,7 @@
 //! The master lowers its counts for each launch, by rules that depend on its version. The tracker does not imitate
 //! them: it sends the whole demand again behind the launches.
 
+mod constraint_shares;
 mod queue_limit;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -161,6 +162,7 @@ impl Demand {
                 }
             }
         }
+        constraint_shares::limit_requests(&mut requests, &mut any_offers);
         if requests.len() + any_offers.len() > REQUESTS_MAX {
             queue_limit::cut(&mut requests, &mut any_offers);
         }
@@ -446,6 +448,7 @@ impl DemandTracker {
                 None => next.role_constraints.remove(role),
             };
         }
+        constraint_shares::limit_roles(&mut next, &demand.roles());
         if self.master.rejects_constraints {
             next.role_constraints.clear();
         }

@@ -6,12 +6,12 @@ use std::fmt;
 use std::str::FromStr;
 
 use proffer_proto::Rejection;
-use regex::Regex;
 use serde::ser::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::agent_metadata::AgentMetadata;
 use crate::fields::describe_value;
+use crate::patterns::{self, PatternBudget};
 use crate::problems::Problems;
 use crate::values::{check_count, check_text};
 
@@ -75,7 +75,7 @@ impl Constraint {
     fn validate(&self) -> Result<(), Rejection> {
         check_attribute("[0]", &self.attribute)?;
         match &self.operator {
-            Operator::Like(pattern) | Operator::Unlike(pattern) => regex("[2]", pattern).map(drop),
+            Operator::Like(pattern) | Operator::Unlike(pattern) => patterns::check_syntax("[2]", pattern),
             Operator::GroupBy(Some(0)) | Operator::MaxPer(0) => {
                 Err(Rejection::new("[2]", "is 0", "a positive integer"))
             }
@@ -161,13 +161,14 @@ impl Serialize for Constraint {
     }
 }
 
+/// Validates constraints, which may be stored ones. New ones also need [`check_patterns`].
 pub fn validate(constraints: &[Constraint]) -> Problems {
     let mut problems = Problems::from(check_count("constraints", constraints.len(), CONSTRAINTS_MAX));
     problems.push_each("constraints", constraints, Constraint::validate);
     problems
 }
 
-/// Like [`validate`], and rejects the operators that depend on where other instances run.
+/// Validates the constraints of a new task that is no service: the operators must not depend on where others run.
 pub fn validate_filters(constraints: &[Constraint]) -> Problems {
     let mut problems = validate(constraints);
     problems.push_each("constraints", constraints, |constraint| {
@@ -177,16 +178,25 @@ pub fn validate_filters(constraints: &[Constraint]) -> Problems {
             false => Err(Rejection::new("[1]", "is only for services", accepted)),
         }
     });
+    if problems.0.is_empty() {
+        problems.push(check_patterns(constraints, &mut PatternBudget::default()));
+    }
     problems
 }
 
-/// Compiles constraints to a function that finds the first one that an agent violates.
-pub fn first_violated<'a>(constraints: &'a [Constraint]) -> impl Fn(&AgentMetadata) -> Option<&'a Constraint> {
-    let filters: Vec<_> = constraints.iter().map(agent_filter).collect();
-    move |agent| {
-        let index = filters.iter().position(|allows| !allows(agent))?;
-        Some(&constraints[index])
+/// Checks the regular expressions of a new specification, whose other patterns have used part of the `budget`.
+pub fn check_patterns<'a>(constraints: &'a [Constraint], budget: &mut PatternBudget<'a>) -> Result<(), Rejection> {
+    for (index, constraint) in constraints.iter().enumerate() {
+        if let Operator::Like(pattern) | Operator::Unlike(pattern) = &constraint.operator {
+            budget.add(&format!("constraints[{index}][2]"), &constraint.attribute, pattern)?;
+        }
     }
+    Ok(())
+}
+
+/// Returns a function that finds the first constraint that an agent violates.
+pub fn first_violated<'a>(constraints: &'a [Constraint]) -> impl Fn(&AgentMetadata) -> Option<&'a Constraint> {
+    move |agent| constraints.iter().find(|constraint| !agent_filter(constraint)(agent))
 }
 
 /// Checks the name of an attribute.
@@ -199,29 +209,15 @@ pub fn check_attribute(field: &str, name: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Compiles a regular expression that must match a whole value.
-pub fn regex(field: &str, pattern: &str) -> Result<Regex, Rejection> {
-    check_text(field, pattern, 1, 1024)?;
-    let compiled = Regex::new(&format!("^(?:{pattern})$"));
-    compiled.map_err(|_| {
-        let accepted = "a regular expression in the syntax of the regex crate, without look-around and back-references";
-        Rejection::new(field, format!("is {pattern:?}"), accepted)
-    })
-}
-
-/// Compiles the part of a constraint that does not depend on other instances. An agent without the attribute passes
-/// only `UNLIKE`.
+/// Returns the part of a constraint that does not depend on other instances. An agent without the attribute passes only
+/// `UNLIKE`.
 pub fn agent_filter(constraint: &Constraint) -> impl Fn(&AgentMetadata) -> bool {
-    let pattern = match &constraint.operator {
-        Operator::Like(pattern) | Operator::Unlike(pattern) => regex("", pattern).ok(),
-        _ => None,
-    };
     move |agent| {
         let value = agent.value(&constraint.attribute);
-        let is_like = value.is_some_and(|value| pattern.as_ref().is_some_and(|pattern| pattern.is_match(value)));
+        let is_like = |pattern: &str| value.is_some_and(|value| patterns::matches(pattern, value));
         match &constraint.operator {
-            Operator::Like(_) => is_like,
-            Operator::Unlike(_) => !is_like,
+            Operator::Like(pattern) => is_like(pattern),
+            Operator::Unlike(pattern) => !is_like(pattern),
             Operator::Cluster(Some(wanted)) => value == Some(wanted.as_str()),
             _ => value.is_some(),
         }

@@ -11,6 +11,10 @@ use serde_json::{Map, Value};
 
 use crate::problems::Problems;
 
+/// A bound on every list, above the limit of any field. The elements of a longer list are not read, because some
+/// checks compare each element with all others.
+const ELEMENTS_MAX: usize = 256;
+
 /// The unread fields of an object, the names requested so far, and the problems found.
 pub struct FieldReader {
     unread: Map<String, Value>,
@@ -117,7 +121,10 @@ impl FieldReader {
 
     /// Takes a list without parsing its elements.
     pub fn values(&mut self, name: &'static str) -> Vec<Value> {
-        self.nullable(name, "a list").unwrap_or_default()
+        match self.peek(name) {
+            Some(Value::Array(_)) => self.list(name, Ok::<_, Rejection>),
+            _ => self.nullable(name, "a list").unwrap_or_default(),
+        }
     }
 
     /// Looks at a field without taking it.
@@ -152,6 +159,11 @@ impl FieldReader {
     pub fn list<T, E: Into<Problems>>(&mut self, name: &'static str, read: impl Fn(Value) -> Result<T, E>) -> Vec<T> {
         let values = match self.take(name) {
             None => return Vec::new(),
+            Some(Value::Array(values)) if values.len() > ELEMENTS_MAX => {
+                let accepted = format!("up to {ELEMENTS_MAX} in any list, and fewer in most");
+                self.reject(Rejection::new(name, format!("has {} elements", values.len()), accepted));
+                return Vec::new();
+            }
             Some(Value::Array(values)) => values,
             Some(other) => {
                 self.reject(Rejection::new(name, format!("is {}", kind(&other)), "a list"));
@@ -176,6 +188,9 @@ impl FieldReader {
     /// Returns `read` if there are no problems and no unread fields.
     pub fn finish<T>(mut self, read: T) -> Result<T, Problems> {
         for name in std::mem::take(&mut self.unread).into_iter().map(|(name, _)| name) {
+            if self.problems.is_full() {
+                break;
+            }
             let accepted = format!("the fields {}", self.known_fields.join(", "));
             self.reject(Rejection::new(name, "is an unknown field", accepted));
         }

@@ -15,6 +15,7 @@ pub mod image;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 pub mod offer_constraints;
+pub mod patterns;
 pub mod problems;
 pub mod resources;
 pub mod run;

@@ -1,7 +1,7 @@
 //! Conversion of placement constraints to the offer constraints that the master evaluates.
 //!
 //! The result admits every agent that satisfies the constraints, and possibly others: the master cannot select by
-//! `@agent`, and compares only text attributes. So a scheduler still tests each offer with
+//! `@agent`, compares only text attributes, and gets only patterns that are cheap to compile. So a scheduler still tests each offer with
 //! [`first_violated`](crate::constraints::first_violated).
 
 use proffer_proto::v1::scheduler::AttributeConstraint;
@@ -9,6 +9,10 @@ use proffer_proto::v1::scheduler::offer_constraints::{RoleConstraints, role_cons
 use proffer_sdk::offer_constraints::Attribute;
 
 use crate::constraints::{Constraint, Operator};
+use crate::patterns::{self, MasterPattern};
+
+/// A pattern for every value with a character outside ASCII.
+const NOT_ASCII: &str = r"(?s:.*[^\x00-\x7F].*)";
 
 /// The offer constraints of one request. `None` if any agent could be suitable.
 pub fn role_constraints(constraints: &[Constraint]) -> Option<RoleConstraints> {
@@ -33,8 +37,16 @@ fn attribute_constraint(constraint: &Constraint) -> Option<AttributeConstraint> 
         name => Attribute::named(name),
     };
     match &constraint.operator {
-        Operator::Like(pattern) => Some(attribute.matches(pattern)),
-        Operator::Unlike(pattern) => Some(attribute.differs_from(pattern)),
+        Operator::Like(pattern) => match patterns::for_master(pattern) {
+            MasterPattern::Unchanged => Some(attribute.matches(pattern)),
+            MasterPattern::Ascii(reduced) => Some(attribute.matches(format!("{reduced}|{NOT_ASCII}"))),
+            MasterPattern::Unavailable => (!is_hostname).then(|| attribute.exists()),
+        },
+        Operator::Unlike(pattern) => match patterns::for_master(pattern) {
+            MasterPattern::Unchanged => Some(attribute.differs_from(pattern)),
+            MasterPattern::Ascii(reduced) => Some(attribute.differs_from(reduced)),
+            MasterPattern::Unavailable => None,
+        },
         Operator::Cluster(Some(value)) => Some(attribute.equals(value)),
         _ => (!is_hostname).then(|| attribute.exists()),
     }
@@ -51,6 +63,13 @@ mod tests {
             ("@zone:UNLIKE:a:b", Some(Attribute::zone().differs_from("a:b"))),
             ("hostname:CLUSTER:h1", Some(Attribute::hostname().equals("h1"))),
             ("rack:GROUP_BY:3", Some(Attribute::named("rack").exists())),
+            (
+                r"rack:LIKE:\d",
+                Some(Attribute::named("rack").matches(format!("[0-9]|{NOT_ASCII}"))),
+            ),
+            (r"rack:UNLIKE:\d", Some(Attribute::named("rack").differs_from("[0-9]"))),
+            ("rack:LIKE:a{9999}", Some(Attribute::named("rack").exists())),
+            ("rack:UNLIKE:a)|(b", None),
             ("hostname:UNIQUE", None),
             ("@agent:CLUSTER:a1", None),
         ] {

@@ -13,7 +13,7 @@ use proffer_proto::v1::{TaskInfo, TaskState};
 use proffer_sdk::Framework;
 use proffer_tests::{Caller, Cluster, DEADLINE, Teams, TestFramework, require_isolation, until};
 use prost::encoding::encode_varint;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -65,16 +65,27 @@ impl Server {
         expected: &[&str],
         refusal: impl Future<Output = anyhow::Result<String>>,
     ) -> anyhow::Result<()> {
+        self.responds(what, expected, 4096, refusal).await
+    }
+
+    /// Like [`Self::refuses`], for any response of less than `bytes_max`.
+    async fn responds(
+        &self,
+        what: &str,
+        expected: &[&str],
+        bytes_max: usize,
+        response: impl Future<Output = anyhow::Result<String>>,
+    ) -> anyhow::Result<()> {
         let what = format!("{}, {what}", self.name);
         // Resets the peak.
         fs::write(format!("/proc/{}/clear_refs", self.pid), "5")?;
         let before = self.usage()?;
-        let text = timeout(DEADLINE, refusal).await.context(what.clone())?;
+        let text = timeout(DEADLINE, response).await.context(what.clone())?;
         let text = text.context(what.clone())?;
         let after = self.usage()?;
         let (cpu_time, memory) = (after.0 - before.0, after.1.saturating_sub(before.1));
         println!("{what}: {cpu_time:?} of CPU time, {} MiB", memory >> 10);
-        ensure!(text.len() < 4096, "{what}: a refusal of {} bytes", text.len());
+        ensure!(text.len() < bytes_max, "{what}: a response of {} bytes", text.len());
         ensure!(expected.iter().all(|part| text.contains(part)), "{what}: {text}");
         ensure!(cpu_time <= CPU_TIME_MAX, "{what}: {cpu_time:?}");
         ensure!(memory <= MEMORY_KIB_MAX, "{what}: {memory} KiB");
@@ -128,15 +139,28 @@ async fn input_past_a_limit_is_refused_within_the_promised_cost() -> anyhow::Res
     teams.start_scheduler(&principal, &args).await?;
     teams.admin.retry(&["service", "ls"]).await?;
     teams.start_streaming().await?;
+    teams.start_jobs().await?;
     let master = Server::of("master", teams.cluster.master()).await?;
     let agent = Server::of("agent", teams.cluster.agent(0)).await?;
     let services = Server::of("services scheduler", &mut teams.schedulers[0]).await?;
     let streaming = Server::of("streaming scheduler", &mut teams.schedulers[1]).await?;
+    let jobs = Server::of("jobs scheduler", &mut teams.schedulers[2]).await?;
 
     let mut half_open = open_halfway(&[&master, &agent, &services, &streaming], &dns).await?;
     calls_over_http(&mut teams, &master, &agent).await?;
     calls_over_grpc(&teams, &master).await?;
     specifications(&teams, &services, &streaming).await?;
+    let service = |id: &str| (format!("PUT /v1/services/{id}"), json!({"id": id, "command": "true"}));
+    patterns_and_problems(&teams, &services, service).await?;
+    let job = |name: &str| ("POST /v1/jobs".to_owned(), json!({"name": name, "command": "true"}));
+    patterns_and_problems(&teams, &jobs, job).await?;
+    let stream = |name: &str| {
+        (
+            format!("PUT /v1/jobs/{name}"),
+            json!({"name": name, "program": ["true"]}),
+        )
+    };
+    patterns_and_problems(&teams, &streaming, stream).await?;
     let mut framework = descriptions(&teams, &master).await?;
     while let Some(closed) = half_open.join_next().await {
         closed??;
@@ -267,6 +291,17 @@ async fn specifications(teams: &Teams, services: &Server, streaming: &Server) ->
     let sent = services.send(anna, "POST /v1/services/big/scale", JSON, numbers.as_bytes());
     services.refuses("8 MB for one number", &["HTTP/1.1 4"], sent).await?;
 
+    let sql = format!(
+        "CREATE SOURCE s (x VARCHAR) WITH (connector = 'files', path = '/none.json');\
+         CREATE SINK o WITH (connector = 'blackhole') AS SELECT REGEXP_LIKE(x, '(?i){}') AS y FROM s;",
+        r"[\S]".repeat(1_000)
+    );
+    let job = json!({ "name": "folds", "sql": sql }).to_string();
+    let sent = streaming.send(anna, "PUT /v1/jobs/folds", JSON, job.as_bytes());
+    streaming
+        .refuses("case folding in SQL", &["400 Bad", "too complex"], sent)
+        .await?;
+
     let branches: String = (0..50).map(|n| format!(" WHEN {n} THEN {}", n + 1)).collect();
     let value = (0..8).fold("x".to_owned(), |inner, _| format!("CASE {inner}{branches} END"));
     let sql = format!(
@@ -278,6 +313,64 @@ async fn specifications(teams: &Teams, services: &Server, streaming: &Server) ->
     streaming
         .refuses("nested CASE", &["400 Bad", "too complex"], sent)
         .await
+}
+
+/// Sends the costliest regular expressions and lists of problems, and those just below the limits. `valid` returns the
+/// request and a valid specification for a name.
+async fn patterns_and_problems(
+    teams: &Teams,
+    server: &Server,
+    valid: impl Fn(&str) -> (String, Value),
+) -> anyhow::Result<()> {
+    let like = |count: usize, pattern: &dyn Fn(usize) -> String| {
+        let constraints = (0..count).map(|number| json!(["hostname", "LIKE", pattern(number)]));
+        json!({ "constraints": Value::from_iter(constraints) })
+    };
+    let unknown = Value::from_iter((0..40_000).map(|number| (format!("f{number}"), 1)));
+    let (refused, accepted) = ("HTTP/1.1 400", "HTTP/1.1 20");
+    let cases = [
+        (
+            "400,000 constraints",
+            json!({ "constraints": vec![1; 400_000] }),
+            [refused, "accepted"],
+        ),
+        ("40,000 unknown fields", unknown, [refused, "unknown field"]),
+        (
+            "32 long repetitions",
+            like(32, &|n| format!(r"\w{{{}}}", 150 + n)),
+            [refused, "4096 together"],
+        ),
+        (
+            "case folding",
+            like(32, &|_| format!("(?i){}", r"[\S]".repeat(250))),
+            [refused, "at most 2048"],
+        ),
+        (
+            "accepted: 32 Unicode patterns",
+            like(32, &|n| format!(r"\w{{50}}-\d{n}")),
+            [accepted, ""],
+        ),
+        (
+            "accepted: case folding",
+            like(3, &|n| format!(r"(?i)[\S]{n}")),
+            [accepted, ""],
+        ),
+        (
+            "accepted: most branches",
+            like(2, &|n| format!("(.?){{340}}{n}")),
+            [accepted, ""],
+        ),
+    ];
+    for (number, (what, fields, expected)) in cases.into_iter().enumerate() {
+        let (request, mut spec) = valid(&format!("picky-{number}"));
+        for (name, value) in fields.as_object().into_iter().flatten() {
+            spec[name] = value.clone();
+        }
+        let body = spec.to_string();
+        let sent = server.send(token(&teams.a), &request, JSON, body.as_bytes());
+        server.responds(what, &expected, 128 << 10, sent).await?;
+    }
+    Ok(())
 }
 
 /// Returns a framework of `anna` that has launched nothing.
@@ -333,7 +426,7 @@ async fn a_full_agent_registers_again(teams: &mut Teams, framework: &mut TestFra
         framework.wait_for(&task, state).await?;
         Ok(task)
     };
-    for _ in 0..8 {
+    for _ in 0..3 {
         launch(4_000_000, TaskState::TaskRunning).await?;
     }
     launch(4_000_000, TaskState::TaskError).await?;
@@ -342,7 +435,7 @@ async fn a_full_agent_registers_again(teams: &mut Teams, framework: &mut TestFra
     teams.cluster.restart_agent(0).await?;
     teams.cluster.restart_master().await?;
     let mut operator = teams.admin.operator();
-    let is_back = async || Ok(operator.get_tasks().await?.tasks.len() == 9);
+    let is_back = async || Ok(operator.get_tasks().await?.tasks.len() == 4);
     until("the agent to list its tasks", is_back).await?;
     let listed = teams.a.succeed(&["tasks", "-o", "json"]).await?;
     ensure!(listed.contains(&small.task_id.value), "the small task is not listed");

@@ -20,6 +20,9 @@ use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
+/// Constraints as submitted, and compiled.
+type Compiled = (RoleConstraints, Arc<Constraints>);
+
 pub(crate) fn request(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -31,10 +34,16 @@ pub(crate) fn request(
         let problem = format!("contains {} requests", call.requests.len());
         return Err(Rejection::new("requests", problem, format!("up to {REQUESTS_MAX}")));
     }
+    let read = |(index, entry): (usize, &v1::Request)| {
+        RequestOptions::read(entry).map_err(|rejection| rejection.at(index).within("requests"))
+    };
+    let options: Vec<RequestOptions> = call.requests.iter().enumerate().map(read).collect::<Result<_, _>>()?;
+    check_patterns(&options)?;
+    let mut compiled = Vec::new();
     let (mut shapes, mut ids) = (Vec::new(), BTreeSet::new());
-    for (index, entry) in call.requests.iter().enumerate() {
+    for (index, (entry, options)) in call.requests.iter().zip(options).enumerate() {
         let at_index = |rejection: Rejection| rejection.at(index).within("requests");
-        let checked = check(leader, slot, entry).map_err(at_index)?;
+        let checked = check(leader, slot, entry, options, &mut compiled).map_err(at_index)?;
         if let Some(id) = checked.id.as_ref().filter(|id| !ids.insert((*id).clone())) {
             let problem = format!("is {id:?}, which an earlier request has");
             return Err(at_index(Rejection::new(
@@ -50,7 +59,24 @@ pub(crate) fn request(
     Ok(())
 }
 
-fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Result<demand::Request, Rejection> {
+/// Equal constraints count once, because they are compiled once.
+fn check_patterns(options: &[RequestOptions]) -> Result<(), Rejection> {
+    let mut distinct: Vec<&RoleConstraints> = Vec::new();
+    for constraints in options.iter().filter_map(|options| options.constraints.as_ref()) {
+        if !distinct.contains(&constraints) {
+            distinct.push(constraints);
+        }
+    }
+    Constraints::check_patterns(distinct).map_err(|rejection| rejection.within("requests"))
+}
+
+fn check(
+    leader: &LeaderState,
+    slot: FrameworkSlot,
+    request: &v1::Request,
+    options: RequestOptions,
+    in_call: &mut Vec<Compiled>,
+) -> Result<demand::Request, Rejection> {
     if request.resources.is_empty() {
         return Err(Rejection::new("resources", "is empty", "the minimum resources wanted"));
     }
@@ -80,14 +106,13 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
     if request.count() == 0 {
         return Err(Rejection::new("count", "is 0", "1 or more"));
     }
-    let options = RequestOptions::read(request)?;
     if options.id.is_some() && resources.is_empty() {
         return Err(Rejection::new("resources", "are all zero", "the resources of one task"));
     }
     let constraints = options
         .constraints
         .as_ref()
-        .map(|constraints| compiled(leader, slot, constraints));
+        .map(|constraints| compiled(leader, slot, constraints, in_call));
     Ok(demand::Request {
         role: role.map(str::to_owned),
         id: options.id,
@@ -105,18 +130,20 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
     })
 }
 
-/// Compiles constraints, unless the framework's current demand has them: it is declared again after most launches.
+/// Compiles constraints, unless this call or the framework's current demand has them: it is declared again after most
+/// launches.
 fn compiled(
     leader: &LeaderState,
     slot: FrameworkSlot,
     source: &RoleConstraints,
-) -> Result<(RoleConstraints, Arc<Constraints>), Rejection> {
-    let mut known = leader.framework_allocations[slot]
-        .demand
-        .iter()
-        .flat_map(|demand| demand.constraints());
-    match known.find(|(known, _)| known == source) {
-        Some(known) => Ok(known.clone()),
-        None => Ok((source.clone(), Arc::new(Constraints::compile(source)?))),
+    in_call: &mut Vec<Compiled>,
+) -> Result<Compiled, Rejection> {
+    let demand = leader.framework_allocations[slot].demand.iter();
+    let known = demand.flat_map(|demand| demand.constraints());
+    if let Some(known) = known.chain(in_call.iter()).find(|(known, _)| known == source) {
+        return Ok(known.clone());
     }
+    let compiled = (source.clone(), Arc::new(Constraints::compile(source)?));
+    in_call.push(compiled.clone());
+    Ok(compiled)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proffer_proto::internal::pattern_cost::PatternCost;
 use regex::{Regex, RegexBuilder};
 
 use super::budget::{self, MemoryReservation};
@@ -183,7 +184,10 @@ pub(crate) fn compile_regex(pattern: &str, bytes_max: usize) -> Result<Regex, re
     // A `Regex` does not report its size. So charge the planning budget with the smallest size limit at which it
     // compiles.
     let mut limit = if budget::is_active() { 16 << 10 } else { bytes_max };
+    let classes = budget::is_active().then(|| PatternCost::of(pattern)).flatten();
     let regex = loop {
+        // Case folding takes much time and no memory, so it is charged as an allocation of that duration.
+        let _folding = classes.map(|cost| MemoryReservation::new((4 << 10) * cost.classes as usize));
         match RegexBuilder::new(pattern).size_limit(limit).build() {
             Err(regex::Error::CompiledTooBig(_)) if limit < bytes_max => limit = bytes_max.min(4 * limit),
             built => break built,

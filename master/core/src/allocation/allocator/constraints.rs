@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use proffer_proto::internal::pattern_cost::{FRAMEWORK_REGEXES_MAX, PatternCost, ROLE_CONSTRAINTS_MAX};
 use proffer_proto::{Rejection, v1};
 use regex::{Regex, RegexBuilder};
 use v1::scheduler::attribute_constraint::selector::{PseudoattributeType, Selector};
@@ -10,8 +11,10 @@ use v1::scheduler::offer_constraints::RoleConstraints;
 
 use super::AgentDescription;
 
-/// The maximum number of constraints per role. The limit exists because every constraint is evaluated for every agent.
-const CONSTRAINTS_MAX: usize = 256;
+/// The size limit of a regular expression as text.
+const REGEX_TEXT_BYTES_MAX: usize = 8 << 10;
+/// The limit on [`PatternCost::classes`] for all regular expressions of one call.
+const CLASSES_COST_MAX: u64 = 20_000;
 /// The size limit of one compiled regular expression.
 const REGEX_BYTES_MAX: usize = 1 << 18;
 
@@ -72,6 +75,40 @@ enum SelectedValue<'a> {
 }
 
 impl Constraints {
+    /// Checks the regular expressions of one call, before any is compiled. Each may compile to thousands of times its
+    /// length.
+    ///
+    /// # Errors
+    /// They are too many, too long or too costly.
+    pub fn check_patterns<'a>(all: impl IntoIterator<Item = &'a RoleConstraints>) -> Result<(), Rejection> {
+        let groups = all.into_iter().flat_map(|constraints| &constraints.groups);
+        let constraints = groups.flat_map(|group| &group.attribute_constraints);
+        let patterns = constraints.filter_map(|constraint| match &constraint.predicate.predicate {
+            Some(Predicate::TextMatches(matches)) => Some(matches.regex.as_str()),
+            Some(Predicate::TextNotMatches(matches)) => Some(matches.regex.as_str()),
+            _ => None,
+        });
+        let patterns: Vec<&str> = patterns.collect();
+        let count = patterns.len();
+        let longest = patterns.iter().map(|pattern| pattern.len()).max().unwrap_or(0);
+        if count > FRAMEWORK_REGEXES_MAX || longest > REGEX_TEXT_BYTES_MAX {
+            let problem = format!("contain {count} regular expressions, the longest of {longest} bytes");
+            let accepted = format!(
+                "up to {FRAMEWORK_REGEXES_MAX} for all roles together, of up to {REGEX_TEXT_BYTES_MAX} bytes each"
+            );
+            return Err(Rejection::new("", problem, accepted));
+        }
+        let costs = patterns.into_iter().filter_map(PatternCost::of);
+        match costs.map(|cost| cost.classes).sum::<u64>() {
+            ..=CLASSES_COST_MAX => Ok(()),
+            cost => Err(Rejection::new(
+                "",
+                format!("contain regular expressions whose Unicode classes have the size {cost}"),
+                format!("up to {CLASSES_COST_MAX}; use ASCII classes such as [a-z0-9], above all with the flag `i`"),
+            )),
+        }
+    }
+
     /// Compiles the constraints of a role.
     ///
     /// # Errors
@@ -87,9 +124,13 @@ impl Constraints {
             .iter()
             .map(|group| group.attribute_constraints.len())
             .sum();
-        if count > CONSTRAINTS_MAX {
+        if count > ROLE_CONSTRAINTS_MAX {
             let problem = format!("contain {count} constraints");
-            return Err(Rejection::new("groups", problem, format!("up to {CONSTRAINTS_MAX}")));
+            return Err(Rejection::new(
+                "groups",
+                problem,
+                format!("up to {ROLE_CONSTRAINTS_MAX}"),
+            ));
         }
         let mut groups = Vec::new();
         for (index, group) in constraints.groups.iter().enumerate() {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use proffer_proto::v1::framework_info::capability::Type as Capability;
-use proffer_proto::v1::scheduler::attribute_constraint::predicate::Predicate;
 use proffer_proto::v1::{self, scheduler};
 use proffer_proto::{Rejection, limits, roles};
 
+use crate::allocation::allocator::Constraints;
 use crate::allocation::offer_preferences::{self, SubscriptionOptions};
 use crate::state::framework::has_capability;
 
@@ -14,10 +14,6 @@ use crate::state::framework::has_capability;
 const INFO_BYTES_MAX: usize = 512 << 10;
 /// The limit for the user name, `LOGIN_NAME_MAX` of Linux. The master stores a copy of the name with every task.
 const USER_BYTES_MAX: usize = 256;
-/// The maximum number of regular expressions in the offer constraints of all roles. Each may compile to thousands of
-/// times its length.
-const REGEXES_MAX: usize = 256;
-const REGEX_BYTES_MAX: usize = 8 << 10;
 
 /// Validates the fields that SUBSCRIBE and UPDATE_FRAMEWORK share.
 pub(super) fn check(
@@ -51,20 +47,8 @@ pub(super) fn check(
 /// Checks the size of offer constraints before they are compiled.
 fn check_constraints(raw_constraints: &scheduler::OfferConstraints) -> Result<(), Rejection> {
     limits::check_size(raw_constraints, "a set of constraints", limits::DESCRIPTION_BYTES_MAX)?;
-    let groups = raw_constraints.role_constraints.values().flat_map(|role| &role.groups);
-    let constraints = groups.flat_map(|group| &group.attribute_constraints);
-    let lengths = constraints.filter_map(|constraint| match &constraint.predicate.predicate {
-        Some(Predicate::TextMatches(matches)) => Some(matches.regex.len()),
-        Some(Predicate::TextNotMatches(matches)) => Some(matches.regex.len()),
-        _ => None,
-    });
-    let (count, longest) = (lengths.clone().count(), lengths.max().unwrap_or(0));
-    if count <= REGEXES_MAX && longest <= REGEX_BYTES_MAX {
-        return Ok(());
-    }
-    let problem = format!("contain {count} regular expressions, the longest of {longest} bytes");
-    let accepted = format!("up to {REGEXES_MAX} for all roles together, of up to {REGEX_BYTES_MAX} bytes each");
-    Err(Rejection::new("role_constraints", problem, accepted))
+    let checked = Constraints::check_patterns(raw_constraints.role_constraints.values());
+    checked.map_err(|rejection| rejection.within("role_constraints"))
 }
 
 fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
@@ -144,6 +128,7 @@ pub(super) fn check_change(old: &v1::FrameworkInfo, new: &v1::FrameworkInfo) -> 
 
 #[cfg(test)]
 mod tests {
+    use proffer_proto::v1::scheduler::attribute_constraint::predicate::Predicate;
     use scheduler::attribute_constraint::{self, predicate::TextMatches};
     use scheduler::offer_constraints::{RoleConstraints, role_constraints::Group};
 
@@ -175,7 +160,11 @@ mod tests {
     #[test]
     fn regular_expressions_are_limited_across_roles() {
         assert_eq!(check_constraints(&constraints(256, "a.*")), Ok(()));
-        for raw_constraints in [constraints(257, "a.*"), constraints(1, &"a".repeat(9_000))] {
+        for raw_constraints in [
+            constraints(257, "a.*"),
+            constraints(1, &"a".repeat(9_000)),
+            constraints(20, r"(?i)[\S]"),
+        ] {
             let rejection = check(&v1::FrameworkInfo::default(), Vec::new(), Some(raw_constraints)).err();
             assert_eq!(rejection.unwrap().field, "offer_constraints.role_constraints");
         }
