@@ -80,10 +80,8 @@ def test_life_cycle_of_a_package(start_cluster, tmp_path):
 
     # Another team's service claims to be part of the installation.
     foreign = "{id: pair-x, role: web, command: exec sleep 10000, labels: {proffer/installation: pair}}"
-    cluster.run("service", "run", "-", stdin=foreign, env=cluster.operator_env)
-    with pytest.raises(RuntimeError, match="pair-x in web"):
-        cluster.operator("package", "upgrade", "pair")
-    cluster.operator("service", "stop", "pair-x")
+    with pytest.raises(RuntimeError, match="an installation in another role"):
+        cluster.run("service", "run", "-", stdin=foreign, env=cluster.operator_env)
 
     [helper] = cluster.instances("pair-helper")
     cluster.upgrade("pair", count=2)

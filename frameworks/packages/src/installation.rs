@@ -6,6 +6,7 @@
 use proffer_services::ServiceSpec;
 use serde::{Deserialize, Serialize};
 
+use crate::package::MANIFEST;
 use crate::{Error, Files, Overrides, Package};
 
 /// The label with the name of the package.
@@ -52,6 +53,16 @@ impl Record {
     /// The package as it was installed.
     pub fn package(&self) -> Result<Package, Error> {
         Package::parse(self.files.clone())
+    }
+
+    /// The package's description. Unlike [`Self::package`], this expands nothing else, so a list of many is cheap.
+    pub fn description(&self) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Summary {
+            description: String,
+        }
+        let summary: Summary = proffer_sdk::yaml::from_str(self.files.get(MANIFEST)?).ok()?;
+        Some(summary.description)
     }
 
     /// Marks a service as part of the installation `name` of `package`.

@@ -8,18 +8,24 @@
 //! | `options` | option types, and the parsing of `--set` |
 //! | `template` | the template language |
 //! | `render` | specifications and connection instructions from templates |
+//! | [`isolation`] | rendering in a child process with limits on CPU time and memory |
+//! | [`privileges`] | the users, secrets, host paths and other privileges that services use |
 //! | [`installation`] | the record that an installed package keeps in its services |
 
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
 pub mod installation;
+pub mod isolation;
 mod options;
 mod package;
+pub mod privileges;
 mod render;
 mod template;
 #[cfg(test)]
 mod tests;
+
+use proffer_proto::rejection::shorten;
 
 pub use options::{OptionSpec, OptionType, Overrides, Values};
 pub use package::{Files, PACKAGE_BYTES_MAX, Package};
@@ -41,23 +47,35 @@ pub enum Error {
 impl Error {
     fn file(file: &str, problem: impl ToString) -> Self {
         Self::File {
-            file: file.to_owned(),
-            problem: problem.to_string(),
+            file: shorten(file.to_owned()),
+            problem: truncate(problem.to_string()),
         }
     }
 
     fn option(name: &str, problem: impl Into<String>) -> Self {
         Self::Option {
-            name: name.to_owned(),
-            problem: problem.into(),
+            name: shorten(name.to_owned()),
+            problem: truncate(problem.into()),
         }
     }
 }
 
+/// Limits a message, which may quote a package's text. It has room for a list of problems.
+fn truncate(mut message: String) -> String {
+    const BYTES_MAX: usize = 16 << 10;
+    if message.len() > BYTES_MAX {
+        message.truncate(message.floor_char_boundary(BYTES_MAX));
+        message.push_str("...");
+    }
+    message
+}
+
 /// Returns a hint with the most similar of `known`, or an empty string if none is similar.
 pub fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    // A comparison takes quadratic time.
     let scored = known
         .into_iter()
+        .filter(|other| name.len().max(other.len()) <= 64)
         .map(|other| (strsim::jaro_winkler(name, other), other));
     let best = scored.max_by(|(one, _), (other, _)| one.total_cmp(other));
     let similar = best.filter(|(similarity, _)| *similarity > 0.8);

@@ -14,6 +14,9 @@ pub(crate) const MANIFEST: &str = "package.yaml";
 /// The maximum size of a package's files together, with their names. Each of its services stores a copy.
 pub const PACKAGE_BYTES_MAX: usize = 96 * 1024;
 
+/// The maximum size of the options, with their YAML aliases expanded.
+const OPTIONS_BYTES_MAX: usize = 4 * PACKAGE_BYTES_MAX;
+
 type Embedded = (&'static str, &'static [(&'static str, &'static str)]);
 
 const BUILT_IN: &[Embedded] = include!(concat!(env!("OUT_DIR"), "/builtin.rs"));
@@ -94,6 +97,11 @@ impl Package {
         let text = files.get(MANIFEST).ok_or_else(|| Error::file(MANIFEST, "is missing"))?;
         let manifest: Manifest = proffer_sdk::yaml::from_str(text).map_err(|error| Error::file(MANIFEST, error))?;
         check_name(&manifest.name).map_err(|error| Error::file(MANIFEST, error))?;
+        let expanded = serde_yaml_ng::to_string(&manifest.options).map_err(|error| Error::file(MANIFEST, error))?;
+        if expanded.len() > OPTIONS_BYTES_MAX {
+            let problem = format!("the options exceed {OPTIONS_BYTES_MAX} bytes with their aliases expanded");
+            return Err(Error::file(MANIFEST, problem));
+        }
         let mut options = Vec::new();
         for (name, definition) in manifest.options {
             let name = name.as_str().unwrap_or_default();

@@ -7,24 +7,74 @@ use minijinja::ErrorKind;
 use minijinja::value::Serde;
 use proffer_services::ServiceSpec;
 use proffer_services::spec::manifest;
-use serde::Deserialize as _;
+use serde::{Deserialize, Serialize};
 
 use crate::package::MANIFEST;
-use crate::{Error, Package, Values, check_name, template};
+use crate::template::Budget;
+use crate::{Error, Files, Package, Values, template};
+
+/// The maximum number of services of a package. Each stores a copy of the package.
+const SERVICES_MAX: usize = 256;
+/// The limit on the output of the templates of services. A printed string counts twice, because it is a token.
+const OUTPUT_BYTES_MAX: usize = 2 << 20;
+const CONNECT_BYTES_MAX: usize = 1 << 20;
+
+/// The inputs of one rendering.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) files: Files,
+    pub(crate) name: String,
+    pub(crate) values: Values,
+    pub(crate) target: Target,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Target {
+    Services { previous: Option<Values> },
+    Connect { addresses: Vec<((String, String), String)> },
+}
+
+/// The result of one rendering. Only the field of its [`Target`] is set.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Rendered {
+    pub(crate) services: Vec<ServiceSpec>,
+    pub(crate) connect: String,
+}
+
+impl Request {
+    /// Renders in this process.
+    pub(crate) fn render(self) -> Result<Rendered, Error> {
+        let (package, mut rendered) = (Package::parse(self.files)?, Rendered::default());
+        match self.target {
+            Target::Services { previous } => {
+                rendered.services = package.render_services(&self.name, &self.values, previous.as_ref())?;
+            }
+            Target::Connect { addresses } => {
+                rendered.connect = package.render_connect(&self.name, &self.values, addresses.into_iter().collect())?;
+            }
+        }
+        Ok(rendered)
+    }
+}
 
 impl Package {
-    /// Renders the services of the installation `name`, in the order of their files. There is at least one. In an
-    /// upgrade, `previous` has the currently installed values, and `values` includes the `revision`.
-    pub fn render(&self, name: &str, values: &Values, previous: Option<&Values>) -> Result<Vec<ServiceSpec>, Error> {
-        check_name(name)?;
-        let environment = template::environment(&self.files);
+    fn render_services(
+        &self,
+        name: &str,
+        values: &Values,
+        previous: Option<&Values>,
+    ) -> Result<Vec<ServiceSpec>, Error> {
+        let (mut environment, mut budget) = (template::environment(&self.files), Budget::new(OUTPUT_BYTES_MAX));
         let mut specs: Vec<ServiceSpec> = Vec::new();
         let files = self.files.keys();
         for file in files.filter(|file| file.ends_with(".yaml") && *file != MANIFEST) {
-            let text = environment
-                .get_template(file)
-                .and_then(|template| template.render(context(name, values, previous)))
-                .map_err(|error| template::explain(file, &error))?;
+            let variables = context(name, values, previous);
+            let text = budget.render(
+                &mut environment,
+                file,
+                |environment| environment.get_template(file),
+                variables,
+            )?;
             for spec in self
                 .parse_services(&text)
                 .map_err(|problem| Error::file(file, problem))?
@@ -37,6 +87,12 @@ impl Package {
                 if specs.iter().any(|other| other.id == *id) {
                     return Err(Error::file(file, format!("the service `{id}` is defined twice")));
                 }
+                if specs.len() == SERVICES_MAX {
+                    return Err(Error::file(
+                        file,
+                        format!("the package has more than {SERVICES_MAX} services"),
+                    ));
+                }
                 specs.push(spec);
             }
         }
@@ -46,8 +102,7 @@ impl Package {
         }
     }
 
-    /// Renders the connection instructions. `addresses` has the `host:port` list for each service and port name.
-    pub fn connect(
+    fn render_connect(
         &self,
         name: &str,
         values: &Values,
@@ -61,10 +116,13 @@ impl Package {
                 minijinja::Error::new(ErrorKind::InvalidOperation, problem)
             })
         });
-        let text = environment.render_named_str("connect", &self.connect, context(name, values, None));
-        Ok(template::decode(
-            &text.map_err(|error| template::explain(MANIFEST, &error))?,
-        ))
+        let text = Budget::new(CONNECT_BYTES_MAX).render(
+            &mut environment,
+            MANIFEST,
+            |environment| environment.template_from_named_str("connect", &self.connect),
+            context(name, values, None),
+        )?;
+        Ok(template::decode(&text))
     }
 
     fn parse_services(&self, text: &str) -> Result<Vec<ServiceSpec>, String> {

@@ -4,9 +4,11 @@
 //! hexadecimal, between two private-use characters. [`decode`] restores the string in the parsed document. So quotes,
 //! `#` and `: ` in a value cannot change the document's structure, wherever the template puts the value.
 
+use std::io;
+
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::ValueKind;
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBehavior, Value};
 use proffer_units::hex;
 use sha2::{Digest as _, Sha256};
 
@@ -14,6 +16,9 @@ use crate::Files;
 
 /// Variables and functions of templates, which options cannot be named after.
 pub(crate) const RESERVED_NAMES: [&str; 5] = ["name", "previous", "revision", "fail", "address"];
+
+/// The fuel of all templates of a package together. One unit pays for an instruction, or for 64 bytes of data.
+const FUEL_MAX: u64 = 250_000;
 
 const TOKEN_START: char = '\u{e000}';
 const TOKEN_END: char = '\u{e001}';
@@ -54,14 +59,77 @@ pub(crate) fn environment(files: &Files) -> Environment<'static> {
     environment
 }
 
+/// The fuel and the output that remain for a package's templates.
+pub(crate) struct Budget {
+    fuel: u64,
+    bytes_max: usize,
+    bytes: usize,
+}
+
+impl Budget {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            fuel: FUEL_MAX,
+            bytes_max,
+            bytes: 0,
+        }
+    }
+
+    /// Renders the template that `load` returns. `file` names it in errors.
+    pub(crate) fn render<'env>(
+        &mut self,
+        environment: &'env mut Environment<'static>,
+        file: &str,
+        load: impl FnOnce(&'env Environment<'static>) -> Result<Template<'env, 'env>, Error>,
+        context: Value,
+    ) -> Result<String, crate::Error> {
+        environment.set_fuel(Some(self.fuel));
+        let mut output = BoundedOutput {
+            text: Vec::new(),
+            bytes_max: self.bytes_max - self.bytes,
+        };
+        let rendered = load(environment).and_then(|template| template.render_captured_to(context, &mut output));
+        let rendered = rendered.map_err(|error| match output.text.len() > output.bytes_max {
+            true => crate::Error::file(file, format!("the templates print more than {} bytes", self.bytes_max)),
+            false => explain(file, &error),
+        })?;
+        self.fuel = rendered.state().fuel_levels().map_or(0, |(_, remaining)| remaining);
+        self.bytes += output.text.len();
+        Ok(String::from_utf8_lossy(&output.text).into_owned())
+    }
+}
+
+/// A buffer whose first write beyond its limit fails.
+struct BoundedOutput {
+    text: Vec<u8>,
+    bytes_max: usize,
+}
+
+impl io::Write for BoundedOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.text.extend_from_slice(bytes);
+        match self.text.len() > self.bytes_max {
+            true => Err(io::ErrorKind::FileTooLarge.into()),
+            false => Ok(bytes.len()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Describes the innermost error, with its file and line.
-pub(crate) fn explain(file: &str, error: &Error) -> crate::Error {
+fn explain(file: &str, error: &Error) -> crate::Error {
     let mut error = error;
     while let Some(cause) = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<Error>()) {
         error = cause;
     }
     let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
     let problem = match (error.kind(), error.detail()) {
+        (ErrorKind::OutOfFuel, _) => {
+            format!("the templates need more than {FUEL_MAX} units of fuel; use fewer iterations and smaller values")
+        }
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),

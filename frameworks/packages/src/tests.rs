@@ -351,3 +351,48 @@ fn the_revision_is_one_unless_an_upgrade_sets_it() {
     assert_eq!(upgraded.unwrap(), render("{id: app, command: echo 3}", &[]).unwrap());
     assert_eq!(render(template, &[]), render("{id: app, command: echo 1}", &[]));
 }
+
+#[test]
+fn templates_have_limits_on_fuel_output_and_depth() {
+    let endless = "{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}";
+    let many = "{% for n in range(257) %}\n---\n{id: app-${{ n }}, command: x}\n{% endfor %}";
+    for (template, expected) in [
+        (endless, "units of fuel"),
+        ("${{ 'x' * 99999999 }}", "units of fuel"),
+        ("${{ 'x' | indent(999999999, true) }}", "units of fuel"),
+        (
+            "{% for a in range(30) %}${{ 'x' * 99999 }}{% endfor %}",
+            "print more than 2097152 bytes",
+        ),
+        (many, "more than 256 services"),
+    ] {
+        assert_fails(render(template, &[]), expected);
+    }
+    let long = render("${{ fail('x' * 999999) }}", &[]).unwrap_err();
+    assert!(long.len() < 20_000);
+}
+
+#[test]
+fn all_files_of_a_package_share_its_fuel() {
+    let file = |number| (format!("{number}.yaml"), "{% set a = 'x' * 999999 %}".to_owned());
+    let files = (0..40)
+        .map(file)
+        .chain([("package.yaml".to_owned(), MANIFEST.to_owned())]);
+    let rendered = Package::parse(files.collect())
+        .unwrap()
+        .render("app", &Values::new(), None);
+    assert_fails(rendered.map_err(|error| error.to_string()), "units of fuel");
+}
+
+#[test]
+fn aliases_cannot_multiply_the_options() {
+    let copies: String = (0..20).map(|number| format!("  o{number}: *a\n")).collect();
+    let manifest = MANIFEST.replace(
+        "options:\n",
+        &format!(
+            "options:\n  a: &a {{type: list, default: '{}'}}\n{copies}",
+            "a,".repeat(20_000)
+        ),
+    );
+    assert_fails(package(&manifest, ""), "with their aliases expanded");
+}

@@ -1,10 +1,14 @@
 //! `proffer package install` and `upgrade`.
 
+use std::collections::BTreeSet;
+
 use proffer_packages::installation::Record;
+use proffer_packages::privileges::{self, Privilege};
 use proffer_packages::{Overrides, Package};
 use proffer_services::ServiceSpec;
 
 use super::installation::Installation;
+use super::privileges::confine;
 use super::{load, remove, with_hint};
 use crate::commands::name_and_value;
 use crate::commands::service::manifests::{Manifests, merge_failures};
@@ -33,6 +37,9 @@ pub(crate) struct InstallArgs {
 pub(crate) struct UpgradeArgs {
     /// Name of the installation.
     name: String,
+    /// Role of the installation, if several roles have one of this name.
+    #[arg(long)]
+    role: Option<String>,
     /// Take the templates and defaults from this built-in package or directory; by default the installed ones stay.
     #[arg(long, value_name = "NAME|DIRECTORY")]
     from: Option<String>,
@@ -57,6 +64,9 @@ struct DeployArgs {
     /// Show the plan, and change nothing.
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
+    /// Let another team's installation gain Unix users, secrets, host paths or other privileges with your permissions.
+    #[arg(long)]
+    allow_new_privileges: bool,
 }
 
 /// The desired state of an installation.
@@ -77,15 +87,22 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
         return deployment.print();
     }
     let client = SchedulerClient::find(scheduler).await?;
-    let existing = Installation::find(&client, &deployment.name).await?;
+    let mut all = Installation::all(&client).await?;
+    all.retain(|found| found.name == deployment.name && !found.is_removed());
+    let role = args.role.as_deref();
+    let existing = match all.iter().any(|found| role.is_none_or(|role| role == found.role())) {
+        true => Installation::choose(all, scheduler, &deployment.name, role).await?,
+        false => all.pop(),
+    };
     if let Some(existing) = &existing {
-        let (name, role, previous) = (&existing.name, existing.role(), existing.record()?);
+        let (name, role) = (&existing.name, existing.role());
         let has_other_role = args.role.as_ref().is_some_and(|other| other != role);
         if has_other_role || existing.package() != deployment.package.name {
             let package = existing.package();
             let text = format!("`{name}` is an installation of {package} in the role {role}; choose another --name");
             return Err(Failure::rejected(text));
         }
+        let previous = existing.record()?;
         if !existing.is_incomplete() && deployment.record(Some(&previous)) != previous {
             return Err(Failure::rejected(format!(
                 "`{name}` is already installed, with other options or templates; change it with \
@@ -99,13 +116,20 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
             Some(&previous),
         )?;
         deployment.set_role(Some(role));
+        // With --role, the caller has chosen the templates, the options and the role.
+        if args.role.is_none() {
+            let is_allowed = args.deploy.allow_new_privileges;
+            confine(scheduler, existing, &mut deployment.specs, is_allowed, BTreeSet::new).await?;
+        }
     }
-    deployment.apply(&client, existing.as_ref(), &args.deploy).await
+    deployment
+        .apply(&client, scheduler, existing.as_ref(), &args.deploy)
+        .await
 }
 
 pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Result<(), Failure> {
     let client = SchedulerClient::find(scheduler).await?;
-    let existing = Installation::get(&client, &args.name).await?;
+    let existing = Installation::get(&client, scheduler, &args.name, args.role.as_deref()).await?;
     let previous = existing.record()?;
     let package = match &args.from {
         Some(from) => load(from)?,
@@ -119,13 +143,41 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
     let overrides = args.overrides(previous.overrides.clone(), &package)?;
     let mut deployment = Deployment::render(args.name.clone(), package, overrides, Some(&previous))?;
     deployment.set_role(Some(existing.role()));
-    match args.deploy.print {
-        true => deployment.print(),
-        false => deployment.apply(&client, Some(&existing), &args.deploy).await,
+    if args.deploy.print {
+        return deployment.print();
     }
+    let (package, rendered) = (deployment.package.clone(), deployment.specs.clone());
+    let requested = || {
+        args.requested_privileges(package, &rendered, &existing)
+            .unwrap_or_default()
+    };
+    let is_allowed = args.deploy.allow_new_privileges;
+    confine(scheduler, &existing, &mut deployment.specs, is_allowed, requested).await?;
+    deployment
+        .apply(&client, scheduler, Some(&existing), &args.deploy)
+        .await
 }
 
 impl UpgradeArgs {
+    /// Returns the privileges that this command's own `--set` and `--unset` add, if the templates are not a team's.
+    fn requested_privileges(
+        &self,
+        package: Package,
+        specs: &[ServiceSpec],
+        existing: &Installation,
+    ) -> Option<BTreeSet<Privilege>> {
+        if self.from.is_none() && Package::built_in(&package.name).ok()??.files != package.files {
+            return None;
+        }
+        let (previous, current) = (existing.record().ok()?, existing.specs(None));
+        let unchanged =
+            Deployment::render(self.name.clone(), package, previous.overrides.clone(), Some(&previous)).ok()?;
+        let mut requested = &privileges::of(specs, &current) - &privileges::of(&unchanged.specs, &current);
+        // The stored options would decide what runs as that user.
+        requested.retain(|privilege| !matches!(privilege, Privilege::HostUser(_)));
+        Some(requested)
+    }
+
     /// Applies `--unset` and `--set` to the earlier options.
     fn overrides(&self, mut overrides: Overrides, package: &Package) -> Result<Overrides, Failure> {
         for unset in &self.unset {
@@ -200,6 +252,7 @@ impl Deployment {
     async fn apply(
         mut self,
         client: &SchedulerClient,
+        scheduler: &SchedulerArgs,
         existing: Option<&Installation>,
         args: &DeployArgs,
     ) -> Result<(), Failure> {
@@ -236,7 +289,14 @@ impl Deployment {
         let ready = run::wait(client, rollouts, args.wait).await;
         ready.map_err(|failure| with_hint(failure, &format!("`{name}` stays installed; {show} shows its state")))?;
         let connect = match args.wait {
-            Some(_) => Installation::get(client, name).await?.connection_instructions()?,
+            Some(_) => {
+                let role = existing
+                    .map(Installation::role)
+                    .or(manifests.services[0].spec.role.as_deref());
+                Installation::get(client, scheduler, name, role)
+                    .await?
+                    .connection_instructions()?
+            }
             None => None,
         };
         match connect {

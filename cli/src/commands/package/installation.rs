@@ -1,15 +1,18 @@
 //! Installed packages, reconstructed from the labels and annotations of the scheduler's services. Each service carries
 //! a copy of its installation's *record*: the package's files and the options that it was rendered from.
+//!
+//! Anybody can set a label, so an installation consists only of services of one role.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use proffer_packages::installation::{INSTALLATION_LABEL, PACKAGE_LABEL, RECORD_ANNOTATION, Record};
 use proffer_packages::suggestion;
+use proffer_proto::access::Right;
 use proffer_services::ServiceSpec;
 use serde_json::Value;
 
 use crate::commands::workload::client::SchedulerClient;
-use crate::commands::workload::items;
+use crate::commands::workload::{SchedulerArgs, items};
 use crate::exit::Failure;
 
 #[derive(Debug)]
@@ -20,60 +23,66 @@ pub(super) struct Installation {
 }
 
 impl Installation {
-    /// Returns the installations that the caller may list, by name.
-    pub(super) async fn all(client: &SchedulerClient) -> Result<BTreeMap<String, Self>, Failure> {
+    /// Returns the installations that the caller may list, by name and role.
+    pub(super) async fn all(client: &SchedulerClient) -> Result<Vec<Self>, Failure> {
         let services = client.request("GET", "/v1/services", None).await?;
         let mut all = BTreeMap::new();
         for (id, service) in services.as_object().into_iter().flatten() {
             let name = service["spec"]["labels"][INSTALLATION_LABEL].as_str();
             // A copy of a specification under another id has the label too.
             if let Some(name) = name.filter(|name| id == name || id.starts_with(&format!("{name}-"))) {
-                let installation = all.entry(name.to_owned()).or_insert_with(|| Self {
+                let installation = all.entry((name, service["role"].as_str())).or_insert_with(|| Self {
                     name: name.to_owned(),
                     services: BTreeMap::new(),
                 });
                 installation.services.insert(id.clone(), service.clone());
             }
         }
-        Ok(all)
+        Ok(all.into_values().collect())
     }
 
-    /// Returns the installation with this name, unless all its services are being removed.
-    pub(super) async fn find(client: &SchedulerClient, name: &str) -> Result<Option<Self>, Failure> {
-        let found = Self::all(client).await?.remove(name);
-        found
-            .filter(|found| !found.is_removed())
-            .map(Self::require_single_role)
-            .transpose()
-    }
-
-    /// Returns the installation with this name, also if it is being removed.
-    pub(super) async fn get(client: &SchedulerClient, name: &str) -> Result<Self, Failure> {
-        let mut all = Self::all(client).await?;
-        let found = all.remove(name).ok_or_else(|| {
-            let hint = suggestion(name, all.keys().map(String::as_str));
-            Failure::not_found(format!("`{name}` is not installed{hint}; see `proffer package ls`"))
-        });
-        found?.require_single_role()
-    }
-
-    /// Fails unless all services have the same role. Anybody can label a service as part of an installation, and the
-    /// record of such a service must not supply the templates for another role's services.
-    fn require_single_role(self) -> Result<Self, Failure> {
-        let roles = || {
-            let services = self.services.iter();
-            services.map(|(id, service)| (id, service["role"].as_str().unwrap_or_default()))
-        };
-        if roles().map(|(_, role)| role).collect::<BTreeSet<_>>().len() == 1 {
-            return Ok(self);
+    /// Chooses the installation with this name, also if it is being removed. Of several, it takes the one in `role`, or
+    /// else the only one that the caller may change.
+    pub(super) async fn choose(
+        mut all: Vec<Self>,
+        scheduler: &SchedulerArgs,
+        name: &str,
+        role: Option<&str>,
+    ) -> Result<Option<Self>, Failure> {
+        all.retain(|found| found.name == name && role.is_none_or(|role| role == found.role()));
+        if all.len() > 1 {
+            let caller = scheduler.cluster.whoami().await?;
+            let may_change = |found: &Self| caller.grants.may(Right::Run, found.role());
+            if all.iter().any(may_change) {
+                all.retain(may_change);
+            }
         }
-        let services: Vec<_> = roles().map(|(id, role)| format!("{id} in {role}")).collect();
-        Err(Failure::rejected(format!(
-            "services of several roles claim to be part of `{}`: {}; stop those that do not belong to this \
-             installation, or use a token that is limited to one role",
-            self.name,
-            services.join(", ")
-        )))
+        if all.len() > 1 {
+            let roles: Vec<&str> = all.iter().map(Self::role).collect();
+            return Err(Failure::rejected(format!(
+                "the roles {} each have an installation `{name}`; choose one with --role",
+                roles.join(", ")
+            )));
+        }
+        Ok(all.pop())
+    }
+
+    /// Like [`Self::choose`], and fails if there is none.
+    pub(super) async fn get(
+        client: &SchedulerClient,
+        scheduler: &SchedulerArgs,
+        name: &str,
+        role: Option<&str>,
+    ) -> Result<Self, Failure> {
+        let all = Self::all(client).await?;
+        let others = all.iter().map(|other| other.name.as_str());
+        let hint = suggestion(name, others.filter(|other| *other != name));
+        Self::choose(all, scheduler, name, role).await?.ok_or_else(|| {
+            let place = role.map(|role| format!(" in the role {role}")).unwrap_or_default();
+            Failure::not_found(format!(
+                "`{name}` is not installed{place}{hint}; see `proffer package ls`"
+            ))
+        })
     }
 
     /// The services that are not being removed, by id.
@@ -131,6 +140,14 @@ impl Installation {
         })
     }
 
+    /// The stored specifications of its services: all, or those that carry this record.
+    pub(super) fn specs(&self, record: Option<&Record>) -> Vec<ServiceSpec> {
+        let services = self.services().map(|(_, service)| service);
+        let services = services.filter(|service| record.is_none() || record_of(service).as_ref() == record);
+        let specs = services.map(|service| ServiceSpec::from_value(service["spec"].clone()));
+        specs.flatten().collect()
+    }
+
     /// Returns true if an install or upgrade has reached only some of the services.
     pub(super) fn is_incomplete(&self) -> bool {
         self.record().is_ok_and(|latest| {
@@ -145,6 +162,8 @@ impl Installation {
         let id = &desired.id;
         let counts = || {
             let (_, service) = self.services().find(|(other, _)| *other == id)?;
+            let current = service["spec"]["instances"].as_u64();
+            let current = current.filter(|current| *current != u64::from(desired.instances))?;
             let record = record_of(service)?;
             let package = record.package().ok()?;
             let specs = package
@@ -153,15 +172,13 @@ impl Installation {
             let installed = specs
                 .into_iter()
                 .find(|spec| spec.id == *id && spec.autoscale.is_none())?;
-            Some((u64::from(installed.instances), service["spec"]["instances"].as_u64()?))
+            Some((u64::from(installed.instances), current))
         };
         match counts() {
-            Some((installed, current)) if current != installed && current != u64::from(desired.instances) => {
-                Err(Failure::rejected(format!(
-                    "`{id}` was scaled to {current} instances outside the package; set the package's option to match, \
+            Some((installed, current)) if current != installed => Err(Failure::rejected(format!(
+                "`{id}` was scaled to {current} instances outside the package; set the package's option to match, \
                      or first run `proffer service scale {id} {installed}`"
-                )))
-            }
+            ))),
             _ => Ok(()),
         }
     }

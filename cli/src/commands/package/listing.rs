@@ -1,8 +1,7 @@
 //! `proffer package ls` and `show`.
 
-use std::collections::BTreeMap;
-
 use proffer_packages::{OptionSpec, Package, Values};
+use proffer_proto::rejection::shorten;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -28,11 +27,11 @@ struct PackageRow {
 
 columns!(row: PackageRow {
     "NAME" => or_dash(row.name.as_ref()),
-    "PACKAGE" => row.package,
+    "PACKAGE" => shorten(row.package.clone()),
     "STATE" => row.state,
     "READY" => or_dash(row.ready.zip(row.wanted).map(|(ready, wanted)| format!("{ready}/{wanted}"))),
     "ROLE" => or_dash(row.role.as_ref()),
-    "DESCRIPTION" => row.description,
+    "DESCRIPTION" => shorten(row.description.clone()),
 });
 
 impl PackageRow {
@@ -49,7 +48,7 @@ impl PackageRow {
     }
 
     fn installed(installation: &Installation) -> Self {
-        let package = installation.record().ok().and_then(|record| record.package().ok());
+        let description = installation.record().ok().and_then(|record| record.description());
         Self {
             name: Some(installation.name.clone()),
             package: installation.package().to_owned(),
@@ -57,7 +56,7 @@ impl PackageRow {
             ready: Some(installation.total("ready")),
             wanted: Some(installation.total("wanted")),
             role: Some(installation.role().to_owned()),
-            description: package.map(|package| package.description).unwrap_or_default(),
+            description: description.unwrap_or_default(),
         }
     }
 }
@@ -72,9 +71,9 @@ struct OptionRow<'a> {
 }
 
 columns!(row: OptionRow<'_> {
-    "OPTION" => row.name,
-    "VALUE" => row.value.map_or("(required)".to_owned(), |value| dash_if_empty(row.option.display(value))),
-    "DESCRIPTION" => row.description(),
+    "OPTION" => shorten(row.name.to_owned()),
+    "VALUE" => row.value.map_or("(required)".to_owned(), |value| dash_if_empty(shorten(row.option.display(value)))),
+    "DESCRIPTION" => shorten(row.description()),
 });
 
 impl OptionRow<'_> {
@@ -98,9 +97,9 @@ fn option_rows<'a>(package: &'a Package, values: &'a Values) -> Vec<OptionRow<'a
 }
 
 /// Returns the installations, or none without a scheduler.
-async fn installations(scheduler: Option<&SchedulerArgs>) -> Result<BTreeMap<String, Installation>, Failure> {
+async fn installations(scheduler: Option<&SchedulerArgs>) -> Result<Vec<Installation>, Failure> {
     let Some(scheduler) = scheduler else {
-        return Ok(BTreeMap::new());
+        return Ok(Vec::new());
     };
     let client = SchedulerClient::find(scheduler).await;
     let client = client.map_err(|failure| super::with_hint(failure, "--built-in shows packages without a cluster"))?;
@@ -110,7 +109,7 @@ async fn installations(scheduler: Option<&SchedulerArgs>) -> Result<BTreeMap<Str
 pub(super) async fn ls(scheduler: Option<&SchedulerArgs>, format: Format) -> Result<(), Failure> {
     let mut rows: Vec<_> = installations(scheduler)
         .await?
-        .values()
+        .iter()
         .map(PackageRow::installed)
         .collect();
     for name in Package::built_in_names() {
@@ -119,10 +118,24 @@ pub(super) async fn ls(scheduler: Option<&SchedulerArgs>, format: Format) -> Res
     Ok(output::print(format, &rows)?)
 }
 
-pub(super) async fn show(scheduler: Option<&SchedulerArgs>, format: Format, name: &str) -> Result<(), Failure> {
-    let installations = installations(scheduler.filter(|_| !is_path(name))).await?;
-    if let Some(installation) = installations.get(name).filter(|found| !found.is_removed()) {
-        return show_installed(format, installation);
+pub(super) async fn show(
+    scheduler: Option<&SchedulerArgs>,
+    format: Format,
+    name: &str,
+    role: Option<&str>,
+) -> Result<(), Failure> {
+    if let Some(scheduler) = scheduler.filter(|_| !is_path(name)) {
+        let mut all = installations(Some(scheduler)).await?;
+        all.retain(|found| !found.is_removed());
+        match (Installation::choose(all, scheduler, name, role).await?, role) {
+            (Some(installation), _) => return show_installed(format, &installation),
+            (None, Some(role)) => {
+                return Err(Failure::not_found(format!(
+                    "`{name}` is not installed in the role {role}"
+                )));
+            }
+            (None, None) => {}
+        }
     }
     let (package, no_values) = (load(name)?, Values::new());
     let options = option_rows(&package, &no_values);

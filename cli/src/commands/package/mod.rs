@@ -3,6 +3,7 @@
 mod deploy;
 mod installation;
 mod listing;
+mod privileges;
 mod remove;
 
 use std::path::Path;
@@ -35,6 +36,9 @@ pub(crate) enum PackageCommand {
         /// Name of an installation or a built-in package, or a path with a `/`.
         #[arg(value_name = "NAME|DIRECTORY")]
         package: String,
+        /// Role of the installation, if several roles have one of this name.
+        #[arg(long, conflicts_with = "built_in")]
+        role: Option<String>,
         /// Show the built-in package even if one of this name is installed, which needs no cluster.
         #[arg(long)]
         built_in: bool,
@@ -58,8 +62,17 @@ pub(crate) async fn run(command: PackageCommand) -> Result<(), Failure> {
             scheduler,
             format,
             package,
+            role,
             built_in,
-        } => listing::show((!built_in).then_some(&scheduler), format.output, &package).await,
+        } => {
+            listing::show(
+                (!built_in).then_some(&scheduler),
+                format.output,
+                &package,
+                role.as_deref(),
+            )
+            .await
+        }
         PackageCommand::Install(OnScheduler { scheduler, args }) => deploy::install(&scheduler, &args).await,
         PackageCommand::Upgrade(OnScheduler { scheduler, args }) => deploy::upgrade(&scheduler, &args).await,
         PackageCommand::Remove(OnScheduler { scheduler, args }) => remove::run(&scheduler, &args).await,

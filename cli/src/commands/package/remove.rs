@@ -20,6 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct RemoveArgs {
     /// Name of the installation.
     name: String,
+    /// Role of the installation, if several roles have one of this name.
+    #[arg(long)]
+    role: Option<String>,
     /// Also destroy the persistent volumes, with their data.
     #[arg(long)]
     destroy_data: bool,
@@ -31,7 +34,7 @@ pub(crate) struct RemoveArgs {
 pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<(), Failure> {
     let (client, name) = (SchedulerClient::find(scheduler).await?, &args.name);
     let reinstall = "to destroy the data of a removed package, install it again under the same name and role first";
-    let installation = match Installation::get(&client, name).await {
+    let installation = match Installation::get(&client, scheduler, name, args.role.as_deref()).await {
         Err(failure) if args.destroy_data && failure.kind == FailureKind::NotFound => {
             Err(with_hint(failure, reinstall))
         }
@@ -70,7 +73,8 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
     }
     let Some(timeout) = args.wait else { return Ok(()) };
     let started = Instant::now();
-    while let Some(left) = Installation::all(&client).await?.remove(name) {
+    let is_same = |other: &Installation| other.name == *name && other.role() == installation.role();
+    while let Some(left) = Installation::all(&client).await?.into_iter().find(is_same) {
         let ids: Vec<&str> = left.removed_services().map(|(id, _)| id.as_str()).collect();
         if ids.is_empty() {
             break;
