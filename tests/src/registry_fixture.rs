@@ -21,7 +21,7 @@ use proffer_proto::v1::quota::QuotaConfig;
 use proffer_proto::v1::{
     AgentId, AgentInfo, FrameworkInfo, MachineId, Unavailability, WeightInfo, agent_info, master, value,
 };
-use proffer_sdk::operator::{AccessClient, OperatorClient};
+use proffer_sdk::operator::{AccessClient, OperatorClient, TaskBounds};
 use proffer_sdk::state::State;
 use proffer_sdk::{Framework, Masters, connect};
 use serde::{Deserialize, Serialize};
@@ -86,6 +86,9 @@ pub struct RecordedRole {
     pub cpus_max: f64,
     /// The CPUs reserved for it on the agent `steady`.
     pub cpus_reserved: f64,
+    /// Since level 5: its task bound for `disk`.
+    #[serde(default)]
+    pub disk_max: Option<f64>,
 }
 
 /// A framework of the recorded registry.
@@ -280,6 +283,7 @@ async fn populate(address: &str) -> anyhow::Result<(Expected, impl Sized)> {
         weight: 2.5,
         cpus_max: 1.5,
         cpus_reserved: 0.5,
+        disk_max: Some(100.0),
     };
     set_role(&mut operator, &role, &steady.id).await?;
     let token = AccessClient::new(masters.clone())
@@ -318,6 +322,10 @@ async fn set_role(operator: &mut OperatorClient, role: &RecordedRole, agent: &Ag
         ..QuotaConfig::default()
     };
     operator.update_quota(vec![quota], false).await?;
+    let mut bounds = TaskBounds::default();
+    bounds.disk_max = role.disk_max;
+    let by_role = [(role.name.clone(), bounds)].into();
+    operator.update_task_bounds(by_role, Default::default()).await?;
     let reserved = Resources::parse(&format!("cpus:{}", role.cpus_reserved))?.reserve(&Reservation {
         role: role.name.clone(),
         dynamic: true,

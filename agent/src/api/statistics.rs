@@ -50,7 +50,9 @@ pub(crate) fn from_usage(
         net_rx_packets: usage.network_received_packets,
         net_tx_bytes: usage.network_sent_bytes,
         net_tx_packets: usage.network_sent_packets,
-        disk_limit_bytes: crate::launch::task_spec::disk_bytes(resources).ok().flatten(),
+        disk_limit_bytes: crate::launch::task_spec::sandbox_bytes(resources, limits)
+            .ok()
+            .flatten(),
         disk_used_bytes,
         blkio_statistics: io_statistics(usage),
         pressure: pressure(usage),

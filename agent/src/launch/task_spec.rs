@@ -186,6 +186,8 @@ fn with_limits(mut resources: Resources, limits: &BTreeMap<String, v1::value::Sc
             "cpus" => resources.cpus_limit = Limit::At(thousandths("limits.cpus", value)?),
             "mem" if value == f64::INFINITY => resources.memory_limit = Limit::Unlimited,
             "mem" => resources.memory_limit = Limit::At(bytes("limits.mem", value)?),
+            // The master adds the default disk of the task's role.
+            "disk" => resources.disk_bytes = resources.disk_bytes.or(Some(bytes("limits.disk", value)?)),
             _ => return Err(format!("limits: `{name}` cannot be limited; cpus and mem are accepted")),
         }
     }
@@ -204,10 +206,30 @@ pub(crate) fn disk_bytes<'a>(resources: impl IntoIterator<Item = &'a v1::Resourc
     Ok((total > 0).then_some(total))
 }
 
-/// Returns an executor's sandbox limit, if it or one of its tasks requests `disk`.
+/// Returns a task's sandbox limit: its `disk`, or else the default disk of its role.
+pub(crate) fn sandbox_bytes(
+    resources: &[v1::Resource],
+    limits: &BTreeMap<String, v1::value::Scalar>,
+) -> Result<Option<u64>, String> {
+    let default = limits.get("disk").map(|limit| bytes("limits.disk", limit.value));
+    Ok(disk_bytes(resources)?.or(default.transpose()?))
+}
+
+/// Returns an executor's sandbox limit, if it or one of its tasks has one.
 pub(crate) fn executor_disk_bytes(shares: &[ResourceShare]) -> Result<Option<u64>, String> {
-    let total = disk_bytes(shares.iter().flat_map(|share| &share.resources))?;
-    Ok(total.map(|bytes| bytes.max(EXECUTOR_DISK_BYTES_MIN)))
+    let mut total = 0_u64;
+    for share in shares {
+        total = total.saturating_add(sandbox_bytes(&share.resources, &share.limits)?.unwrap_or(0));
+    }
+    Ok((total > 0).then(|| total.max(EXECUTOR_DISK_BYTES_MIN)))
+}
+
+/// Returns the limit of a pod's shared directory: its executor's `disk`, or else the default disk of its tasks.
+pub(crate) fn shared_bytes(executor: &v1::ExecutorInfo, shares: &[ResourceShare]) -> Result<Option<u64>, String> {
+    match shares.iter().find(|share| share.limits.contains_key("disk")) {
+        Some(share) => sandbox_bytes(&executor.resources, &share.limits),
+        None => disk_bytes(&executor.resources),
+    }
 }
 
 /// Converts an amount of devices to a count. Rejects a fraction, because devices cannot be divided.
@@ -378,6 +400,31 @@ mod tests {
         assert_eq!((both.memory_limit, both.cpus_limit), (Limit::Unlimited, Limit::At(600)));
         let nothing = sum(&[ResourceShare::default()], 1, &[]).unwrap();
         assert_eq!(nothing.memory_limit, Limit::At(EXECUTOR_MEMORY_BYTES_MIN));
+    }
+
+    #[test]
+    fn the_default_disk_limits_what_has_no_disk() {
+        let default = BTreeMap::from([("disk".to_owned(), Scalar { value: 10.0 })]);
+        let share = |resource, limits| ResourceShare {
+            resources: vec![scalar(resource, 50.0)],
+            limits,
+        };
+        let shares = [
+            share("mem", BTreeMap::new()),
+            share("mem", default.clone()),
+            share("disk", default),
+        ];
+        let task = |share: &ResourceShare| v1::TaskInfo {
+            resources: share.resources.clone(),
+            limits: share.limits.clone(),
+            ..Default::default()
+        };
+        let limits = shares
+            .each_ref()
+            .map(|share| spec(&task(share)).unwrap().resources.disk_bytes);
+        assert_eq!(limits, [None, Some(10 << 20), Some(50 << 20)]);
+        assert_eq!(sum(&shares, 1, &[]).unwrap().disk_bytes, Some(60 << 20));
+        assert_eq!(shared_bytes(&v1::ExecutorInfo::default(), &shares), Ok(Some(10 << 20)));
     }
 
     #[test]

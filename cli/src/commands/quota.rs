@@ -1,22 +1,27 @@
-//! `proffer quota`: lists, sets and removes quotas.
+//! `proffer quota`: lists, sets and removes quotas and task bounds.
 
-use std::collections::BTreeMap;
+mod task_bounds;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use proffer_proto::v1::master::call::UpdateQuota;
 use proffer_proto::v1::master::response::update_quota::Violation;
 use proffer_proto::v1::quota::{QuotaConfig, QuotaStatus};
 use proffer_proto::v1::value;
+use proffer_sdk::operator::{OperatorClient, TaskBounds};
 use serde::{Deserialize, Serialize};
 
+use self::task_bounds::{BoundArgs, BoundsChange, BoundsFields, Requested};
 use super::{ClusterArgs, ListArgs, OrFail, OutputArgs, print_list};
 use crate::exit::Failure;
 use crate::output::{self, columns, dash_if_empty, yes_or_no};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// List the quota and usage of each role.
+    /// List the quota, usage and task bounds of each role.
     Ls(ListArgs),
-    /// Set the quota of one role, or of several in one step.
+    /// Set the quota and task bounds of one role, or of several in one step.
     Set {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -32,11 +37,13 @@ pub(crate) enum QuotaCommand {
         /// Limit for the role and its children; `none` removes it. Unchanged by default.
         #[arg(long, value_name = "AMOUNTS", conflicts_with = "file")]
         limit: Option<String>,
+        #[command(flatten)]
+        bounds: BoundArgs,
         /// File with complete quotas, in the format of `proffer quota ls -o json`; `-` reads standard input.
         #[arg(long, short = 'f', value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Remove the quotas of roles in one step.
+    /// Remove the quotas and task bounds of roles in one step.
     Rm {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -72,6 +79,8 @@ struct QuotaRow {
     allocated: Amounts,
     offered: Amounts,
     reserved: Amounts,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_bounds: Option<BoundsFields>,
 }
 
 columns!(row: QuotaRow {
@@ -81,6 +90,7 @@ columns!(row: QuotaRow {
     "ALLOCATED" => show_amounts(&row.allocated),
     "OFFERED" => show_amounts(&row.offered),
     "RESERVED" => show_amounts(&row.reserved),
+    "TASK BOUNDS" => output::or_dash(row.task_bounds),
 });
 
 /// One role's quota in a `--file`.
@@ -91,6 +101,8 @@ struct FileEntry {
     guarantees: Amounts,
     #[serde(default)]
     limits: Amounts,
+    /// Absent in the files of older releases, which must not remove the bounds.
+    task_bounds: Option<BoundsFields>,
 }
 
 #[derive(Debug, Serialize)]
@@ -162,9 +174,9 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     match command {
         QuotaCommand::Ls(ListArgs { cluster, output }) => {
             let mut operator = cluster.operator();
-            let status = operator.get_quota().await;
-            let rows = rows(&status.or_fail(&cluster)?);
-            print_list(&output, &rows, &operator)
+            let status = operator.get_quota().await.or_fail(&cluster)?;
+            let bounds = operator.get_task_bounds().await.or_fail(&cluster)?;
+            print_list(&output, &rows(&status, &bounds.by_role), &operator)
         }
         QuotaCommand::Set {
             cluster,
@@ -172,64 +184,82 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             role,
             guarantee,
             limit,
+            bounds,
             file,
         } => {
-            let configs = match (role, file) {
+            let requests = match (role, file) {
                 (_, Some(file)) => read(&file)?,
-                (Some(role), None) => vec![merged_quota(&cluster, role, guarantee, limit).await?],
-                (None, None) => Vec::new(),
+                (role, None) => vec![from_flags(role.unwrap_or_default(), guarantee, limit, &bounds)?],
             };
-            update(&cluster, &change, configs).await
+            update(&cluster, &change, requests).await
         }
         QuotaCommand::Rm { cluster, change, roles } => {
-            let none = |role| QuotaConfig {
+            let none = |role| Request {
                 role,
-                ..QuotaConfig::default()
+                guarantees: Some(Amounts::new()),
+                limits: Some(Amounts::new()),
+                bounds: Requested::Removal,
             };
             update(&cluster, &change, roles.into_iter().map(none).collect()).await
         }
     }
 }
 
-fn rows(status: &QuotaStatus) -> Vec<QuotaRow> {
-    let to_row = |config: &QuotaConfig| {
-        let usage = status.usage.iter().find(|usage| usage.role == config.role);
+fn rows(status: &QuotaStatus, bounds: &BTreeMap<String, TaskBounds>) -> Vec<QuotaRow> {
+    let to_row = |role: &String| {
+        let config = config_of(status, role);
+        let usage = status.usage.iter().find(|usage| usage.role == *role);
         let usage = usage.cloned().unwrap_or_default();
         QuotaRow {
-            role: config.role.clone(),
+            role: role.clone(),
             guarantees: amounts_of(&config.guarantees),
             limits: amounts_of(&config.limits),
             allocated: amounts_of(&usage.allocated),
             offered: amounts_of(&usage.offered),
             reserved: amounts_of(&usage.reserved),
+            task_bounds: bounds.get(role).copied().map(BoundsFields::from),
         }
     };
-    status.configs.iter().map(to_row).collect()
+    let roles = status.configs.iter().map(|config| &config.role).chain(bounds.keys());
+    BTreeSet::from_iter(roles).into_iter().map(to_row).collect()
 }
 
-/// Merges the given guarantee and limit into the role's current quota.
-async fn merged_quota(
-    cluster: &ClusterArgs,
+fn config_of(status: &QuotaStatus, role: &str) -> QuotaConfig {
+    let config = status.configs.iter().find(|config| config.role == role);
+    config.cloned().unwrap_or_default()
+}
+
+/// The requested change of one role. An absent part stays.
+struct Request {
+    role: String,
+    guarantees: Option<Amounts>,
+    limits: Option<Amounts>,
+    bounds: Requested,
+}
+
+fn from_flags(
     role: String,
     guarantee: Option<String>,
     limit: Option<String>,
-) -> Result<QuotaConfig, Failure> {
-    let guarantee = guarantee.map(|text| parse(&text, "--guarantee")).transpose()?;
-    let limit = limit.map(|text| parse(&text, "--limit")).transpose()?;
-    if guarantee.is_none() && limit.is_none() {
-        return Err(Failure::usage("one of --guarantee, --limit and --file is required"));
+    bounds: &BoundArgs,
+) -> Result<Request, Failure> {
+    let guarantees = guarantee.map(|text| parse(&text, "--guarantee")).transpose()?;
+    let limits = limit.map(|text| parse(&text, "--limit")).transpose()?;
+    let bounds = bounds.requested();
+    if guarantees.is_none() && limits.is_none() && bounds == Requested::NOTHING {
+        return Err(Failure::usage(
+            "one of --guarantee, --limit, --file and the flags of task bounds is required",
+        ));
     }
-    let status = cluster.operator().get_quota().await.or_fail(cluster)?;
-    let current = status.configs.into_iter().find(|config| config.role == role);
-    let current = current.unwrap_or_default();
-    Ok(QuotaConfig {
+    Ok(Request {
         role,
-        guarantees: guarantee.map_or(current.guarantees, to_wire),
-        limits: limit.map_or(current.limits, to_wire),
+        guarantees,
+        limits,
+        bounds,
     })
 }
 
-fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
+fn read(file: &Path) -> Result<Vec<Request>, Failure> {
     let invalid = |error: &dyn std::fmt::Display| {
         let accepted = r#"[{"role":"ads","guarantees":{"cpus":4},"limits":{"cpus":6}}]"#;
         let text = format!(
@@ -240,20 +270,73 @@ fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
     };
     let text = super::read_file_or_stdin(file).map_err(|error| invalid(&error))?;
     let entries: Vec<FileEntry> = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
-    let config = |entry: FileEntry| QuotaConfig {
+    let request = |entry: FileEntry| Request {
         role: entry.role,
-        guarantees: to_wire(entry.guarantees),
-        limits: to_wire(entry.limits),
+        guarantees: Some(entry.guarantees),
+        limits: Some(entry.limits),
+        bounds: entry.task_bounds.map_or(Requested::NOTHING, Requested::from),
     };
-    Ok(entries.into_iter().map(config).collect())
+    Ok(entries.into_iter().map(request).collect())
 }
 
-async fn update(cluster: &ClusterArgs, change: &ChangeArgs, configs: Vec<QuotaConfig>) -> Result<(), Failure> {
-    let mut operator = cluster.operator();
-    if !change.dry_run {
-        return operator.update_quota(configs, change.force).await.or_fail(cluster);
+/// Merges the requests into the current quotas and task bounds.
+async fn plan(
+    cluster: &ClusterArgs,
+    operator: &mut OperatorClient,
+    requests: Vec<Request>,
+) -> Result<(Vec<QuotaConfig>, task_bounds::Plan), Failure> {
+    let status = operator.get_quota().await.or_fail(cluster)?;
+    let current = operator.get_task_bounds().await.or_fail(cluster)?;
+    let (mut configs, mut changes) = (Vec::new(), Vec::new());
+    for request in requests {
+        let before = config_of(&status, &request.role);
+        let limits_before = amounts_of(&before.limits);
+        changes.push(BoundsChange {
+            role: request.role.clone(),
+            requested: request.bounds,
+            limits: request.limits.clone().unwrap_or_else(|| limits_before.clone()),
+            limits_before,
+        });
+        configs.push(QuotaConfig {
+            role: request.role,
+            guarantees: request.guarantees.map_or(before.guarantees, to_wire),
+            limits: request.limits.map_or(before.limits, to_wire),
+        });
     }
-    let violations = operator.check_quota(configs).await.or_fail(cluster)?;
+    let mut has_older_agents = false;
+    if current.read_only_reason.is_none() && changes.iter().any(|change| change.limits.contains_key("disk")) {
+        let agents = operator.get_agents().await.or_fail(cluster)?.agents;
+        has_older_agents = agents
+            .iter()
+            .any(|agent| agent.version == task_bounds::OLDER_AGENT_VERSION);
+    }
+    let read_only_reason = current.read_only_reason.as_deref();
+    let plan = task_bounds::plan(&current.by_role, changes, read_only_reason, has_older_agents);
+    Ok((configs, plan))
+}
+
+async fn update(cluster: &ClusterArgs, change: &ChangeArgs, requests: Vec<Request>) -> Result<(), Failure> {
+    let mut operator = cluster.operator();
+    let (configs, bounds) = plan(cluster, &mut operator, requests).await?;
+    let updated = if !bounds.changed.is_empty() {
+        let quotas = UpdateQuota {
+            force: Some(change.force),
+            quota_configs: configs,
+            dry_run: Some(change.dry_run),
+        };
+        operator.update_task_bounds(bounds.changed, quotas).await
+    } else if change.dry_run {
+        operator.check_quota(configs).await
+    } else {
+        operator.update_quota(configs, change.force).await.map(|()| Vec::new())
+    };
+    let violations = updated.or_fail(cluster)?;
+    for note in bounds.notes {
+        eprintln!("{note}");
+    }
+    if !change.dry_run {
+        return Ok(());
+    }
     let row = |violation: &Violation| ViolationRow {
         role: violation.role.clone(),
         resource: violation.resource.clone(),

@@ -172,7 +172,7 @@ impl<'a> Batch<'a> {
     }
 
     fn set_quota(&mut self, quota: &Quota) {
-        let is_set = !quota.guarantees.is_empty() || !quota.limits.is_empty();
+        let is_set = !quota.guarantees.is_empty() || !quota.limits.is_empty() || quota.task_bounds.is_some();
         self.put_if(is_set, keys::quota(&quota.role), quota);
     }
 

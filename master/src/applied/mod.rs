@@ -15,7 +15,7 @@
 //! | `l`, `w` | the compatibility level; the maintenance schedule | 2 |
 //! | `p<member id>`, `r<member id>` | members; removed members, with the log index | 2 |
 //! | `s<namespace>\0<key>` | framework state. Large values are stored in separate files | 2 |
-//! | `q<role>`, `h<role>` | quotas, weights | 3 |
+//! | `q<role>`, `h<role>` | quotas, weights | 3; task bounds in quotas 5 |
 //! | `k`, `u<name>` | whether authentication is required; principals | 4 |
 //! | `t<id>`, `v<id>` | used join tokens; revoked certificates | 4 |
 //!

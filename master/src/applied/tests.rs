@@ -62,6 +62,9 @@ fn quota(number: u8, at_ms: i64) -> Quota {
     if at_ms % 3 > 0 {
         quota.limits.insert("cpus".to_owned(), at_ms as u64);
     }
+    if at_ms % 2 > 0 {
+        quota.task_bounds.get_or_insert_default().disk_max = Some(at_ms as u64);
+    }
     quota
 }
 

@@ -10,10 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use proffer_master_core::Answer;
 use proffer_master_core::access::right_name;
+use proffer_master_core::{Answer, QuotaCall};
 use proffer_proto::access::{Grants, PassRequest, call as access};
 use proffer_proto::compiled::Compiled as _;
+use proffer_proto::internal::audit_object;
+use proffer_proto::internal::security::{AuditObject, ControlRequest};
 use proffer_proto::permissions::framework_roles;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::{Ask, Type};
@@ -29,6 +31,11 @@ const OBJECT_BYTES_MAX: usize = 4096;
 const TEXT_BYTES_MAX: usize = 256;
 /// The number of entries that a map in a shortened `object` keeps.
 const ENTRIES_MAX: usize = 16;
+
+/// The name of the call that issues a scoped token.
+pub const ISSUE_PASS: &str = "ISSUE_PASS";
+/// The status of a request at a control port whose caller disconnected, as nginx logs it.
+pub const CLIENT_CLOSED_REQUEST: u32 = 499;
 
 tokio::task_local! {
     /// The recorder of the request that this Tokio task handles.
@@ -71,6 +78,12 @@ impl AuditAction {
             object,
         }
     }
+
+    /// Adds the name and the role of the workload that a request to a scheduler has changed.
+    fn name_workload(&mut self, workload: &AuditObject) {
+        self.object["name"] = json!(truncate(&workload.name));
+        self.object["role"] = json!(truncate(&workload.role));
+    }
 }
 
 impl Recorder {
@@ -98,22 +111,31 @@ impl Recorder {
 
     /// Records a request that is proxied to a scheduler, and intercepts the response to record its status.
     fn record_proxied(&self, ask: &Ask, reply: &mut Reply) {
-        let (action, is_read) = (describe_proxied(ask), matches!(&*ask.method, "GET" | "HEAD"));
+        let target = json!({ "framework_id": ask.framework_id.value });
+        let (action, is_read) = (
+            describe_http(target, &ask.method, &ask.path),
+            matches!(&*ask.method, "GET" | "HEAD"),
+        );
         if !is_read {
             self.put(action.clone(), None, false);
         }
         let (interceptor, answered) = oneshot::channel();
         let (recorder, reply) = (self.clone(), std::mem::replace(reply, interceptor));
         tokio::spawn(async move {
-            let Ok(answer) = answered.await else { return };
-            let status = match &answer {
-                Answer::Response(response) => response.ask.as_ref().map(|ask| ask.status),
+            let Ok(mut answer) = answered.await else { return };
+            let response = match &mut answer {
+                Answer::Response(response) => response.ask.as_mut(),
                 _ => None,
             };
+            let status = response.as_ref().map(|response| response.status);
+            let workload = response.and_then(|response| audit_object::detach(&mut response.content_type));
             if is_read && (matches!(status, Some(401 | 403)) || matches!(answer, Answer::Forbidden(_))) {
                 recorder.put(action, status, true);
             } else if let Some(recorded) = recorder.0.lock().as_mut().filter(|recorded| recorded.action == action) {
                 recorded.status = status;
+                if let Some(workload) = &workload {
+                    recorded.action.name_workload(workload);
+                }
             }
             // The caller may have disconnected.
             let _ = reply.send(answer);
@@ -130,6 +152,7 @@ pub fn record_request(request: &mut Request) {
                 _ => describe_operator_call(call),
             },
             Request::Access { call, .. } => call.body.as_ref().and_then(describe_access_call),
+            Request::Quotas { call, .. } => describe_quota_call(call),
             Request::Masters { call, .. } => describe_masters_call(call),
             Request::Backup { .. } => Some(AuditAction::new("TAKE_BACKUP", json!({}))),
             Request::Subscribe { call, .. } => call.subscribe.as_ref().map(|subscribe| {
@@ -161,11 +184,22 @@ pub fn record_call_name(call: &str) {
     let _ = RECORDER.try_with(|recorder| recorder.put(AuditAction::new(call, json!({})), None, false));
 }
 
-/// Describes a proxied request. The path names the service or job. Only boolean query parameters, such as `new=true`,
-/// are kept.
-fn describe_proxied(ask: &Ask) -> AuditAction {
-    let (path, query) = ask.path.split_once('?').unwrap_or((&ask.path, ""));
-    let mut object = json!({ "framework_id": ask.framework_id.value, "method": ask.method, "path": path });
+/// Records a request that a scheduler has received at its control port.
+pub fn record_control_request(request: ControlRequest) {
+    let target = json!({ "framework": request.framework, "control_port_client": request.client });
+    let mut action = describe_http(target, &request.method, &request.path);
+    if let Some(workload) = &request.object {
+        action.name_workload(workload);
+    }
+    let status = request.status.unwrap_or(CLIENT_CLOSED_REQUEST);
+    let _ = RECORDER.try_with(|recorder| recorder.put(action, Some(status), false));
+}
+
+/// Describes a request to the scheduler that `object` names. Only boolean query parameters, such as `new=true`, are kept.
+fn describe_http(mut object: Value, method: &str, path: &str) -> AuditAction {
+    let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    object["method"] = json!(method);
+    object["path"] = json!(path);
     let is_flag = |pair: &&str| matches!(pair.split_once('='), Some((_, "true" | "false")));
     let flags: Vec<&str> = query.split('&').filter(is_flag).collect();
     if !flags.is_empty() {
@@ -192,6 +226,28 @@ fn describe_operator_call(call: &Call) -> Option<AuditAction> {
     })
 }
 
+fn describe_quota_call(call: &QuotaCall) -> Option<AuditAction> {
+    let QuotaCall::Update(update) = call else {
+        return None;
+    };
+    let mut action = describe_operator_call(&Call {
+        r#type: Some(Type::UpdateQuota as i32),
+        update_quota: update.update_quota.clone(),
+        ..Call::default()
+    })?;
+    let task_bounds = update.task_bounds.iter().map(|bounds| {
+        json!({
+            "role": bounds.role,
+            "disk_default": bounds.disk_default,
+            "disk_max": bounds.disk_max,
+            "cpus_limit_max": bounds.cpus_limit_max,
+            "mem_limit_max": bounds.mem_limit_max,
+        })
+    });
+    action.object["task_bounds"] = task_bounds.collect();
+    Some(action)
+}
+
 /// The source of a volume is the only part of a resource that can hold a secret or a registry's password.
 fn remove_volume_sources(value: &mut Value) {
     match value {
@@ -204,9 +260,12 @@ fn remove_volume_sources(value: &mut Value) {
     }
 }
 
+fn truncate(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}
+
 /// Truncates strings, and limits each list to `items_max` items.
 fn shorten(value: &Value, items_max: usize) -> Value {
-    let truncate = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
     let omitted = |count: usize, max: usize| (count > max).then(|| json!(format!("and {} more", count - max)));
     match value {
         Value::String(text) => truncate(text).into(),
@@ -263,7 +322,7 @@ fn describe_access_call(body: &access::Body) -> Option<AuditAction> {
                 "framework": pass.framework_id,
                 "executor": pass.executor_id,
             });
-            ("ISSUE_PASS", object)
+            (ISSUE_PASS, object)
         }
     };
     Some(AuditAction::new(call, object))

@@ -21,7 +21,7 @@ impl OperatorClient {
     }
 
     /// Atomically replaces the quotas of these roles. A config without guarantees and limits removes the quota. With
-    /// `force`, guarantees may exceed the cluster's capacity, and limits may be below current usage.
+    /// `force`, guarantees may exceed the cluster's capacity, and limits may be below current usage. Task bounds stay.
     pub async fn update_quota(&mut self, quota_configs: Vec<QuotaConfig>, force: bool) -> Result<(), CallError> {
         let update = master::call::UpdateQuota {
             force: Some(force),

@@ -46,6 +46,7 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
     let task = framework.launch(offer, shell("sleep 1000")).await?;
     framework.wait_for(&task, TaskState::TaskRunning).await?;
     succeed(&masters, &["state", "put", "notes", "now", "before"]).await?;
+    succeed(&masters, &["quota", "set", "bounded", "--disk-max=7"]).await?;
 
     let (said, _) = succeed(&masters, &["masters", "backup", &directory, "-o", "json"]).await?;
     let told: serde_json::Value = serde_json::from_str(&said)?;
@@ -82,6 +83,8 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
     restore(&work, &directory).await?;
     cluster.master().restart()?;
     cluster.master().address(DEADLINE).await?;
+    let (quotas, _) = succeed(&masters, &["quota", "ls"]).await?;
+    ensure!(quotas.contains("disk_max:7"), "{quotas}");
 
     let framework = framework.fail_over().await?;
     framework

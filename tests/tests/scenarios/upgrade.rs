@@ -163,6 +163,9 @@ async fn check_roles(operator: &mut OperatorClient, fixture: &Fixture, total: &[
         let quota = quotas.iter().find(|quota| quota.role == role.name);
         let limit = quota.and_then(|quota| quota.limits.get("cpus"));
         ensure!(limit.is_some_and(|limit| limit.value == role.cpus_max), "{quotas:?}");
+        let bounds = operator.get_task_bounds().await?.by_role;
+        let disk_max = bounds.get(&role.name).and_then(|bounds| bounds.disk_max);
+        ensure!(disk_max == role.disk_max, "{bounds:?}");
         let reserved = total.filter(|entry| {
             let layer = entry.key().reservations().last();
             layer.is_some_and(|layer| layer.dynamic && layer.role == role.name)

@@ -13,6 +13,7 @@ impl Launcher {
     /// Applies the new ports, cgroup limits and disk limit. The disk limit is attempted even if the cgroup limits fail.
     fn resize(&self, request: &ResizeRequest) -> Result<UpdateOutcome, String> {
         let sum = self.total_resources(&request.shares)?;
+        self.private_ports.resize(&request.container, sum.ports.clone());
         if let Some(network) = self.networks.get(request.container.as_str()) {
             let resources: Vec<_> = request.shares.iter().map(|share| &share.resources[..]).collect();
             let forwarded = self.networks.forward_ports(
@@ -51,7 +52,7 @@ impl Launcher {
         let (executor, container) = (&request.executor, request.container.as_str());
         let sandbox = self.layout.sandbox(&executor.framework, &executor.executor, container);
         let sandbox = sandbox.map_err(|error| error.to_string())?;
-        let bytes = sum.disk_bytes.unwrap_or(task_spec::EXECUTOR_DISK_BYTES_MIN);
+        let bytes = self.within_disk(sum.disk_bytes.unwrap_or(task_spec::EXECUTOR_DISK_BYTES_MIN));
         // If the new limit is below the usage, writes fail until the executor deletes files.
         self.disk.resize(&sandbox, bytes).map_err(|error| error.to_string())
     }

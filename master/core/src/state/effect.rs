@@ -1,7 +1,7 @@
 //! Effects: the outputs of the state machine. The *driver*, the I/O loop around the state machine, carries them out.
 
 use proffer_proto::internal::link::master_message::Body as ToAgent;
-use proffer_proto::internal::{link, registry};
+use proffer_proto::internal::{link, quota, registry};
 use proffer_proto::v1::{master, scheduler};
 use proffer_proto::{access, state};
 
@@ -64,6 +64,7 @@ pub enum Answer {
     Response(Box<master::Response>),
     State(Box<state::Answer>),
     Access(Box<access::Answer>),
+    TaskBounds(Box<quota::ListResponse>),
     /// Authentication is required. HTTP 401, gRPC UNAUTHENTICATED.
     Unauthenticated,
     /// The caller is authenticated but lacks a permission. HTTP 403, gRPC PERMISSION_DENIED.

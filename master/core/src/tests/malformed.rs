@@ -741,7 +741,7 @@ fn large_metadata_fills_an_agent_but_keeps_no_small_task_out() {
         data: Some(vec![0; 3 << 20]),
         ..task(&world)
     };
-    let call = launching(&world, [vec![large; 11], vec![task(&world), with_data]].concat());
+    let call = launching(&world, [vec![large; 5], vec![task(&world), with_data]].concat());
     let input = Input::SchedulerCall {
         request: world.request(),
         stream: world.stream("f1"),
@@ -753,10 +753,10 @@ fn large_metadata_fills_an_agent_but_keeps_no_small_task_out() {
     };
     let updates: Vec<_> = world.step(input).into_iter().filter_map(update).collect();
     let [update] = &updates[..] else { panic!("{updates:?}") };
-    assert_eq!(update.status.task_id.value, "t10");
+    assert_eq!(update.status.task_id.value, "t4");
     assert!(
         update.status.message().contains("at most 32 MiB on one agent"),
         "{update:?}"
     );
-    assert_eq!(world.tasks_on("a1").len(), 12);
+    assert_eq!(world.tasks_on("a1").len(), 6);
 }

@@ -37,6 +37,7 @@ impl World {
                 Answer::FailedPrecondition(why) => format!("answer refused: {why}"),
                 Answer::Exhausted(why) => format!("answer exhausted: {why}"),
                 Answer::Access(answer) => format!("answer {:?}", answer.body),
+                Answer::TaskBounds(list) => format!("answer {list:?}"),
                 Answer::Unauthenticated => "answer unidentified".to_owned(),
                 Answer::Forbidden(why) => format!("answer forbidden: {why}"),
                 Answer::NotLeader => "answer not leader".to_owned(),
@@ -258,6 +259,7 @@ impl World {
             Body::Ping(ping) => format!("ping {}", ping.sequence),
             Body::UpdateFramework(update) => format!("update {}", update.framework.name),
             Body::HistoryRequest(_) => unreachable!("the transport searches the history"),
+            Body::PrivatePorts(update) => self.ports_update_text(update),
             Body::NextKey(_) => unreachable!("the core knows no keys"),
         }
     }

@@ -57,7 +57,7 @@ impl Api {
             Answer::Unauthenticated => reject(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
             Answer::Forbidden(reason) => reject(StatusCode::FORBIDDEN, reason),
             Answer::NotLeader => self.not_leader(uri),
-            Answer::Response(_) | Answer::State(_) | Answer::Access(_) => reject(
+            Answer::Response(_) | Answer::State(_) | Answer::Access(_) | Answer::TaskBounds(_) => reject(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "internal error: unexpected response to this call",
             ),

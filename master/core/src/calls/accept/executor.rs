@@ -52,7 +52,8 @@ pub(super) fn check_fits(resources: &Resources, remaining: &Resources) -> Result
 /// unordered maps, so the order of lists is ignored. Labels and the grace period are ignored too, because they do not
 /// affect how the executor was started.
 pub(super) fn is_same(first: &ExecutorInfo, other: &ExecutorInfo) -> bool {
-    first == other || normalized(first) == normalized(other)
+    let private_ports = |info: &ExecutorInfo| proffer_proto::internal::private_ports::policies(info.labels.as_ref());
+    first == other || (normalized(first) == normalized(other) && private_ports(first) == private_ports(other))
 }
 
 /// Returns a canonical form, with sorted lists and explicit defaults.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use proffer_proto::resources::Scalar;
 use proffer_proto::v1::scheduler::call::{Accept, accept};
-use proffer_proto::v1::{self, value};
+use proffer_proto::v1::task_status::Reason;
+use proffer_proto::v1::{self, TaskState, value};
 use proffer_proto::{Rejection, ids};
 
 use super::launcher::check_member;
@@ -21,6 +22,7 @@ use crate::state::input::RequestId;
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
+use crate::state::{scheduler_events, send};
 
 /// The maximum number of tasks (members) in a gang.
 const MEMBERS_MAX: usize = 10_000;
@@ -39,15 +41,46 @@ pub(super) fn accept(
     converted_offers: Vec<OfferNumber>,
 ) {
     match check(leader, step, framework, call, gang) {
-        Ok(submission) => {
+        Ok(mut submission) => {
             step.effects.answer(request, Answer::Accepted);
-            gangs::submit(leader, step, submission);
+            match apply_bounds(leader, step, &mut submission) {
+                Ok(()) => gangs::submit(leader, step, submission),
+                Err(rejection) => refuse(leader, step, &submission, &rejection.within("accept.gang")),
+            }
         }
         Err(rejection) => {
             offers::release_all(leader, converted_offers);
             let rejection = rejection.within("accept");
             step.effects.answer(request, Answer::Rejected(rejection));
         }
+    }
+}
+
+fn apply_bounds(leader: &LeaderState, step: &Step<'_>, submission: &mut GangSubmission) -> Result<(), Rejection> {
+    let bounds = Bounds::of(
+        &step.registry.roles,
+        &leader.framework_roles[submission.framework_role].role,
+    );
+    for (index, (info, shape)) in submission.members.iter_mut().enumerate() {
+        let version = shape.agent.map(|agent| leader.agents[agent].version.as_str());
+        let applied = bounds.apply(info, &shape.resources, None, version);
+        applied.map_err(|rejection| rejection.at(index).within("members"))?;
+    }
+    Ok(())
+}
+
+/// Gives every member TASK_ERROR, and declines the offers. Schedulers would retry a rejected call.
+fn refuse(leader: &mut LeaderState, step: &mut Step<'_>, submission: &GangSubmission, rejection: &Rejection) {
+    let until = step
+        .now
+        .plus(submission.filter_duration.max(step.config.filter_duration_min));
+    for offer in offers::consume_accepted(leader, step, &submission.offers) {
+        offers::add_filter(leader, (offer.framework_role, offer.agent), offer.resources, until);
+    }
+    let (state, reason, message) = (TaskState::TaskError, Reason::TaskInvalid, rejection.to_string());
+    for (info, _) in &submission.members {
+        let status = scheduler_events::master_status(step.now, &info.task_id, state, Some(reason), &message);
+        send::event(leader, step, submission.framework, scheduler_events::update(status));
     }
 }
 
@@ -222,7 +255,6 @@ fn check_members(
 ) -> Result<Vec<(v1::TaskInfo, MemberShape)>, Rejection> {
     let mut seen = BTreeMap::new();
     let mut members = Vec::new();
-    let bounds = Bounds::of(&step.registry.roles, &leader.framework_roles[framework_role].role);
     for (index, info) in gang.members.iter().enumerate() {
         let at_index = |rejection: Rejection| rejection.at(index).within("members");
         if let Some(first) = seen.insert(&info.task_id, index) {
@@ -238,10 +270,6 @@ fn check_members(
         authorization::secrets::check_task(step, &leader.framework_roles[framework_role].role, &mut info)
             .map_err(at_index)?;
         let shape = member_shape(leader, framework, framework_role, &mut info).map_err(at_index)?;
-        let version = shape.agent.map(|agent| leader.agents[agent].version.as_str());
-        bounds
-            .apply(&mut info, &shape.resources, None, version)
-            .map_err(at_index)?;
         members.push((info, shape));
     }
     Ok(members)

@@ -9,7 +9,8 @@ use proffer_proto::v1::offer::operation;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
 
-use super::{executor, health_checks, size_limits, validate};
+use super::task_bounds::Bounds;
+use super::{executor, health_checks, private_ports, size_limits, validate};
 use crate::allocation::launch::Launcher;
 use crate::allocation::waiting;
 use crate::calls::{LeaderState, authorization};
@@ -25,6 +26,19 @@ struct ValidatedTask {
     executor: Option<Box<v1::ExecutorInfo>>,
     /// The executor's resources, if it is not running yet.
     executor_resources: Option<Resources>,
+    /// The large metadata that it adds to the agent.
+    metadata: usize,
+}
+
+/// A validated task group.
+struct ValidatedGroup {
+    /// The executor, with defaults filled in.
+    executor: v1::ExecutorInfo,
+    /// The executor's resources, if it is not running yet.
+    executor_resources: Option<Resources>,
+    task_resources: Vec<Resources>,
+    /// The large metadata that it adds to the agent.
+    metadata: usize,
 }
 
 impl Launcher {
@@ -41,7 +55,15 @@ impl Launcher {
             health_checks::infer_type(&mut info);
             let authorized = authorization::authorize_task_user(leader, step, self.framework, &mut info)
                 .and_then(|()| authorization::secrets::check_task(step, &self.role, &mut info));
-            let validated = match authorized.and_then(|()| self.check(leader, &info)) {
+            let bounded = authorized
+                .and_then(|()| self.check(leader, &info))
+                .and_then(|validated| {
+                    let executor = validated.executor.as_deref();
+                    self.apply_bounds(leader, step, &mut info, &validated.resources, executor)?;
+                    size_limits::check_agent_total(leader, step, self.agent, &self.role, validated.metadata)?;
+                    Ok(validated)
+                });
+            let validated = match bounded {
                 Ok(validated) => validated,
                 Err(rejection) => {
                     let field = format!("accept.operations[{operation}].launch.task_infos[{index}]");
@@ -80,18 +102,27 @@ impl Launcher {
         infos.iter_mut().for_each(health_checks::infer_type);
         let mut executor = group.executor;
         let authorized = self.authorize_group(leader, step, &mut executor, &mut infos);
-        let (info, executor_resources, task_resources) =
-            match authorized.and_then(|()| self.check_group(leader, executor, &infos)) {
-                Ok(checked) => checked,
-                Err(rejection) => {
-                    let field = format!("accept.operations[{operation}].launch_group");
-                    let message = format!("the task group is invalid: {}", rejection.within(field));
-                    for info in &infos {
-                        self.reject(leader, step, info, Reason::TaskGroupInvalid, &message);
-                    }
-                    return;
+        let checked = authorized.and_then(|()| self.check_group(leader, executor, &infos));
+        let bounded = checked.and_then(|group| {
+            for (index, (info, resources)) in infos.iter_mut().zip(&group.task_resources).enumerate() {
+                let bounded = self.apply_bounds(leader, step, info, resources, Some(&group.executor));
+                bounded.map_err(|rejection| rejection.at(index).within("task_group.tasks"))?;
+            }
+            let fits = size_limits::check_agent_total(leader, step, self.agent, &self.role, group.metadata);
+            fits.map_err(|rejection| rejection.within("task_group"))?;
+            Ok((group.executor, group.executor_resources, group.task_resources))
+        });
+        let (info, executor_resources, task_resources) = match bounded {
+            Ok(checked) => checked,
+            Err(rejection) => {
+                let field = format!("accept.operations[{operation}].launch_group");
+                let message = format!("the task group is invalid: {}", rejection.within(field));
+                for info in &infos {
+                    self.reject(leader, step, info, Reason::TaskGroupInvalid, &message);
                 }
-            };
+                return;
+            }
+        };
         let start_executor = Some(executor_resources.is_some());
         self.allocate_executor(leader, &info, executor_resources);
         let tasks = infos.into_iter().zip(task_resources);
@@ -129,6 +160,18 @@ impl Launcher {
         Ok(())
     }
 
+    fn apply_bounds(
+        &self,
+        leader: &LeaderState,
+        step: &Step<'_>,
+        info: &mut v1::TaskInfo,
+        resources: &Resources,
+        executor: Option<&v1::ExecutorInfo>,
+    ) -> Result<(), Rejection> {
+        let version = &leader.agents[self.agent].version;
+        Bounds::of(&step.registry.roles, &self.role).apply(info, resources, executor, Some(version))
+    }
+
     fn target<'a>(&'a self, leader: &'a LeaderState) -> validate::LaunchTarget<'a> {
         validate::LaunchTarget {
             agent: &leader.agents[self.agent].id,
@@ -150,21 +193,22 @@ impl Launcher {
         validate::check_command_or_executor(info)?;
         let resources = validate::check_task(info, &self.target(leader))?;
         let Some(requested) = &info.executor else {
-            size_limits::check_agent_total(leader, self.agent, metadata)?;
+            private_ports::check(info.labels.as_ref(), &leader.agents[self.agent].info)?;
             return Ok(ValidatedTask {
                 resources,
                 executor: None,
                 executor_resources: None,
+                metadata,
             });
         };
         let within = |rejection: Rejection| rejection.within("executor");
+        private_ports::check_absent(info)?;
         executor::check_for_task(requested).map_err(within)?;
         let (executor, new_resources) = self.check_executor(leader, requested).map_err(within)?;
         let executor_bytes = new_resources
             .as_ref()
             .map_or(Ok(0), |_| size_limits::check_executor(requested))
             .map_err(within)?;
-        size_limits::check_agent_total(leader, self.agent, metadata + executor_bytes)?;
         if let Some(new_resources) = &new_resources {
             let mut total = resources.clone();
             total += new_resources;
@@ -182,17 +226,17 @@ impl Launcher {
             resources,
             executor: Some(Box::new(executor)),
             executor_resources: new_resources,
+            metadata: metadata + executor_bytes,
         })
     }
 
-    /// Validates a group. Returns the executor with defaults filled in, the executor's resources if it is new, and each
-    /// task's resources.
+    /// Validates a group.
     fn check_group(
         &self,
         leader: &LeaderState,
         requested: v1::ExecutorInfo,
         infos: &[v1::TaskInfo],
-    ) -> Result<(v1::ExecutorInfo, Option<Resources>, Vec<Resources>), Rejection> {
+    ) -> Result<ValidatedGroup, Rejection> {
         let within = |rejection: Rejection| rejection.within("executor");
         let executor_bytes = size_limits::check_executor(&requested).map_err(within)?;
         executor::check_for_group(&requested).map_err(within)?;
@@ -209,13 +253,12 @@ impl Launcher {
                 let rejection = Rejection::new("task_id", problem, "an id that is unique within the group");
                 return Err(at_index(rejection));
             }
+            private_ports::check_absent(info).map_err(at_index)?;
             executor::check_group_task(info, &requested).map_err(at_index)?;
             let resources = validate::check_task(info, &self.target(leader)).map_err(at_index)?;
             sum += &resources;
             task_resources.push(resources);
         }
-        size_limits::check_agent_total(leader, self.agent, metadata)
-            .map_err(|rejection| rejection.within("task_group"))?;
         if !self.remaining.contains(&sum) {
             let problem = format!("needs {sum} including its executor, which exceeds the remaining offered resources");
             return Err(Rejection::new(
@@ -224,7 +267,12 @@ impl Launcher {
                 format!("at most {}", self.remaining),
             ));
         }
-        Ok((checked, new_resources, task_resources))
+        Ok(ValidatedGroup {
+            executor: checked,
+            executor_resources: new_resources,
+            task_resources,
+            metadata,
+        })
     }
 
     /// Validates an executor. Returns its `ExecutorInfo` with the framework id and role filled in, and its resources if
@@ -236,6 +284,7 @@ impl Launcher {
     ) -> Result<(v1::ExecutorInfo, Option<Resources>), Rejection> {
         let id = &leader.frameworks[self.framework].id;
         let resources = executor::check(requested, id, &self.role)?;
+        private_ports::check(requested.labels.as_ref(), &leader.agents[self.agent].info)?;
         let mut info = requested.clone();
         info.framework_id = Some(id.clone());
         info.resources = resources.clone().allocate(&self.role).to_wire();
@@ -287,6 +336,7 @@ pub(super) fn check_member(
     info: &v1::TaskInfo,
 ) -> Result<Resources, Rejection> {
     size_limits::check_member(info)?;
+    private_ports::check_absent(info)?;
     check_new(leader, framework, info)?;
     if info.executor.is_some() {
         return Err(Rejection::new(

@@ -12,7 +12,9 @@ mod executor;
 mod gang;
 mod health_checks;
 mod launcher;
+mod private_ports;
 mod size_limits;
+mod task_bounds;
 pub(crate) mod validate;
 
 use std::collections::BTreeSet;

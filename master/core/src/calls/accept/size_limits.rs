@@ -5,6 +5,7 @@
 //! exceeds `SMALL_METADATA_BYTES_MAX`. Only large metadata counts towards an agent's limit, so that one framework
 //! cannot keep the ordinary tasks of other frameworks off the agent.
 
+use proffer_proto::internal::shares::{Tenant, Usage};
 use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, SMALL_METADATA_BYTES_MAX, check_size};
 use proffer_proto::permissions::covers;
 use proffer_proto::v1::scheduler::call::Accept;
@@ -64,28 +65,47 @@ pub(super) fn check_executor(info: &v1::ExecutorInfo) -> Result<usize, Rejection
     check_size(info, "an executor", DESCRIPTION_BYTES_MAX).map(large_bytes)
 }
 
-/// Checks that an agent has room for `added` bytes of large metadata.
-pub(super) fn check_agent_total(leader: &LeaderState, agent: AgentSlot, added: usize) -> Result<(), Rejection> {
+/// Checks that the team of `role` has room for `added` bytes of large metadata on an agent.
+pub(super) fn check_agent_total(
+    leader: &mut LeaderState,
+    step: &Step<'_>,
+    agent: AgentSlot,
+    role: &str,
+    added: usize,
+) -> Result<(), Rejection> {
     if added == 0 {
         return Ok(());
     }
     let agent = &leader.agents[agent];
-    let tasks = agent.tasks.iter().map(|slot| leader.tasks[*slot].record.stored().len());
-    let executors = agent.executors.values().map(|executor| executor.info.encoded_len());
-    let present: usize = tasks.chain(executors).map(large_bytes).sum();
-    if present + added <= AGENT_METADATA_BYTES_MAX {
-        return Ok(());
+    let tasks = agent.tasks.iter().map(|slot| &leader.tasks[*slot]);
+    let tasks = tasks.map(|task| {
+        (
+            &leader.framework_roles[task.framework_role].role,
+            task.record.stored().len(),
+        )
+    });
+    let executors = agent.executors.values();
+    let executors = executors.map(|executor| (&executor.role, executor.info.encoded_len()));
+    let mut usage = Usage::default();
+    for (role, bytes) in tasks.chain(executors).filter(|(_, bytes)| large_bytes(*bytes) > 0) {
+        usage.add(&Tenant::of_role(role), bytes as u64);
     }
-    let problem = format!(
-        "has {added} bytes of metadata (name, labels, discovery, container, health check, executor), and the \
-         agent already has {present}"
-    );
-    let accepted = format!(
-        "at most {} MiB on one agent, or at most {} KiB for a task",
-        AGENT_METADATA_BYTES_MAX >> 20,
-        SMALL_METADATA_BYTES_MAX >> 10
-    );
-    Err(Rejection::new("", problem, accepted))
+    let checked = usage.check(AGENT_METADATA_BYTES_MAX as u64, &Tenant::of_role(role), added as u64);
+    checked.map_err(|exceeded| {
+        let problem = format!(
+            "has {added} bytes of metadata (name, labels, discovery, container, health check, executor), and \
+             {exceeded} bytes on this agent"
+        );
+        let accepted = format!(
+            "a share of at most {} MiB on one agent, or at most {} KiB for a task",
+            AGENT_METADATA_BYTES_MAX >> 20,
+            SMALL_METADATA_BYTES_MAX >> 10
+        );
+        let rejection = Rejection::new("", problem, accepted);
+        let (limit, refusal) = ("the large metadata of an agent", rejection.to_string());
+        leader.at_share.note(step.now, &exceeded.tenant, limit, &refusal);
+        rejection
+    })
 }
 
 /// Checks the size of the data that the master adds to an ACCEPT's messages to the agent.

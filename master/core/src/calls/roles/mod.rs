@@ -1,4 +1,4 @@
-//! Operator calls for roles: quotas, weights and usage.
+//! Operator calls for roles: quotas, task bounds, weights and usage.
 //!
 //! An update is validated against the registry and the currently known agents and tasks. It is then proposed as one
 //! registry change, so it is atomic across the roles that it names. The next update waits until that change is
@@ -7,6 +7,7 @@
 mod queries;
 mod quota_calls;
 mod quota_violations;
+mod task_bounds;
 mod weights;
 
 use std::collections::BTreeSet;
@@ -27,9 +28,10 @@ use crate::allocation::quota;
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::{Pending, propose};
 use crate::cluster::event_recording;
+use crate::state::caller::Caller;
 use crate::state::effect::Answer;
 use crate::state::feature_level;
-use crate::state::input::RequestId;
+use crate::state::input::{QuotaCall, RequestId};
 use crate::state::step::Step;
 
 /// The first registry level (format version) that supports quotas and weights.
@@ -40,6 +42,24 @@ const REQUIRED_LEVEL: u32 = 3;
 pub(crate) enum RoleUpdate {
     Quota(quota_calls::QuotaUpdate),
     Weights(Vec<wire::Weight>),
+}
+
+/// Handles a call of the `Quotas` service.
+pub(crate) fn quota_call(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    request: RequestId,
+    caller: &Caller,
+    call: QuotaCall,
+) {
+    let answer = match call {
+        QuotaCall::ListTaskBounds => task_bounds::list(step, caller),
+        QuotaCall::Update(call) => match task_bounds::parse_update(step, caller, &call) {
+            Ok(change) => return update(leader, step, RoleUpdate::Quota(change), request),
+            Err(answer) => answer,
+        },
+    };
+    step.effects.answer(request, answer);
 }
 
 /// Validates and proposes an update.
@@ -92,11 +112,7 @@ fn plan_change(leader: &LeaderState, step: &Step<'_>, change: RoleUpdate) -> Res
             if !violations.is_empty() && !change.force {
                 return Err(Answer::FailedPrecondition(violations_message(&violations)));
             }
-            let mut quotas: Vec<wire::Quota> = change.requested.into_iter().map(|requested| requested.quota).collect();
-            quotas.retain(|quota| match current.quota(&quota.role) {
-                Some(current) => current != quota,
-                None => !quota.guarantees.is_empty() || !quota.limits.is_empty(),
-            });
+            let quotas = change.changed_records(current);
             Ok((!quotas.is_empty()).then(|| Body::SetQuotas(wire::SetQuotas { quotas })))
         }
     }

@@ -17,10 +17,12 @@ use crate::state::registry::Roles;
 /// Resources that come only in whole units.
 const INTEGER_RESOURCES: [&str; 2] = ["ports", "gpus"];
 
-/// A quota update from any of the three calls.
-#[derive(Debug)]
+/// A quota update from any of the calls.
+#[derive(Debug, Default)]
 pub(crate) struct QuotaUpdate {
     pub(super) requested: Vec<RequestedQuota>,
+    /// The new task bounds by role. Other roles keep theirs.
+    pub(super) task_bounds: BTreeMap<String, Option<wire::TaskBounds>>,
     pub(super) force: bool,
     pub(super) dry_run: bool,
     /// For the deprecated calls: whether the role must already have a quota.
@@ -41,12 +43,16 @@ pub(super) struct RequestedQuota {
     pub(super) quota: wire::Quota,
 }
 
-/// UPDATE_QUOTA: replaces the whole quota of each role that is named.
+/// UPDATE_QUOTA: replaces the guarantees and limits of each role that is named.
 pub(crate) fn parse_update_quota(call: &UpdateQuota) -> Result<super::RoleUpdate, Rejection> {
     if call.quota_configs.is_empty() {
         let rejection = Rejection::new("quota_configs", "is empty", "the quota of one role or more");
         return Err(rejection.within("update_quota"));
     }
+    parse_configs(call).map(super::RoleUpdate::Quota)
+}
+
+pub(super) fn parse_configs(call: &UpdateQuota) -> Result<QuotaUpdate, Rejection> {
     let mut seen = BTreeSet::new();
     let mut requested = Vec::new();
     for (index, config) in call.quota_configs.iter().enumerate() {
@@ -54,12 +60,12 @@ pub(crate) fn parse_update_quota(call: &UpdateQuota) -> Result<super::RoleUpdate
         let quota = parse_config(config, &mut seen).map_err(|rejection| rejection.within(&path))?;
         requested.push(RequestedQuota { path, quota });
     }
-    Ok(super::RoleUpdate::Quota(QuotaUpdate {
+    Ok(QuotaUpdate {
         requested,
         force: call.force(),
         dry_run: call.dry_run(),
-        presence: None,
-    }))
+        ..QuotaUpdate::default()
+    })
 }
 
 fn parse_config<'a>(config: &'a QuotaConfig, seen: &mut BTreeSet<&'a str>) -> Result<wire::Quota, Rejection> {
@@ -70,6 +76,7 @@ fn parse_config<'a>(config: &'a QuotaConfig, seen: &mut BTreeSet<&'a str>) -> Re
         role: config.role.clone(),
         guarantees,
         limits: parse_amounts(&config.limits).map_err(|rejection| rejection.within("limits"))?,
+        task_bounds: None,
     })
 }
 
@@ -100,8 +107,8 @@ pub(crate) fn parse_set_quota(request: &QuotaRequest) -> Result<super::RoleUpdat
     Ok(super::RoleUpdate::Quota(QuotaUpdate {
         requested: vec![RequestedQuota { path, quota }],
         force: request.force(),
-        dry_run: false,
         presence: Some(Presence::Absent),
+        ..QuotaUpdate::default()
     }))
 }
 
@@ -129,6 +136,7 @@ fn parse_request(request: &QuotaRequest) -> Result<wire::Quota, Rejection> {
         role: role.clone(),
         limits: guarantees.clone(),
         guarantees,
+        task_bounds: None,
     })
 }
 
@@ -144,13 +152,35 @@ pub(crate) fn parse_remove_quota(role: &str) -> Result<super::RoleUpdate, Reject
             path: "remove_quota".to_owned(),
             quota,
         }],
-        force: false,
-        dry_run: false,
         presence: Some(Presence::Present),
+        ..QuotaUpdate::default()
     }))
 }
 
 impl QuotaUpdate {
+    /// Merges the update into the current records, and returns those that change.
+    pub(super) fn changed_records(self, roles: &Roles) -> Vec<wire::Quota> {
+        let current = |role: &str| {
+            roles.record(role).cloned().unwrap_or_else(|| wire::Quota {
+                role: role.to_owned(),
+                ..wire::Quota::default()
+            })
+        };
+        let mut task_bounds = self.task_bounds;
+        let mut records = Vec::new();
+        for RequestedQuota { mut quota, .. } in self.requested {
+            let requested = task_bounds.remove(&quota.role);
+            quota.task_bounds = requested.unwrap_or_else(|| current(&quota.role).task_bounds);
+            records.push(quota);
+        }
+        records.extend(task_bounds.into_iter().map(|(role, task_bounds)| wire::Quota {
+            task_bounds,
+            ..current(&role)
+        }));
+        records.retain(|record| *record != current(&record.role));
+        records
+    }
+
     /// Checks the precondition of the deprecated calls.
     pub(super) fn check_presence(&self, roles: &Roles) -> Result<(), Answer> {
         for RequestedQuota { path, quota } in &self.requested {

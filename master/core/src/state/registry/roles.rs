@@ -1,4 +1,4 @@
-//! The registry's quotas and weights of roles.
+//! The registry's quotas, task bounds and weights of roles.
 
 use std::sync::Arc;
 
@@ -24,13 +24,28 @@ impl Roles {
         roles
     }
 
-    /// Sorted by role.
-    pub(crate) fn quotas(&self) -> impl Iterator<Item = &wire::Quota> {
+    /// Sorted by role. Includes the records that have only task bounds.
+    pub(crate) fn records(&self) -> impl Iterator<Item = &wire::Quota> {
         self.quotas.values().map(|quota| &**quota)
     }
 
-    pub(crate) fn quota(&self, role: &str) -> Option<&wire::Quota> {
+    pub(crate) fn record(&self, role: &str) -> Option<&wire::Quota> {
         self.quotas.get(role).map(|quota| &**quota)
+    }
+
+    /// The records with a guarantee or a limit, sorted by role.
+    pub(crate) fn quotas(&self) -> impl Iterator<Item = &wire::Quota> {
+        self.records().filter(|quota| has_amounts(quota))
+    }
+
+    pub(crate) fn quota(&self, role: &str) -> Option<&wire::Quota> {
+        self.record(role).filter(|quota| has_amounts(quota))
+    }
+
+    /// Returns the task bounds of a role and its ancestors, the nearest first.
+    pub(crate) fn task_bounds<'a>(&'a self, role: &'a str) -> impl Iterator<Item = (&'a str, wire::TaskBounds)> {
+        let lineage = std::iter::successors(Some(role), |role| Some(role.rsplit_once('/')?.0));
+        lineage.filter_map(|role| Some((role, self.record(role)?.task_bounds?)))
     }
 
     /// Sorted by role.
@@ -54,7 +69,7 @@ impl Roles {
 
     pub(crate) fn set_quotas(&mut self, quotas: &[wire::Quota]) {
         for quota in quotas {
-            if quota.guarantees.is_empty() && quota.limits.is_empty() {
+            if !has_amounts(quota) && quota.task_bounds.is_none() {
                 self.quotas.remove(&quota.role);
             } else {
                 self.quotas.insert(quota.role.clone(), Arc::new(quota.clone()));
@@ -71,4 +86,8 @@ impl Roles {
             }
         }
     }
+}
+
+fn has_amounts(quota: &wire::Quota) -> bool {
+    !quota.guarantees.is_empty() || !quota.limits.is_empty()
 }

@@ -48,7 +48,7 @@ impl RegistrySnapshot {
                 .values()
                 .map(|framework| (**framework).clone())
                 .collect(),
-            quotas: self.roles.quotas().cloned().collect(),
+            quotas: self.roles.records().cloned().collect(),
             weights: self.roles.weights().collect(),
             principals: self.access.principals().cloned().collect(),
             state: self.state.to_wire().collect(),
@@ -65,7 +65,7 @@ impl RegistrySnapshot {
         let frameworks = self.frameworks.values().map(|framework| (**framework).clone());
         let frameworks = split(frameworks, |piece, framework| piece.frameworks.push(framework));
         let state = split(self.state.to_wire(), |piece, entry| piece.state.push(entry));
-        let quotas = split(self.roles.quotas(), |piece, quota| piece.quotas.push(quota.clone()));
+        let quotas = split(self.roles.records(), |piece, quota| piece.quotas.push(quota.clone()));
         let weights = split(self.roles.weights(), |piece, weight| piece.weights.push(weight));
         let principals = self.access.principals().cloned();
         let principals = split(principals, |piece, principal| piece.principals.push(principal));
