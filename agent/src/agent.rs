@@ -20,7 +20,7 @@ use proffer_proto::v1;
 use proffer_units::unix_time;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::api::executor_api;
@@ -37,6 +37,7 @@ use crate::config::{self, Args, Config};
 use crate::container::containerizer::{self, Containerizer};
 use crate::container::images::Images;
 use crate::container::networks;
+use crate::container::private_ports::{self, PrivatePorts};
 use crate::core::{Core, Effect, Input, Settings, capacity};
 use crate::dns::{self, TaskDns};
 use crate::driver::{Clock, Driver, RandomIds};
@@ -47,6 +48,7 @@ use crate::launch::task_spec;
 use crate::link::{self, history::HistoryService};
 use crate::logging;
 use crate::monitor::{discovery, housekeeping, network};
+use crate::shares::Shares;
 use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::checkpoint::state::SavedState;
@@ -148,7 +150,7 @@ pub fn main_with(args: Args) -> ExitCode {
 }
 
 /// Runs the agent until `stop` delivers a request or the agent fails. Dropping the sender does not stop it.
-pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), Error> {
+pub async fn run(mut config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), Error> {
     for (name, value) in config.flags() {
         tracing::info!(name, value, "setting");
     }
@@ -179,6 +181,8 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             false => tracing::warn!(isolator = note.isolator, text = note.text, "isolation is not enforced"),
         }
     }
+    let private_ports = open_private_ports(&config, &layout, &containerizer, !not_enforced.contains(&"ports"));
+    config.fetch.connection.filter = private_ports.download_filter();
     config::check_offered(&config.resources, &config.policy, |name| {
         containerizer.device_count(name)
     })?;
@@ -218,9 +222,6 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let config = Arc::new(config);
     let cluster = saved.agent.cluster.clone();
     let dns_forwarder = dns::address(&config);
-    let dns =
-        dns_forwarder.map(|address| TaskDns::start(&config, address).map_err(|source| Error::Dns { address, source }));
-    let dns = dns.transpose()?;
     let network_settings = config.network.settings(
         layout.networks(),
         config.runtime_dir.join(NETWORKS),
@@ -234,7 +235,24 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         dns_forwarder,
         ..network_settings
     });
-    let (mut core, mut initial_effects) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
+    let cpu_count = std::thread::available_parallelism().map_or(2, usize::from) as u64;
+    let shares = Arc::new(Shares::new(config.fetch.parallel, (cpu_count * 2).max(4)));
+    let dns = dns_forwarder.map(|address| {
+        let started = TaskDns::start(&config, address, &shares, &containerizer, &networks);
+        started.map_err(|source| Error::Dns { address, source })
+    });
+    let dns = dns.transpose()?;
+    let (mut core, mut initial_effects) = recover(
+        &config,
+        address.port(),
+        saved,
+        &containerizer,
+        &networks,
+        &private_ports,
+    )
+    .await?;
+    let recovered = private_ports.recover(crate::launch::launcher::private_ports::recovered(&core, &networks));
+    recovered.map_err(system_error(format!("enforce {}", layout.private_ports().display())))?;
     let discovered = discovery::offered(&config, &containerizer);
     let clock = Clock::start();
     core.step(
@@ -251,7 +269,6 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     for (container, digest) in images_in_use {
         core.step(clock.now(), Input::Prepared(container, digest), &mut initial_effects);
     }
-    let cpu_count = std::thread::available_parallelism().map_or(2, usize::from);
     let fetch_cache = layout.fetch_cache();
     let fetcher = Fetcher::open(config.fetch.settings(fetch_cache.clone()));
     let disk_bytes = task_spec::disk_bytes(&config.resources).ok().flatten();
@@ -279,8 +296,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         disk,
         persistent: Arc::new(persistent),
         networks,
+        private_ports: private_ports.clone(),
         dns,
-        start_permits: Arc::new(Semaphore::new((cpu_count * 2).max(4))),
+        shares,
         fetcher: fetcher.map_err(system_error(format!("open {}", fetch_cache.display())))?,
         images,
         results,
@@ -321,6 +339,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
             .map_err(system_error(format!("write {}", path.display())))?;
     }
     tracing::info!(%address, "listening");
+    let collector = housekeeping::collect_garbage(Arc::clone(&launcher), history.clone(), events.clone());
     let history = HistoryService::new(history, events.clone());
     let link = link::run(
         config.masters.clone(),
@@ -328,15 +347,17 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         cluster,
         events.clone(),
         history.clone(),
+        private_ports.clone(),
     );
     let mut link = tokio::spawn(link);
     let mut background = JoinSet::new();
+    background.spawn(private_ports.run());
     background.spawn(history.remove_old_records());
     background.spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
     background.spawn(housekeeping::inspect_volumes(Arc::clone(&launcher)));
     background.spawn(network::run(Arc::clone(&launcher), events.clone()));
     background.spawn(discovery::run(Arc::clone(&launcher), events.clone(), discovered));
-    background.spawn(housekeeping::collect_garbage(Arc::clone(&launcher), events.clone()));
+    background.spawn(collector);
     background.spawn(async move {
         while let Some(stop_mode) = stop.recv().await {
             let event = match stop_mode {
@@ -362,6 +383,32 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     socket_server.iter().for_each(tokio::task::JoinHandle::abort);
     tracing::info!("stopped");
     outcome.map(drop).map_err(Error::from)
+}
+
+/// Returns an empty handle, and logs the reason, if the agent cannot enforce private ports.
+fn open_private_ports(
+    config: &Config,
+    layout: &Layout,
+    containerizer: &Containerizer,
+    has_ports: bool,
+) -> PrivatePorts {
+    let settings = private_ports::Settings {
+        file: layout.private_ports(),
+        boot_id: containerizer.boot_id(),
+        task_address: config.policy.task_address,
+        container_subnet: config.network.container_subnet,
+    };
+    let opened = match containerizer.hierarchy().filter(|_| has_ports) {
+        Some(hierarchy) => PrivatePorts::open(hierarchy, settings),
+        None => Err(io::Error::other("they need root, and the isolator `ports`")),
+    };
+    opened.unwrap_or_else(|reason| {
+        match has_ports {
+            true => tracing::warn!(%reason, "this agent neither runs nor reaches private ports"),
+            false => tracing::info!(%reason, "this agent neither runs nor reaches private ports"),
+        }
+        PrivatePorts::default()
+    })
 }
 
 /// Binds the Unix socket of the executor API. Returns `None` if that fails, for example because the path is too long.
@@ -401,12 +448,18 @@ async fn recover(
     saved: SavedState,
     containerizer: &Containerizer,
     networks: &Networks,
+    private_ports: &PrivatePorts,
 ) -> Result<(Core, Vec<Effect>), Error> {
     let settings = Settings {
         agent: v1::AgentInfo {
             hostname: config.hostname.clone(),
             resources: config.resources.clone(),
-            attributes: networks::attributes(&config.attributes, networks),
+            attributes: networks::attributes(
+                &config.attributes,
+                networks,
+                &config.network.network_roles,
+                private_ports.host(),
+            ),
             domain: config.domain.clone(),
             port: Some(i32::from(config.advertise_port.unwrap_or(port))),
             ..v1::AgentInfo::default()

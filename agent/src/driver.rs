@@ -27,6 +27,7 @@ use crate::event::{Event, Stream};
 use crate::faults;
 use crate::launch::launcher::queues::{Cleanup, CleanupQueue, ResizeQueue, VolumeQueue};
 use crate::launch::launcher::{self, Launcher};
+use crate::launch::task_spec;
 use crate::monitor::refused_binds;
 use crate::monitor::usage::{Sandbox, UsageSampler};
 use crate::monitor::{checks, commands};
@@ -113,6 +114,9 @@ impl Driver {
                 let resources = shares.iter().flat_map(|share| &share.resources);
                 sandboxes.insert(executor.container.clone(), Sandbox::new(path, resources));
             }
+        }
+        for (container, sandbox) in &sandboxes {
+            launcher.shares.add_container(container, Some(&sandbox.role));
         }
         let usage_sampler = UsageSampler::recover(&launcher, sandboxes.keys());
         let cleanups = CleanupQueue::start(Arc::clone(&launcher));
@@ -265,11 +269,23 @@ impl Driver {
     }
 
     fn check_health(&mut self) {
+        self.report_shares();
         if self
             .health
             .update(&self.launcher, self.full_disk.is_full(), self.checkpoint.pending_for())
         {
             self.report_health();
+        }
+    }
+
+    fn report_shares(&mut self) {
+        let stream = self.stream.as_ref().filter(|_| self.core.is_registered());
+        let Some(session) = stream.map(|stream| stream.session) else {
+            return;
+        };
+        for report in self.launcher.shares.refusals.take_reports() {
+            let body = Some(agent_message::Body::AtShare(report));
+            self.send(session, AgentMessage { body });
         }
     }
 
@@ -375,11 +391,14 @@ impl Driver {
             Effect::RunCommand(request) => commands::run(&self.launcher, request, &self.events),
             Effect::CancelLaunch(container) => self.cancel_launch(container),
             Effect::Release(container) => {
+                self.launcher.update_pod_ports(&self.core, &container);
+                self.launcher.shares.remove_container(&container);
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
                 let failed = launcher::results::failed_task(&self.core, &container);
                 self.cleanups.push(Cleanup::Container(container, failed), sandbox);
             }
             Effect::ReleasePod(pod) => {
+                self.launcher.shares.remove_container(&pod);
                 let sandbox = self.sandboxes.remove(&pod).map(|sandbox| sandbox.path);
                 self.cleanups.push(Cleanup::Pod(pod), sandbox);
             }
@@ -404,6 +423,7 @@ impl Driver {
                 }
             }
             Effect::Send(session, message) => self.send(session, message),
+            Effect::AtShare(tenant, limit, refusal) => self.launcher.shares.refusals.record(tenant, limit, &refusal),
             Effect::Close(session) => self.close(session),
             Effect::Stop => (self.stopped, self.has_left_cluster) = (true, true),
         }
@@ -436,6 +456,8 @@ impl Driver {
             .resources
             .iter()
             .chain(shares.flat_map(|share| &share.resources));
+        let role = task_spec::allocation_role(resources.clone());
+        self.launcher.shares.add_container(&request.container, role);
         if let Ok(path) = launcher::sandbox_path(layout, framework, &request.task, &request.container) {
             let sandbox = Sandbox::new(path, resources.clone());
             self.sandboxes.insert(request.container.clone(), sandbox);
@@ -450,6 +472,7 @@ impl Driver {
     }
 
     fn watch(&self, container: ContainerId) {
+        self.launcher.update_pod_ports(&self.core, &container);
         let has_outputs = launcher::results::has_outputs(&self.core, &container);
         let usage_sampler = self.usage_sampler();
         usage_sampler.record_start(&self.core, &container);
@@ -457,12 +480,13 @@ impl Driver {
         tokio::spawn(async move {
             let exit = tokio::select! {
                 exit = launcher.containerizer.wait(&container) => exit,
-                never = refused_binds::watch(&launcher.containerizer, &container, &events) => match never {},
+                never = refused_binds::watch(&launcher, &container, &events) => match never {},
             };
             let mut exit = exit.unwrap_or_else(|error| {
                 tracing::error!(container_id = %container, %error, "failed to wait for the container");
                 Exit::lost()
             });
+            exit.refused_connections = launcher.private_ports.refused(&container);
             usage_sampler.record_exit(&container, &exit);
             if has_outputs && exit.code == Some(0) {
                 exit.outputs = launcher.commit_outputs(&container, &events).await;
@@ -511,10 +535,10 @@ impl Driver {
 
 /// Returns true for messages that are repeated, implied by a later one, or delivered at most once.
 fn is_droppable(message: &AgentMessage) -> bool {
-    use agent_message::Body::{Conditions, ExecutorMessage, Freed, Pong};
+    use agent_message::Body::{AtShare, Conditions, ExecutorMessage, Freed, Pong};
     matches!(
         message.body,
-        Some(Conditions(_) | ExecutorMessage(_) | Freed(_) | Pong(_))
+        Some(AtShare(_) | Conditions(_) | ExecutorMessage(_) | Freed(_) | Pong(_))
     )
 }
 

@@ -21,6 +21,7 @@ mod launch;
 mod link;
 mod logging;
 mod monitor;
+mod shares;
 pub mod spec;
 pub mod storage;
 

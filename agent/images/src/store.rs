@@ -25,7 +25,7 @@ use crate::pull::{LayerLocks, Pull, VersionedImage};
 use crate::registry::{ClientContext, Hosts, Registry};
 use crate::transport::{self, Downloader};
 
-/// The number of layers that are unpacked in parallel, across all pulls.
+/// The number of layers that are unpacked in parallel, across all pulls of one team.
 const LAYERS_PARALLEL: usize = 6;
 /// How often a waiting request checks for progress and cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -133,7 +133,8 @@ pub struct Store {
     caches: Mutex<HashMap<String, Arc<ImageCache>>>,
     active_pulls: Mutex<HashMap<String, Arc<SharedPull>>>,
     pull_finished: Condvar,
-    permits: Arc<Semaphore>,
+    /// The permits for layers of each team that pulls, so that a slow registry delays only its users.
+    permits: Mutex<HashMap<String, Arc<Semaphore>>>,
     locks: Arc<LayerLocks>,
     other_data: OnceLock<Box<dyn Reclaim>>,
     pulled: AtomicU64,
@@ -156,6 +157,7 @@ struct Request {
     cache: Arc<ImageCache>,
     key: String,
     login: Option<Login>,
+    permits: Arc<Semaphore>,
 }
 
 impl Store {
@@ -176,7 +178,7 @@ impl Store {
             caches: Mutex::new(caches),
             active_pulls: Mutex::default(),
             pull_finished: Condvar::new(),
-            permits: Arc::new(Semaphore::new(LAYERS_PARALLEL)),
+            permits: Mutex::default(),
             locks: Arc::default(),
             other_data: OnceLock::new(),
             pulled: AtomicU64::new(0),
@@ -217,13 +219,14 @@ impl Store {
     pub fn get(
         self: &Arc<Self>,
         spec: &ImageRequest,
+        team: &str,
         is_wanted: &dyn Fn() -> bool,
         report: &mut dyn FnMut(&str),
     ) -> Result<Pulled, String> {
         if let Some(pulled) = self.cached(spec) {
             return Ok(pulled);
         }
-        let request = self.request(spec)?;
+        let request = self.request(spec, team)?;
         // A request that needs a tag check must not share a pull that accepts the cached image.
         let pull_key = format!("{} {} {}", request.cache.prefix, request.key, spec.cached);
         let mut active_pulls = self.active_pulls.lock();
@@ -292,7 +295,7 @@ impl Store {
 
     /// Selects the cache. An image pulled with a task's credentials is available only to tasks with the same
     /// credentials.
-    fn request(&self, spec: &ImageRequest) -> Result<Request, String> {
+    fn request(&self, spec: &ImageRequest, team: &str) -> Result<Request, String> {
         let mut login = None;
         if let (Some(credentials), Source::Docker(name)) = (&spec.credentials, &spec.source) {
             let hosts = Hosts::read(self.settings.registries.as_deref())?;
@@ -316,7 +319,11 @@ impl Store {
                 opened
             }
         };
+        let mut permits = self.permits.lock();
+        permits.retain(|_, permits| Arc::strong_count(permits) > 1);
+        let permits = permits.entry(team.to_owned());
         Ok(Request {
+            permits: Arc::clone(permits.or_insert_with(|| Arc::new(Semaphore::new(LAYERS_PARALLEL)))),
             spec: spec.clone(),
             cache,
             key: spec.key(),
@@ -401,7 +408,7 @@ impl Store {
             ids: self.settings.ids,
             budget: Arc::clone(budget),
             progress: Arc::clone(&shared.progress),
-            permits: Arc::clone(&self.permits),
+            permits: Arc::clone(&request.permits),
             locks: Arc::clone(&self.locks),
             pinned: Arc::clone(pinned),
             sources: Vec::new(),

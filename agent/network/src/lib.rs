@@ -3,6 +3,7 @@
 //! [`Networks`] connects a container to the built-in default network or to CNI networks. It records each attachment on
 //! disk, and recovers it after an agent restart.
 
+mod addresses;
 mod cni;
 mod conntrack;
 mod default_network;
@@ -25,6 +26,7 @@ mod settings;
 mod sock_diag;
 mod subnet;
 
+pub use addresses::host_addresses;
 pub use default_network::DEFAULT;
 pub use dns::{FILES, Resolver};
 pub use error::Error;
@@ -32,7 +34,7 @@ pub use links::HOST_ADDRESS;
 pub use networks::{Availability, Joined, Network, NetworkRequest, Networks, Origin, Request};
 pub use ports::{PortMapping, Protocol};
 pub use settings::Settings;
-pub use sock_diag::socket_cgroup;
+pub use sock_diag::{socket_cgroup, udp_socket_cgroup};
 pub use subnet::Subnet;
 
 /// Creates a directory, with its missing parents, that only its owner can enter.

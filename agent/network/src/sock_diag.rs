@@ -1,4 +1,4 @@
-//! Looks up the cgroup of a local TCP socket with sock_diag(7) and `INET_DIAG_CGROUP_ID` (Linux 5.8).
+//! Looks up the cgroup of a local socket with sock_diag(7) and `INET_DIAG_CGROUP_ID` (Linux 5.8).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,25 +10,36 @@ use crate::netlink::{Message, Socket, attribute};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const IPPROTO_TCP: u8 = 6;
+const IPPROTO_UDP: u8 = 17;
 const INET_DIAG_CGROUP_ID: u16 = 21;
 /// `struct inet_diag_msg`
 const RESPONSE_BYTES: usize = 72;
 
 /// Returns the id of the cgroup in which a socket was created. `local` is the socket's local address, and `peer` its peer.
 pub fn socket_cgroup(local: SocketAddr, peer: SocketAddr) -> io::Result<u64> {
-    let message = Message::new(SOCK_DIAG_BY_FAMILY, 0, &request(local, peer));
+    look_up(&request(IPPROTO_TCP, local, peer))
+}
+
+/// Like [`socket_cgroup`], for the UDP socket at `local` that would receive a datagram from `peer`.
+pub fn udp_socket_cgroup(local: SocketAddr, peer: SocketAddr) -> io::Result<u64> {
+    // For UDP, the kernel takes the addresses as those of an incoming packet.
+    look_up(&request(IPPROTO_UDP, peer, local))
+}
+
+fn look_up(request: &[u8]) -> io::Result<u64> {
+    let message = Message::new(SOCK_DIAG_BY_FAMILY, 0, request);
     parse(&Socket::open(Some(SOCK_DIAG))?.get(&message)?)
 }
 
 /// `struct inet_diag_req_v2`
-fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
+fn request(protocol: u8, local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     let mut bytes = Vec::new();
     let family = if local.is_ipv4() {
         AddressFamily::INET
     } else {
         AddressFamily::INET6
     };
-    bytes.extend([family.as_raw() as u8, IPPROTO_TCP, 0, 0]);
+    bytes.extend([family.as_raw() as u8, protocol, 0, 0]);
     // Match any TCP state.
     bytes.extend(u32::MAX.to_ne_bytes());
     for address in [local, peer] {
@@ -91,6 +102,17 @@ mod tests {
             let unused = SocketAddr::new(local.ip(), 1);
             let error = socket_cgroup(unused, local).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}");
+        }
+    }
+
+    #[test]
+    fn the_cgroup_of_a_udp_socket_is_reported() {
+        let [server, client] = ["127.0.0.1:0"; 2].map(|address| std::net::UdpSocket::bind(address).unwrap());
+        let (local, peer) = (client.local_addr().unwrap(), server.local_addr().unwrap());
+        drop(server);
+        match udp_socket_cgroup(local, peer) {
+            Ok(id) => assert_ne!(id, 0),
+            Err(error) => proffer_skip::skip!("failed to look up a socket's cgroup: {error}"),
         }
     }
 

@@ -29,6 +29,7 @@ use axum::routing::{get, post, put};
 use proffer_http::HttpError;
 use proffer_http::guard::{self, Hosts, is_grpc};
 use proffer_proto::api::agent_operator_server::AgentOperatorServer;
+use proffer_proto::internal::shares::Tenant;
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -45,6 +46,7 @@ use crate::core::Core;
 use crate::event::Event;
 use crate::launch::launcher::Launcher;
 use crate::monitor::usage::UsageSampler;
+use crate::shares::{Permit, SharedLimit};
 
 /// The result of a handler. `Err` holds an error response, so that handlers can use `?`.
 type Reply = Result<Response, Response>;
@@ -134,16 +136,18 @@ async fn guard(
         Ok(permissions) => api.authorize_path(permissions, &uri).await,
         Err(status) => Err(status),
     };
-    match permissions {
+    let is_grpc = is_grpc(request.headers());
+    let response = match permissions {
         Ok(permissions) => {
-            let revoked = permissions.caller().map(|caller| api.access.revoked(caller));
+            let revoked = revocation::revoked(api.access.clone(), permissions.clone());
             request.extensions_mut().insert(permissions);
-            match revoked {
-                Some(revoked) => revocation::run(next.run(request), revoked).await,
-                None => next.run(request).await,
-            }
+            proffer_http::revocation::run(next.run(request), revoked).await
         }
-        Err(status) if is_grpc(request.headers()) => status.into_http(),
+        Err(status) => Err(status),
+    };
+    match response {
+        Ok(response) => response,
+        Err(status) if is_grpc => status.into_http(),
         Err(status) => error_response(status),
     }
 }
@@ -189,6 +193,13 @@ fn http_status(code: tonic::Code) -> StatusCode {
         tonic::Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }
+}
+
+/// Takes a permit from the share of a request's tenant. `owner` is the team of the object, if that is known.
+fn acquire(limit: &Arc<SharedLimit>, permissions: &CallerPermissions, owner: Option<Tenant>) -> Result<Permit, Status> {
+    limit
+        .try_acquire(permissions.tenant(owner))
+        .map_err(Status::resource_exhausted)
 }
 
 impl Api {

@@ -26,6 +26,7 @@ pub(crate) struct Caller {
     /// The cgroup v2 path of the peer's process, if it calls on the Unix socket.
     cgroup: Option<String>,
     is_encrypted: bool,
+    is_udp: bool,
     origin: Arc<OnceLock<CallerOrigin>>,
 }
 
@@ -50,6 +51,15 @@ impl Caller {
         Caller {
             addresses: local.ok().map(|local| (unmapped(address), unmapped(local))),
             is_encrypted,
+            ..Caller::default()
+        }
+    }
+
+    /// Identifies the client of another server of the agent.
+    pub(crate) fn from_addresses(client: SocketAddr, server: SocketAddr, is_udp: bool) -> Self {
+        Caller {
+            addresses: Some((unmapped(client), unmapped(server))),
+            is_udp,
             ..Caller::default()
         }
     }
@@ -99,7 +109,7 @@ impl Caller {
             match networks.origin(caller.ip()) {
                 Origin::Container(id) => CallerOrigin::Container(ContainerId(id)),
                 Origin::UnknownContainer => CallerOrigin::Unknown,
-                Origin::External if is_local(caller) => locate(caller, local, hierarchy),
+                Origin::External if is_local(caller) => locate(caller, local, self.is_udp, hierarchy),
                 Origin::External => CallerOrigin::Outside,
             }
         })
@@ -113,15 +123,19 @@ pub(crate) fn is_local(address: SocketAddr) -> bool {
 
 /// Returns true if the `caller` end of a local connection was certainly created outside the agent's containers.
 pub(crate) fn is_outside(caller: SocketAddr, local: SocketAddr, hierarchy: Option<&Hierarchy>) -> bool {
-    locate(caller, local, hierarchy) == CallerOrigin::Outside
+    locate(caller, local, false, hierarchy) == CallerOrigin::Outside
 }
 
 /// Looks up where the `caller` end of a local connection was created.
-fn locate(caller: SocketAddr, local: SocketAddr, hierarchy: Option<&Hierarchy>) -> CallerOrigin {
+fn locate(caller: SocketAddr, local: SocketAddr, is_udp: bool, hierarchy: Option<&Hierarchy>) -> CallerOrigin {
     let Some(hierarchy) = hierarchy else {
         return CallerOrigin::Unknown;
     };
-    let found = proffer_network::socket_cgroup(caller, local).and_then(|id| {
+    let id = match is_udp {
+        true => proffer_network::udp_socket_cgroup(caller, local),
+        false => proffer_network::socket_cgroup(caller, local),
+    };
+    let found = id.and_then(|id| {
         let cgroup = proffer_shim::cgroup::open(hierarchy.directory(), id)?;
         std::fs::read_link(format!("/proc/self/fd/{}", cgroup.as_raw_fd()))
     });

@@ -44,7 +44,7 @@ pub struct FetchArgs {
     /// CA certificates (PEM) to trust for HTTPS instead of the host's
     #[arg(long, env = "PROFFER_AGENT_FETCH_CA_FILE", value_name = "FILE")]
     pub fetch_ca_file: Option<PathBuf>,
-    /// Maximum number of tasks that fetch at once
+    /// Maximum number of tasks of one team that fetch at once
     #[arg(
         long,
         env = "PROFFER_AGENT_FETCH_PARALLEL",
@@ -80,6 +80,7 @@ impl Fetch {
             connection: transport::Settings {
                 ca_file: args.fetch_ca_file,
                 added_ca_file: None,
+                filter: Default::default(),
                 stall_timeout: args.fetch_stall_timeout.max(Duration::from_millis(1)),
                 retry_delay: FIRST_RETRY_DELAY,
                 proxies: proxies()?,
@@ -106,7 +107,6 @@ impl Fetch {
             cache_bytes: self.cache_bytes,
             bytes_max: self.bytes_max,
             connection: self.connection.clone(),
-            parallel: usize::try_from(self.parallel).unwrap_or(1),
         }
     }
 }

@@ -36,6 +36,7 @@ mod launch;
 mod outputs;
 mod recover;
 mod refused_binds;
+mod refused_connections;
 mod register;
 mod status_updates;
 mod stop;
@@ -51,11 +52,12 @@ use std::time::Duration;
 
 use proffer_proto::internal::link;
 use proffer_proto::internal::link::{AgentMessage, MasterMessage, agent_message, master_message};
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::lifecycle;
 use proffer_proto::v1;
 
 use crate::container::networks;
-use crate::spec::{ContainerId, Exit, Recovered, RefusedBinds};
+use crate::spec::{ContainerId, Exit, Recovered, RefusedBinds, RefusedConnections};
 use crate::storage::checkpoint::record::{self, Cause, Record, RecordBody};
 use crate::storage::checkpoint::state::has_tasks_or_executors;
 
@@ -145,6 +147,8 @@ pub enum Input {
     CommandFinished(ContainerId, CommandKind, CommandResult),
     /// The `bind(2)` calls of this running container that the `ports` isolator has refused so far.
     BindsRefused(ContainerId, RefusedBinds),
+    /// The connections from and to this running container that private ports have refused so far.
+    ConnectionsRefused(ContainerId, RefusedConnections),
     /// This container, or this pod's shared directory, has exceeded its disk limit.
     DiskExceeded(ContainerId),
     VolumesApplied(VolumesApplied),
@@ -169,6 +173,8 @@ pub enum Effect {
     WriteLazily(Record),
     /// Create the sandbox and start the container.
     Launch(Box<LaunchRequest>),
+    /// Report that a tenant has reached its share of the named limit, with the refusal.
+    AtShare(Tenant, &'static str, String),
     /// Wait for the exit of a running container.
     Watch(ContainerId),
     /// Send this signal to the container. The default is the stop signal of its image, or else `SIGTERM`.
@@ -372,6 +378,9 @@ impl Core {
                 Some(Owner::Executor(name)) => executors::recovered(self, now, &name, found, effects),
                 None => {}
             },
+            Input::ConnectionsRefused(container, refused) => {
+                refused_connections::report(self, now, &container, refused, effects);
+            }
             Input::BindsRefused(container, refused) => refused_binds::report(self, now, &container, refused, effects),
             Input::Attributes(attributes) => register::update_attributes(self, attributes, effects),
             Input::Discovered(amounts) => register::update_discovered_resources(self, &amounts, effects),
@@ -558,7 +567,7 @@ impl Core {
             }
             Some(Body::FrameworkMessage(message)) => executors::message(self, message, effects),
             // Handled by the link.
-            Some(Body::Access(_) | Body::NextKey(_) | Body::HistoryRequest(_)) => {}
+            Some(Body::Access(_) | Body::NextKey(_) | Body::HistoryRequest(_) | Body::PrivatePorts(_)) => {}
             None => tracing::debug!("ignored a message of an unknown kind from the master"),
         }
     }

@@ -255,6 +255,7 @@ impl World {
             Effect::CloseExecutor(stream) => format!("close executor {stream}"),
             Effect::Close(session) => format!("close {session}"),
             Effect::CancelLaunch(container) => format!("abandon {container}"),
+            Effect::AtShare(tenant, limit, _) => format!("{tenant} at its share of {limit}"),
             Effect::Stop => "stop".into(),
             Effect::Send(_, message) => match message.body.as_ref().unwrap() {
                 agent_message::Body::Register(register) => {

@@ -11,19 +11,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_network::Resolver;
+use proffer_proto::internal::shares::Tenant;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::query::{self, Query};
+use crate::shares::{SharedLimit, Shares};
 
 /// The size limit of a UDP message.
 const DATAGRAM_BYTES_MAX: usize = 4096;
-/// The limit of concurrent queries, counted separately for service names and other names. Further ones get SERVFAIL.
-const QUERIES_MAX: usize = 256;
-/// The limit of TCP connections. Further ones wait in the kernel's backlog.
-const CONNECTIONS_MAX: usize = 64;
+/// The number of concurrent queries of each kind that use no team's share, which saves the lookup of their clients.
+const UNCOUNTED_QUERIES: usize = 32;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for one server. A scheduler answers from memory; a resolver may have to recurse. Both timeouts are below
 /// the five seconds after which a client's C library stops waiting for the forwarder.
@@ -41,13 +41,15 @@ pub(super) struct Forwarder {
     _shutdown: oneshot::Sender<()>,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Transport {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transport {
     Udp,
     Tcp,
 }
 
-#[derive(Debug)]
+/// Returns the tenant of the client at an address.
+type Identify = Box<dyn Fn(SocketAddr, Transport) -> Tenant + Send + Sync>;
+
 struct Router {
     /// The forwarder's own address.
     address: SocketAddr,
@@ -57,13 +59,16 @@ struct Router {
     resolver: Resolver,
     services: Route,
     others: Route,
+    connections: Arc<SharedLimit>,
+    identify: Identify,
 }
 
-/// The state for one group of servers. The groups have separate limits, so that an outage of one spares the other.
+/// The state for one group of servers.
 #[derive(Debug)]
 struct Route {
     timeout: Duration,
-    permits: Semaphore,
+    uncounted: Semaphore,
+    queries: Arc<SharedLimit>,
     /// The index of the server to try first: the one after the last that failed.
     first: AtomicUsize,
 }
@@ -75,9 +80,11 @@ impl Forwarder {
         domain: String,
         schedulers: Vec<String>,
         resolver: Resolver,
+        shares: &Shares,
+        identify: Identify,
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let router = Arc::new(Router::new(address, domain, schedulers, resolver));
+        let router = Arc::new(Router::new(address, domain, schedulers, resolver, shares, identify));
         let sockets = {
             let _context = runtime.enter();
             listen(address)
@@ -107,10 +114,18 @@ impl Forwarder {
 }
 
 impl Router {
-    fn new(address: SocketAddr, domain: String, schedulers: Vec<String>, resolver: Resolver) -> Self {
-        let route = |timeout| Route {
+    fn new(
+        address: SocketAddr,
+        domain: String,
+        schedulers: Vec<String>,
+        resolver: Resolver,
+        shares: &Shares,
+        identify: Identify,
+    ) -> Self {
+        let route = |timeout, queries: &Arc<SharedLimit>| Route {
             timeout,
-            permits: Semaphore::new(QUERIES_MAX),
+            uncounted: Semaphore::new(UNCOUNTED_QUERIES),
+            queries: Arc::clone(queries),
             first: AtomicUsize::new(0),
         };
         Self {
@@ -118,8 +133,10 @@ impl Router {
             domain,
             schedulers: schedulers.into_iter().map(|name| (name, Mutex::default())).collect(),
             resolver,
-            services: route(SERVICE_TIMEOUT),
-            others: route(RESOLVER_TIMEOUT),
+            services: route(SERVICE_TIMEOUT, &shares.service_queries),
+            others: route(RESOLVER_TIMEOUT, &shares.other_queries),
+            connections: Arc::clone(&shares.dns_connections),
+            identify,
         }
     }
 
@@ -143,7 +160,7 @@ impl Router {
     }
 
     /// Returns `None` if the message is not a valid query.
-    async fn respond(&self, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn respond(&self, message: &[u8], client: SocketAddr, transport: Transport) -> Option<Vec<u8>> {
         let query = Query::parse(message)?;
         let (route, mut servers) = match query.is_in(&self.domain) {
             true => {
@@ -153,6 +170,13 @@ impl Router {
             false => (&self.others, self.resolver.upstream_servers()),
         };
         servers.retain(|server| *server != self.address);
+        let uncounted = route.uncounted.try_acquire().ok();
+        let counted = uncounted
+            .is_none()
+            .then(|| route.queries.try_acquire((self.identify)(client, transport)));
+        if matches!(counted, Some(Err(_))) {
+            return Some(query.failure());
+        }
         let response = route.forward(&query, &servers, transport).await;
         Some(response.unwrap_or_else(|| query.failure()))
     }
@@ -161,7 +185,6 @@ impl Router {
 impl Route {
     /// Tries the servers in turn.
     async fn forward(&self, query: &Query<'_>, servers: &[SocketAddr], transport: Transport) -> Option<Vec<u8>> {
-        let _permit = self.permits.try_acquire().ok()?;
         let first = self.first.load(Ordering::Relaxed);
         for index in (0..servers.len()).map(|offset| (first + offset) % servers.len()) {
             let server = servers[index];
@@ -222,7 +245,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, router: &Arc<Router>) {
         };
         let (message, socket, router) = (buffer[..length].to_vec(), Arc::clone(&socket), Arc::clone(router));
         tokio::spawn(async move {
-            if let Some(response) = router.respond(&message, Transport::Udp).await {
+            if let Some(response) = router.respond(&message, client, Transport::Udp).await {
                 // The client retries if the response is lost.
                 let _ = socket.try_send_to(&response, client);
             }
@@ -231,25 +254,30 @@ async fn serve_udp(socket: Arc<UdpSocket>, router: &Arc<Router>) {
 }
 
 async fn serve_tcp(listener: TcpListener, router: &Arc<Router>) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
+    loop {
+        let Ok((stream, client)) = listener.accept().await else {
             sleep(RETRY_DELAY).await;
+            continue;
+        };
+        let Ok(permit) = router
+            .connections
+            .try_acquire((router.identify)(client, Transport::Tcp))
+        else {
             continue;
         };
         let router = Arc::clone(router);
         tokio::spawn(async move {
             // A disconnected or slow client needs no report.
-            let _ = serve_connection(stream, &router).await;
+            let _ = serve_connection(stream, client, &router).await;
             drop(permit);
         });
     }
 }
 
-async fn serve_connection(mut stream: TcpStream, router: &Router) -> io::Result<()> {
+async fn serve_connection(mut stream: TcpStream, client: SocketAddr, router: &Router) -> io::Result<()> {
     loop {
         let message = timeout(CONNECTION_TIMEOUT, read_message(&mut stream)).await??;
-        let Some(response) = router.respond(&message, Transport::Tcp).await else {
+        let Some(response) = router.respond(&message, client, Transport::Tcp).await else {
             return Ok(());
         };
         timeout(CONNECTION_TIMEOUT, write_message(&mut stream, &response)).await??;
@@ -306,6 +334,60 @@ mod tests {
         address
     }
 
+    /// A client's team is its IP address.
+    fn start_forwarder(address: SocketAddr, schedulers: Vec<String>, resolver: Resolver) -> io::Result<Forwarder> {
+        let identify = Box::new(|client: SocketAddr, _| Tenant::Team(client.ip().to_string()));
+        Forwarder::start(
+            address,
+            "proffer".into(),
+            schedulers,
+            resolver,
+            &Shares::new(1, 1),
+            identify,
+        )
+    }
+
+    #[tokio::test]
+    async fn slow_queries_and_idle_connections_of_one_team_leave_room_for_another() {
+        let (address, upstream) = (SocketAddr::from(free_address(9)), free_address(10));
+        let (silent, _silent_tcp) = listen(upstream.into()).unwrap();
+        let schedulers = vec![server(11, 0).to_string()];
+        let _forwarder = start_forwarder(address, schedulers, Resolver::new(vec![upstream], Vec::new())).unwrap();
+        let (other, mut buffer) = (SocketAddr::from(([127, 38, 53, 12], 0)), [0; 512]);
+
+        let flooder = UdpSocket::bind(other).await.unwrap();
+        let slow = query("slow.example");
+        // The forwarder fails a query at the share, or after its timeout on a stalled machine.
+        let failure = async {
+            for _ in 0..2000 {
+                flooder.send_to(&slow, address).await.unwrap();
+                tokio::select! {
+                    _ = silent.recv(&mut buffer) => {}
+                    _ = flooder.readable() => return true,
+                }
+            }
+            false
+        };
+        assert!(failure.await);
+        let wanted = query("wanted.example");
+        let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        client.send_to(&wanted, address).await.unwrap();
+        let forwarded = async { while silent.recv(&mut buffer).await.unwrap() != wanted.len() {} };
+        timeout(Duration::from_secs(60), forwarded).await.unwrap();
+
+        let mut idle = Vec::new();
+        for _ in 0..65 {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(other).unwrap();
+            idle.push(socket.connect(address).await.unwrap());
+        }
+        assert!(read_message(&mut idle[64]).await.is_err());
+        assert_eq!(
+            ask(address, "web.services.proffer", Transport::Tcp).await.last(),
+            Some(&11)
+        );
+    }
+
     async fn ask(forwarder: SocketAddr, name: &str, transport: Transport) -> Vec<u8> {
         let bytes = query(name);
         let query = Query::parse(&bytes).unwrap();
@@ -319,7 +401,7 @@ mod tests {
         let schedulers = [stopped, starting, active].map(|address| address.to_string());
         let resolver = Resolver::new(vec![server(4, 3)], Vec::new());
         let address = free_address(5).into();
-        let start = || Forwarder::start(address, "proffer".into(), schedulers.to_vec(), resolver.clone());
+        let start = || start_forwarder(address, schedulers.to_vec(), resolver.clone());
         let _forwarder = start().unwrap();
         assert_eq!(start().unwrap_err().kind(), io::ErrorKind::AddrInUse);
         for transport in [Transport::Udp, Transport::Tcp] {
@@ -332,7 +414,7 @@ mod tests {
     async fn without_a_scheduler_service_names_fail_and_are_not_passed_to_the_resolver() {
         let resolver = Resolver::new(vec![server(6, 3)], Vec::new());
         let (address, schedulers) = (free_address(7).into(), vec![free_address(8).to_string()]);
-        let _forwarder = Forwarder::start(address, "proffer".into(), schedulers, resolver).unwrap();
+        let _forwarder = start_forwarder(address, schedulers, resolver).unwrap();
         let expected = Query::parse(&query("web.services.proffer")).unwrap().failure();
         assert_eq!(ask(address, "web.services.proffer", Transport::Udp).await, expected);
     }

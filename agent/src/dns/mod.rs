@@ -14,16 +14,23 @@ mod query;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proffer_files::{atomic, modes};
-use proffer_network::{DEFAULT, Network, Resolver};
+use proffer_network::{DEFAULT, Network, Networks, Resolver};
+use proffer_proto::internal::shares::Tenant;
 
+use crate::auth::caller::Caller;
 use crate::config::Config;
+use crate::container::containerizer::Containerizer;
+use crate::shares::Shares;
 use crate::spec::{ContainerSpec, ImageRoot};
-use forwarder::Forwarder;
+use forwarder::{Forwarder, Transport};
 
 const PORT: u16 = 53;
+/// The tenant of all clients whose container is unknown.
+const UNIDENTIFIED: &str = "(unidentified)";
 /// The directory of the generated files, in the runtime directory.
 const DIRECTORY: &str = "dns";
 
@@ -50,10 +57,33 @@ pub(crate) fn address(config: &Config) -> Option<SocketAddrV4> {
 
 impl TaskDns {
     /// Starts the forwarder at `address`.
-    pub(crate) fn start(config: &Config, address: SocketAddrV4) -> io::Result<Self> {
+    pub(crate) fn start(
+        config: &Config,
+        address: SocketAddrV4,
+        shares: &Arc<Shares>,
+        containerizer: &Containerizer,
+        networks: &Networks,
+    ) -> io::Result<Self> {
         let (resolver, network) = (config.network.resolver(), &config.network);
         let (domain, servers) = (network.service_domain.clone(), network.service_dns.clone());
-        let forwarder = Forwarder::start(address.into(), domain, servers, resolver.clone())?;
+        let (teams, containerizer, networks) = (Arc::clone(shares), containerizer.clone(), networks.clone());
+        let identify = move |client, transport| {
+            let caller = Caller::from_addresses(client, address.into(), transport == Transport::Udp);
+            if !caller.may_be_in_container(containerizer.hierarchy(), &networks) {
+                return Tenant::System;
+            }
+            let container = caller.container(containerizer.hierarchy(), &networks);
+            let team = container.and_then(|container| teams.find_team(&container));
+            team.unwrap_or_else(|| Tenant::Principal(UNIDENTIFIED.to_owned()))
+        };
+        let forwarder = Forwarder::start(
+            address.into(),
+            domain,
+            servers,
+            resolver.clone(),
+            shares,
+            Box::new(identify),
+        )?;
         tracing::info!(%address, "dns forwarder is listening");
         Ok(Self {
             address,

@@ -1,12 +1,13 @@
 //! The launch of one container: resolve the image, fetch the artifacts, build the container spec, start the program.
 //!
 //! A launch runs on one thread from start to finish, because every handoff between threads would wait for a free CPU.
-//! Each [`Stage`] has its own concurrency limit: a launch holds a semaphore permit of its current stage.
+//! Each [`Stage`] has its own concurrency limit: a launch holds a permit of its current stage, from its team's share.
 
 mod container_spec;
 mod fetch;
 mod metrics;
 mod network;
+pub(crate) mod private_ports;
 pub(crate) mod queues;
 mod resize;
 pub(crate) mod results;
@@ -19,11 +20,12 @@ use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use proffer_network::Networks;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Config;
 use crate::container::containerizer::{Containerizer, LaunchError};
 use crate::container::images::Images;
+use crate::container::private_ports::PrivatePorts;
 use crate::container::users;
 use crate::core::{Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
 use crate::dns::TaskDns;
@@ -32,6 +34,7 @@ use crate::faults;
 use crate::launch::failure::{failed, invalid};
 use crate::launch::persistent_volumes::PersistentVolumes;
 use crate::launch::task_spec;
+use crate::shares::{Permit, Shares};
 use crate::spec::{ContainerId, ContainerSpec, Resources, User};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::{Disk, Limit};
@@ -53,10 +56,10 @@ pub(crate) struct Launcher {
     pub(crate) pod_lock: Mutex<()>,
     pub(crate) persistent: Arc<PersistentVolumes>,
     pub(crate) networks: Networks,
+    pub(crate) private_ports: PrivatePorts,
     pub(crate) dns: Option<TaskDns>,
     pub(crate) endpoint: Endpoint,
-    /// Limits concurrent starts: more than a few per CPU only slow each other down.
-    pub(crate) start_permits: Arc<Semaphore>,
+    pub(crate) shares: Arc<Shares>,
     pub(crate) fetcher: Fetcher,
     pub(crate) images: Images,
     pub(crate) results: Results,
@@ -83,7 +86,7 @@ struct Launch {
     cancelled: watch::Receiver<bool>,
     runtime: Handle,
     stage: Stage,
-    permit: Option<OwnedSemaphorePermit>,
+    permit: Option<Permit>,
 }
 
 impl Launch {
@@ -108,7 +111,7 @@ impl Launcher {
             false => stage_after_pull(&request),
         };
         tokio::spawn(async move {
-            let permit = self.acquire(stage, cancelled.clone()).await;
+            let permit = self.acquire(stage, &request.container, cancelled.clone()).await;
             let (launcher, container, driver) = (Arc::clone(&self), request.container.clone(), events.clone());
             let runtime = Handle::current();
             let launch = Launch {
@@ -200,9 +203,12 @@ impl Launcher {
             sandbox::share(spec).map_err(|error| failed(format!("failed to set the mode of the sandbox: {error}")))?;
         }
         self.report_networks(launch);
-        let launched = self
-            .containerizer
-            .launch_blocking(spec, || gate.blocking_recv().is_ok());
+        let mut admitted = Ok(());
+        let launched = self.containerizer.launch_blocking(spec, || {
+            admitted = self.admit_to_private_ports(&launch.request, spec);
+            admitted.is_ok() && gate.blocking_recv().is_ok()
+        });
+        admitted?;
         let launched = launched.map_err(|error| match self.images.get(&spec.id) {
             Some(image) => failed(format!(
                 "image {}: {}",
@@ -218,20 +224,26 @@ impl Launcher {
     /// Moves a launch to a later stage. It keeps its old permit until it has the new one, which bounds the number of threads.
     fn advance(&self, launch: &mut Launch, stage: Stage) {
         if launch.stage < stage {
-            launch.permit = launch.runtime.block_on(self.acquire(stage, launch.cancelled.clone()));
+            let permit = self.acquire(stage, &launch.request.container, launch.cancelled.clone());
+            launch.permit = launch.runtime.block_on(permit);
             launch.stage = stage;
         }
     }
 
     /// Waits for a permit of `stage`. A cancelled launch does not wait for a pull or fetch permit, since these stages then fail fast.
-    async fn acquire(&self, stage: Stage, mut cancelled: watch::Receiver<bool>) -> Option<OwnedSemaphorePermit> {
+    async fn acquire(
+        &self,
+        stage: Stage,
+        container: &ContainerId,
+        mut cancelled: watch::Receiver<bool>,
+    ) -> Option<Permit> {
         let permits = match stage {
-            Stage::Pull => self.images.permits(),
-            Stage::Fetch => self.fetcher.permits(),
-            Stage::Start => Arc::clone(&self.start_permits),
+            Stage::Pull => &self.shares.pulls,
+            Stage::Fetch => &self.shares.fetches,
+            Stage::Start => &self.shares.starts,
         };
         tokio::select! {
-            permit = permits.acquire_owned() => permit.ok(),
+            permit = permits.acquire(self.shares.team_of(container)) => permit,
             _ = cancelled.wait_for(|cancelled| *cancelled), if stage < Stage::Start => None,
         }
     }
@@ -257,9 +269,8 @@ impl Launcher {
                 .as_ref()
                 .and_then(|_| self.host_user(&request.framework.user).ok());
             let owner = host_user.as_ref().unwrap_or(&spec.user);
-            let limit = task_spec::disk_bytes(&executor.info.resources)
-                .map_err(invalid)?
-                .map(Limit::fixed);
+            let limit = task_spec::shared_bytes(&executor.info, &executor.size.shares).map_err(invalid)?;
+            let limit = limit.map(|bytes| Limit::fixed(self.within_disk(bytes)));
             let _guard = self.pod_lock.lock();
             sandbox::create_pod(sandbox, self.sandbox_parent(), owner, &self.disk, limit)
                 .map_err(|error| failed(error.to_string()))?;
@@ -276,16 +287,26 @@ impl Launcher {
             Some(Start::Executor(_)) => task_spec::disk_bytes(&self.config.resources).ok().flatten(),
             _ => None,
         };
-        let limit = spec.resources.disk_bytes.map(|bytes| Limit {
-            bytes,
-            bytes_max: bytes.max(bytes_max.unwrap_or(0)),
-        });
+        let limit = spec
+            .resources
+            .disk_bytes
+            .map(|bytes| self.within_disk(bytes))
+            .map(|bytes| Limit {
+                bytes,
+                bytes_max: bytes.max(bytes_max.unwrap_or(0)),
+            });
         // The tasks of a pod can access each other's sandboxes.
         let parent = spec
             .shared
             .as_ref()
             .map_or(self.sandbox_parent(), |_| ParentAccess::Open);
         sandbox::create(&spec.sandbox, parent, &spec.user, &self.disk, limit).map_err(|error| failed(error.to_string()))
+    }
+
+    /// Caps a sandbox limit at the agent's `disk`, which a role's default disk may exceed.
+    fn within_disk(&self, bytes: u64) -> u64 {
+        let total = task_spec::disk_bytes(&self.config.resources).ok().flatten();
+        total.map_or(bytes, |total| bytes.min(total.max(task_spec::EXECUTOR_DISK_BYTES_MIN)))
     }
 
     fn sandbox_parent(&self) -> ParentAccess {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use proffer_images::Reclaim;
+use proffer_units::unix_time;
 use tokio::sync::mpsc;
 
 use crate::core::{Core, Input};
@@ -17,12 +18,17 @@ use crate::launch::task_spec;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{Layout, SHARED};
 use crate::storage::disk::du::{self, INTERVAL};
+use crate::storage::history::History;
 use crate::storage::results::copies;
 use crate::storage::sandbox::gc;
 
 const GC_INTERVAL: Duration = Duration::from_secs(60);
 /// The time for which a lease must be over before its results are released, unless `--gc-delay` is shorter.
 const LEASE_GRACE: Duration = Duration::from_secs(3600);
+/// The interval between checks for teams beyond their share of a nearly full disk.
+const SHARE_INTERVAL: Duration = Duration::from_secs(2);
+/// The time for which even such a team can read the output of a finished task.
+const SHARE_GRACE: Duration = Duration::from_secs(5);
 const VOLUME_INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a disk scan lasts this many times as long as the scan, which bounds the share of time spent
 /// scanning.
@@ -33,16 +39,15 @@ const SCAN_PAUSE_FACTOR: u32 = 10;
 struct SandboxCollector {
     /// A weak reference, because the launcher's image store and fetcher hold this collector.
     launcher: Weak<Launcher>,
+    history: History,
     events: mpsc::WeakSender<Event>,
     /// Serializes removals.
     removal_lock: Arc<Mutex<()>>,
 }
 
 impl SandboxCollector {
-    /// Removes old sandboxes until `has_enough_space` is true. `used` is the fraction of the disk that is full; the
-    /// higher it is, the lower the age limit. Returns the number removed, or `None` if the agent is stopping. Blocks.
-    fn remove(&self, used: f64, has_enough_space: &dyn Fn() -> bool) -> Option<u64> {
-        let _guard = self.removal_lock.lock();
+    /// Returns the containers whose sandboxes are in use, or `None` if the agent is stopping.
+    fn live(&self) -> Option<HashSet<String>> {
         let (query, response) = Event::inspect(|core| {
             let tasks = core
                 .tasks()
@@ -51,7 +56,46 @@ impl SandboxCollector {
             HashSet::from_iter(tasks.chain(executors).map(|container| container.0))
         });
         self.events.upgrade()?.blocking_send(query).ok()?;
-        let live = response.blocking_recv().ok()?;
+        response.blocking_recv().ok()
+    }
+
+    /// Removes sandboxes of the teams beyond their share, if the disk is nearly full. Blocks.
+    fn enforce_shares(&self) -> Option<u64> {
+        let launcher = self.launcher.upgrade()?;
+        let (layout, disk) = (&launcher.layout, &launcher.disk);
+        if gc::used_fraction(layout.work_dir()).ok()? + launcher.config.gc_headroom < 1.0 {
+            return None;
+        }
+        let _guard = self.removal_lock.lock();
+        // The time is read first, so that a sandbox that is created meanwhile is never due.
+        let due_us = i64::try_from(unix_time::now().saturating_sub(SHARE_GRACE).as_micros()).ok()?;
+        let live = self.live()?;
+        let owners = |runs: &HashSet<String>| {
+            let teams = self.history.teams(runs).unwrap_or_default().into_iter();
+            teams
+                .map(|(run, (team, ended_us))| (run, (team, ended_us < due_us)))
+                .collect()
+        };
+        let free_bytes = gc::disk_space(layout.work_dir()).ok()?.free_bytes;
+        let spare = |sandbox: &Path| launcher.results.spare(disk, sandbox);
+        Some(gc::remove_beyond_shares(
+            layout, disk, &live, free_bytes, &owners, &spare,
+        ))
+    }
+
+    async fn watch_shares(self) {
+        loop {
+            let (started, collector) = (Instant::now(), self.clone());
+            let _ = tokio::task::spawn_blocking(move || collector.enforce_shares()).await;
+            tokio::time::sleep((started.elapsed() * SCAN_PAUSE_FACTOR).clamp(SHARE_INTERVAL, GC_INTERVAL)).await;
+        }
+    }
+
+    /// Removes old sandboxes until `has_enough_space` is true. `used` is the fraction of the disk that is full; the
+    /// higher it is, the lower the age limit. Returns the number removed, or `None` if the agent is stopping. Blocks.
+    fn remove(&self, used: f64, has_enough_space: &dyn Fn() -> bool) -> Option<u64> {
+        let _guard = self.removal_lock.lock();
+        let live = self.live()?;
         let launcher = self.launcher.upgrade()?;
         let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
         let (layout, disk, results) = (&launcher.layout, &launcher.disk, &launcher.results);
@@ -69,19 +113,27 @@ impl SandboxCollector {
 
 impl Reclaim for SandboxCollector {
     fn reclaim(&self, has_space: &dyn Fn() -> bool) -> u64 {
-        self.remove(1.0, has_space).unwrap_or(0)
+        self.enforce_shares().unwrap_or(0) + self.remove(1.0, has_space).unwrap_or(0)
     }
 }
 
 /// Periodically removes old sandboxes and unused images. The fuller the disk, the sooner they go.
-pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
+pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, history: History, events: mpsc::Sender<Event>) {
     let sandboxes = SandboxCollector {
         launcher: Arc::downgrade(&launcher),
+        history,
         events: events.downgrade(),
         removal_lock: Arc::default(),
     };
     launcher.images.store().reclaim_from(Box::new(sandboxes.clone()));
     launcher.fetcher.reclaim_from(Box::new(sandboxes.clone()));
+    tokio::join!(
+        sandboxes.clone().watch_shares(),
+        collect_periodically(launcher, sandboxes)
+    );
+}
+
+async fn collect_periodically(launcher: Arc<Launcher>, sandboxes: SandboxCollector) {
     let gc_interval = GC_INTERVAL.min(launcher.config.gc_delay).max(Duration::from_secs(1));
     let mut gc = tokio::time::interval(gc_interval);
     let mut was_full = false;
@@ -202,7 +254,9 @@ fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
             bytes,
         };
         let sandbox = sandbox_path(layout, &name.framework, &task.info, &task.container).ok();
-        let bytes = task_spec::disk_bytes(&task.info.resources).ok().flatten();
+        let bytes = task_spec::sandbox_bytes(&task.info.resources, &task.info.limits)
+            .ok()
+            .flatten();
         let sandbox = sandbox.zip(bytes).map(|(path, bytes)| limited(false, path, bytes));
         let volumes = core
             .volumes_of(&task.info.resources)
@@ -214,12 +268,10 @@ fn limited_directories(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
         let container = executor.container.clone();
         let sandbox = layout.sandbox(&name.framework, &name.executor, container.as_str());
         let sandbox = sandbox.ok()?;
+        let shares = core.executor_resources(name)?.shares;
         let (directory, bytes) = match executor.is_pod() {
-            true => (sandbox.join(SHARED), task_spec::disk_bytes(&executor.info.resources)),
-            false => (
-                sandbox,
-                task_spec::executor_disk_bytes(&core.executor_resources(name)?.shares),
-            ),
+            true => (sandbox.join(SHARED), task_spec::shared_bytes(&executor.info, &shares)),
+            false => (sandbox, task_spec::executor_disk_bytes(&shares)),
         };
         Some(LimitedDirectory {
             container,

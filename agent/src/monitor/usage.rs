@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use proffer_proto::internal::link::{RoleUsage, Usage};
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::{task_labels, v1};
 use proffer_units::unix_time;
 use serde::Serialize;
@@ -19,6 +20,7 @@ use crate::container::cgroups::pressure;
 use crate::core::{Core, TaskName};
 use crate::launch::launcher::Launcher;
 use crate::launch::task_spec::allocation_role;
+use crate::shares::{remove_from_largest, team};
 use crate::spec::{ContainerId, Exit};
 
 pub(crate) use history::History;
@@ -34,7 +36,7 @@ const NAME_CHARS_MAX: usize = 128;
 pub(crate) struct Sandbox {
     pub(crate) path: PathBuf,
     /// The role to which the container's resources are allocated; empty if unknown.
-    role: String,
+    pub(crate) role: String,
 }
 
 impl Sandbox {
@@ -57,9 +59,9 @@ struct State {
     history: UsageHistory,
     workloads: Workloads,
     /// The task of each running container.
-    tasks: HashMap<ContainerId, TaskName>,
+    tasks: HashMap<ContainerId, (Tenant, TaskName)>,
     /// The history of the tasks that finished last, oldest first.
-    finished: VecDeque<(TaskName, History<UsageSample>)>,
+    finished: VecDeque<(Tenant, (TaskName, History<UsageSample>))>,
 }
 
 /// The history of the last 30 minutes.
@@ -117,7 +119,9 @@ impl UsageSampler {
                 task_labels::workload(&name.task, task.info.labels.as_ref()).unwrap_or_default();
             workload.role = allocation_role(&task.info.resources).unwrap_or_default().to_owned();
             (workload.kind, workload.name) = (kind, workload_name.chars().take(NAME_CHARS_MAX).collect());
-            state.tasks.insert(container.clone(), name.clone());
+            state
+                .tasks
+                .insert(container.clone(), (team(Some(&workload.role)), name.clone()));
         } else if let Some((_, _, shares)) = core.executor_of(container) {
             let resources = shares.iter().flat_map(|share| &share.resources);
             workload.role = allocation_role(resources).unwrap_or_default().to_owned();
@@ -149,7 +153,7 @@ impl UsageSampler {
     /// Returns the history of a task that has finished recently.
     pub(crate) fn finished(&self, framework: &str, task: &str) -> Option<History<UsageSample>> {
         let state = self.0.lock();
-        let mut finished = state.finished.iter();
+        let mut finished = state.finished.iter().map(|(_, finished)| finished);
         let found = finished.rfind(|(name, _)| name.framework == framework && name.task == task);
         found.map(|(_, history)| history.clone())
     }
@@ -192,7 +196,7 @@ impl State {
     fn record_exit(&mut self, now: Instant, at_ms: u64, container: &ContainerId, exit: &Exit) {
         self.workloads.record_exit(now, container, exit);
         let (task, history) = (self.tasks.remove(container), self.history.containers.remove(container));
-        let Some((task, mut history)) = task.zip(history) else {
+        let Some(((team, task), mut history)) = task.zip(history) else {
             return;
         };
         // Memory often reaches the limit between two samples.
@@ -200,10 +204,10 @@ impl State {
             let mem_bytes = oom.used_bytes;
             history.push(at_ms, UsageSample { mem_bytes, ..last });
         }
-        if self.finished.len() == FINISHED_MAX {
-            self.finished.pop_front();
+        self.finished.push_back((team, (task, history)));
+        if self.finished.len() > FINISHED_MAX {
+            remove_from_largest(&mut self.finished);
         }
-        self.finished.push_back((task, history));
     }
 
     fn record_sample(&mut self, now: Instant, at_ms: u64, counters: Counters, host_pressure: Option<HostPressure>) {
@@ -337,7 +341,9 @@ mod tests {
     fn the_history_of_a_killed_task_is_kept_and_ends_at_its_peak() {
         let (mut state, begin, container) = (State::default(), Instant::now(), ContainerId("a".to_owned()));
         let (framework, task) = ("f".to_owned(), "t".to_owned());
-        state.tasks.insert(container.clone(), TaskName { framework, task });
+        state
+            .tasks
+            .insert(container.clone(), (team(None), TaskName { framework, task }));
         for at_ms in [0, 10_000] {
             state.record_sample(begin, at_ms, counters(&[("a", 0, 10)]), None);
         }

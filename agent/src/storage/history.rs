@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use proffer_files::atomic;
+use proffer_proto::internal::shares::{Tenant, Usage};
 use proffer_proto::internal::task_search::PageBuilder;
 use proffer_proto::internal::tasks::record::Sandbox;
 use proffer_proto::internal::tasks::{AgentResponse, Owner, Query, Record, Sandboxes, Search};
@@ -20,6 +22,7 @@ use proffer_proto::v1;
 use proffer_units::unix_time;
 use prost::Message as _;
 
+use crate::shares::team;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::history_log::{self, Frame, HistoryLog};
 use crate::storage::checkpoint::layout::{Layout, TASKS};
@@ -30,7 +33,7 @@ use crate::storage::sandbox::is_pod;
 /// The retention of a segment after the last of its sandboxes was collected.
 const TOMBSTONE_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The size limit of all such segments.
-const TOMBSTONE_BYTES_MAX: usize = 32 << 20;
+const TOMBSTONE_BYTES_MAX: u64 = 32 << 20;
 /// The size limit of a response, which shares the link with status updates.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 const NO_RECORD: &str = "the agent has no record of this task: it ran under an older version, or the journal was lost";
@@ -137,21 +140,62 @@ impl History {
         Ok(())
     }
 
-    /// Removes the segments whose sandboxes were all collected long ago.
+    /// Returns the team of each of these sandboxes, by container, and the time at which its last task ended.
+    pub(crate) fn teams(&self, runs: &HashSet<String>) -> io::Result<HashMap<String, (Tenant, i64)>> {
+        let mut teams = HashMap::new();
+        self.log.visit_while(|frame| {
+            if let Some(record) = frame.decode()
+                && let Some(run) = record.run().filter(|run| runs.contains(*run))
+            {
+                let owner = || (team(record.role.as_deref()), frame.ended_us);
+                teams.entry(run.to_owned()).or_insert_with(owner);
+            }
+            teams.len() < runs.len()
+        })?;
+        Ok(teams)
+    }
+
+    /// Removes the segments whose sandboxes were all collected long ago, and the excess of the other such segments.
     pub(crate) fn remove_old(&self, now: SystemTime) -> io::Result<()> {
-        let mut tombstone_bytes = 0;
+        self.remove_beyond(now, TOMBSTONE_BYTES_MAX)
+    }
+
+    fn remove_beyond(&self, now: SystemTime, bytes_max: u64) -> io::Result<()> {
+        let (mut tombstones, mut usage) = (Vec::new(), Usage::default());
         for path in self.log.sealed_segments()? {
             let (file, bytes) = (File::open(&path)?, fs::read(&path)?);
             let mut records = history_log::frames(&bytes).filter_map(Frame::decode);
+            let modified = file.metadata()?.modified()?;
             if records.any(|record| self.has_sandbox(&record)) {
                 // The modification time is the last time at which the segment had a sandbox.
                 file.set_modified(now)?;
-                continue;
-            }
-            tombstone_bytes += bytes.len();
-            let age = now.duration_since(file.metadata()?.modified()?).unwrap_or_default();
-            if age > TOMBSTONE_AGE_MAX || tombstone_bytes > TOMBSTONE_BYTES_MAX {
+            } else if now.duration_since(modified).unwrap_or_default() > TOMBSTONE_AGE_MAX {
                 fs::remove_file(&path)?;
+            } else {
+                history_log::frames(&bytes).for_each(|frame| usage.add(&team_of(frame), frame.stored_bytes()));
+                tombstones.push((path, modified));
+            }
+        }
+        let Some(team_bytes_max) = cap(&usage, bytes_max) else {
+            return Ok(());
+        };
+        let mut seen = Usage::default();
+        for (path, modified) in tombstones {
+            let bytes = fs::read(&path)?;
+            let mut frames = Vec::from_iter(history_log::frames(&bytes));
+            frames.reverse();
+            frames.retain(|frame| {
+                let team = team_of(*frame);
+                seen.add(&team, frame.stored_bytes());
+                seen.of(&team) <= team_bytes_max
+            });
+            let mut kept = Vec::new();
+            frames.into_iter().rev().for_each(|frame| frame.write(&mut kept));
+            if kept.is_empty() {
+                fs::remove_file(&path)?;
+            } else if kept.len() < bytes.len() {
+                atomic::write_private(&path, kept)?;
+                File::open(&path)?.set_modified(modified)?;
             }
         }
         Ok(())
@@ -167,6 +211,24 @@ impl History {
         };
         path.is_ok_and(|path| path.try_exists().unwrap_or(true))
     }
+}
+
+fn team_of(frame: Frame<'_>) -> Tenant {
+    team(frame.decode().and_then(|record| record.role).as_deref())
+}
+
+/// Returns the size to which the largest teams must shrink so that all fit into `limit`, if they do not fit yet.
+fn cap(usage: &Usage, mut limit: u64) -> Option<u64> {
+    let mut sizes = Vec::from_iter(usage.iter().map(|(_, bytes)| bytes));
+    sizes.sort_unstable();
+    for (index, size) in sizes.iter().enumerate() {
+        let equal_part = limit / (sizes.len() - index) as u64;
+        if *size > equal_part {
+            return Some(equal_part);
+        }
+        limit -= size;
+    }
+    None
 }
 
 fn name(path: &Path) -> String {

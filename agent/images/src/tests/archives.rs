@@ -113,7 +113,7 @@ fn an_application_container_image_lies_on_its_dependencies() {
             source: Source::Appc(name.into(), None),
             ..order("x")
         };
-        test.store.get(&order, &|| true, &mut |_| {})
+        test.store.get(&order, "", &|| true, &mut |_| {})
     };
     let server = Server::start(Content::default(), move |_, _, _| reply("200 OK", &app));
     for name in [

@@ -350,6 +350,7 @@ impl TestStore {
             transport: transport::Settings {
                 ca_file: None,
                 added_ca_file: None,
+                filter: Default::default(),
                 stall_timeout: Duration::from_secs(60),
                 retry_delay: Duration::from_millis(1),
                 proxies: Proxies::default(),
@@ -369,13 +370,15 @@ impl TestStore {
     }
 
     pub(super) fn get(&self, name: &str) -> Result<Pulled, String> {
-        self.store.get(&order(name), &|| true, &mut |_| {})
+        self.store.get(&order(name), "", &|| true, &mut |_| {})
     }
 
     /// Also returns the text written to `fetch.log`.
     pub(super) fn get_with_log(&self, order: &ImageRequest) -> (Result<Pulled, String>, String) {
         let mut log = String::new();
-        let pulled = self.store.get(order, &|| true, &mut |line| log.extend([line, "\n"]));
+        let pulled = self
+            .store
+            .get(order, "", &|| true, &mut |line| log.extend([line, "\n"]));
         (pulled, log)
     }
 

@@ -62,7 +62,7 @@ fn images_pulled_with_task_credentials_are_private() {
             credentials: Some(credentials(&server, login)),
             ..order(&name)
         };
-        test.store.get(&order, &|| true, &mut |_| {})
+        test.store.get(&order, "", &|| true, &mut |_| {})
     };
     let pulled = ask("ada:secret").unwrap();
     let before = server.count("/blobs/");
@@ -101,7 +101,7 @@ fn credentials_go_to_no_other_host() {
         credentials: Some(credentials(&server, "ada:secret")),
         ..order(&format!("{}/test:1", server.address))
     };
-    TestStore::new().store.get(&order, &|| true, &mut |_| {}).unwrap();
+    TestStore::new().store.get(&order, "", &|| true, &mut |_| {}).unwrap();
     let heads = storage.heads();
     assert_eq!(heads.len(), 2);
     assert!(heads.iter().all(|head| !head.contains("authorization")), "{heads:?}");

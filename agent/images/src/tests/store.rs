@@ -18,7 +18,7 @@ fn concurrent_requests_share_one_pull() {
             let (test, name) = (&test, &name);
             scope.spawn(move || {
                 // Half of the callers cancel.
-                let got = test.store.get(&order(name), &|| nth % 2 == 0, &mut |_| {});
+                let got = test.store.get(&order(name), "", &|| nth % 2 == 0, &mut |_| {});
                 assert!(got.is_ok() || nth % 2 == 1);
             });
         }
@@ -40,7 +40,10 @@ fn a_pull_without_waiters_is_cancelled() {
     let (test, wanted) = (TestStore::new(), AtomicBool::new(true));
     let name = order(&format!("{}/test:1", server.address));
     std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| test.store.get(&name, &|| wanted.load(Ordering::Relaxed), &mut |_| {}));
+        let waiting = scope.spawn(|| {
+            test.store
+                .get(&name, "", &|| wanted.load(Ordering::Relaxed), &mut |_| {})
+        });
         while server.count("/blobs/") == 0 {
             std::thread::yield_now();
         }
@@ -69,7 +72,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     assert_eq!(first.image.config().command, ["/a"]);
     assert_eq!(first.image.config().user, "33");
     assert!(test.store.cached(&order(&name)).is_some() && test.store.cached(&newest).is_none());
-    let again = test.store.get(&newest, &|| true, &mut |_| {}).unwrap();
+    let again = test.store.get(&newest, "", &|| true, &mut |_| {}).unwrap();
     let heads = old.heads().len();
     assert_eq!(
         (again.digest, old.count("get /v2/test/manifests/")),
@@ -90,7 +93,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     let mut said = String::new();
     let kept = test
         .store
-        .get(&newest, &|| true, &mut |text| said.push_str(text))
+        .get(&newest, "", &|| true, &mut |text| said.push_str(text))
         .unwrap();
     assert!(said.contains("using the cached image"), "{said}");
     assert_eq!(read(kept), "old");
@@ -113,7 +116,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
         cached: false,
         ..order(&name)
     };
-    assert_eq!(read(test.store.get(&newest, &|| true, &mut |_| {}).unwrap()), "new");
+    assert_eq!(read(test.store.get(&newest, "", &|| true, &mut |_| {}).unwrap()), "new");
     assert_eq!(read(test.get(&name).unwrap()), "new");
 }
 

@@ -19,6 +19,9 @@ use proffer_identity::{ScopedToken, is_scoped_token};
 use proffer_proto::access::{PassRequest, Right};
 use proffer_proto::agent_rights::right_for;
 use proffer_proto::api::agent_operator_server::SERVICE_NAME;
+use proffer_proto::internal::revocation::principal_of;
+use proffer_proto::internal::shares::Tenant;
+use proffer_proto::permissions::ADMINISTRATOR;
 use proffer_proto::v1::ContainerId as WireId;
 use proffer_proto::v1::agent::Call;
 use proffer_proto::v1::agent::call::Type;
@@ -96,7 +99,11 @@ impl CallerPermissions {
         let credential = authorization.and_then(|authorization| authorization.to_str().ok()?.split_once(' '));
         let credential = credential.map(|(_, credential)| credential.trim());
         match credential.filter(|credential| credential.starts_with(CREDENTIAL_PREFIX)) {
-            Some(token) if is_scoped_token(token) => return Self::verify(api, token),
+            Some(token) if is_scoped_token(token) => {
+                let token = Self::verify(api, token)?;
+                api.access.revalidate(&token).await?;
+                return Ok(CallerPermissions::ScopedToken(token));
+            }
             Some(token) if api.access.is_metrics_token(token) => return Ok(CallerPermissions::MetricsOnly),
             Some(token) => match &api.exchange {
                 Some(exchange) => {
@@ -120,10 +127,10 @@ impl CallerPermissions {
         }
     }
 
-    fn verify(api: &Api, scoped_token: &str) -> Result<Self, Status> {
+    fn verify(api: &Api, scoped_token: &str) -> Result<Arc<ScopedToken>, Status> {
         let token = api.access.verify_token(scoped_token);
         let token = token.map_err(|error| Status::unauthenticated(error.to_string()))?;
-        Ok(CallerPermissions::ScopedToken(Arc::new(token)))
+        Ok(Arc::new(token))
     }
 
     /// Returns the permissions that the middleware attached to the request.
@@ -132,12 +139,32 @@ impl CallerPermissions {
         found.ok_or_else(|| Status::unauthenticated(TOKEN_REQUIRED))
     }
 
-    /// Returns the name of the caller's principal. The request is aborted if that principal is revoked.
+    /// Returns the name of the caller's principal.
     pub(super) fn caller(&self) -> Option<&str> {
         match self {
-            CallerPermissions::ScopedToken(token) => Some(&token.caller),
+            CallerPermissions::ScopedToken(token) => Some(principal_of(&token.caller).unwrap_or(&token.caller)),
             CallerPermissions::Principal(principal) => Some(&principal.name),
             CallerPermissions::Anonymous(_) | CallerPermissions::Full | CallerPermissions::MetricsOnly => None,
+        }
+    }
+
+    /// Returns the scoped token that the request was authorized with.
+    pub(super) fn scoped_token(&self) -> Option<&Arc<ScopedToken>> {
+        match self {
+            CallerPermissions::ScopedToken(token) => Some(token),
+            CallerPermissions::Principal(principal) => principal.exchanged.get(),
+            CallerPermissions::Anonymous(_) | CallerPermissions::Full | CallerPermissions::MetricsOnly => None,
+        }
+    }
+
+    /// Returns the tenant whose share a request uses. `owner` is the team of the object, if that is known.
+    pub(super) fn tenant(&self, owner: Option<Tenant>) -> Tenant {
+        let is_for_all = matches!(self, CallerPermissions::ScopedToken(token) if token.framework.is_empty());
+        match self.caller() {
+            None | Some(ADMINISTRATOR) => Tenant::System,
+            Some(name) => owner
+                .filter(|_| !is_for_all)
+                .unwrap_or_else(|| Tenant::Principal(name.to_owned())),
         }
     }
 
@@ -273,7 +300,9 @@ impl Api {
             framework_id,
             executor_id,
         };
-        CallerPermissions::verify(self, &exchange.scoped_token(principal, request).await?)
+        let token = CallerPermissions::verify(self, &exchange.scoped_token(principal, request).await?)?;
+        principal.exchanged.get_or_init(|| Arc::clone(&token));
+        Ok(CallerPermissions::ScopedToken(token))
     }
 
     pub(super) async fn authorize(&self, permissions: &CallerPermissions, call: &Call) -> Result<(), Status> {

@@ -38,7 +38,7 @@ impl AgentOperator for Api {
     async fn output(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Self::OutputStream>, Status> {
         let permissions = CallerPermissions::from_extensions(request.extensions())?;
         self.authorize(&permissions, request.get_ref()).await?;
-        let outbound = self.stream(request.into_inner()).await?;
+        let outbound = self.stream(&permissions, request.into_inner()).await?;
         Ok(tonic::Response::new(streams::messages(outbound)))
     }
 
@@ -73,7 +73,7 @@ pub(super) async fn handle_http(State(api): State<Api>, request: Request) -> Res
     let authorized = api.authorize(permissions, &call).await;
     authorized.map_err(error_response)?;
     if streams::has_streaming_response(&call) {
-        return streams::handle_http_output(api, headers, call).await;
+        return streams::handle_http_output(api, permissions, headers, call).await;
     }
     // Without `Accept`, the response uses the request's encoding.
     let response_encoding = match headers.contains_key(header::ACCEPT) {

@@ -11,19 +11,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use proffer_errors::with_causes;
 use proffer_proto::v1;
 use proffer_shim::record::Acknowledgement;
 use serde_json::json;
 use tonic::Status;
 
-use super::{Api, Reply, blocking, error_response};
+use super::authorization::CallerPermissions;
+use super::{Api, Reply, acquire, blocking, error_response};
 use crate::core::Core;
+use crate::shares::Permit;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout};
 use crate::storage::fetcher::Chunk;
@@ -135,7 +137,11 @@ fn sandboxes(core: &Core) -> Vec<Sandbox> {
     commands.chain(executors).collect()
 }
 
-pub(super) async fn download(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
+pub(super) async fn download(
+    State(api): State<Api>,
+    Extension(permissions): Extension<CallerPermissions>,
+    Query(parameters): Query<QueryParameters>,
+) -> Reply {
     let name = parameters.path.rsplit('/').next().unwrap_or_default();
     let safe_name: String = name
         .chars()
@@ -146,12 +152,24 @@ pub(super) async fn download(State(api): State<Api>, Query(parameters): Query<Qu
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_DISPOSITION, disposition),
     ];
-    Ok((headers, FileStream::open(api, parameters, false).await?.body()).into_response())
+    Ok((
+        headers,
+        FileStream::open(api, &permissions, parameters, false).await?.body(),
+    )
+        .into_response())
 }
 
-pub(super) async fn follow(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Reply {
+pub(super) async fn follow(
+    State(api): State<Api>,
+    Extension(permissions): Extension<CallerPermissions>,
+    Query(parameters): Query<QueryParameters>,
+) -> Reply {
     let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
-    Ok((headers, FileStream::open(api, parameters, true).await?.body()).into_response())
+    Ok((
+        headers,
+        FileStream::open(api, &permissions, parameters, true).await?.body(),
+    )
+        .into_response())
 }
 
 /// Records that a client has received a task's `stdout` or `stderr` up to the offset. Also renews the client's lease,
@@ -201,10 +219,16 @@ struct FileStream {
     watch: Option<Arc<Watch>>,
     /// When a read last returned data and reached the end of the file.
     last_read: Option<Instant>,
+    _permit: Permit,
 }
 
 impl FileStream {
-    async fn open(api: Api, parameters: QueryParameters, is_follow: bool) -> Result<Self, Response> {
+    async fn open(
+        api: Api,
+        permissions: &CallerPermissions,
+        parameters: QueryParameters,
+        is_follow: bool,
+    ) -> Result<Self, Response> {
         let offset = parameters.offset().unwrap_or(0);
         let found = with_sandbox(&api, parameters.path.clone(), move |layout, path| {
             Ok((
@@ -224,7 +248,10 @@ impl FileStream {
         let end = parameters
             .length()
             .map_or(size, |length| size.min(start.saturating_add(length)));
+        let shares = &api.launcher.shares;
+        let permit = acquire(&shares.streams, permissions, shares.find_team(&container)).map_err(error_response)?;
         Ok(FileStream {
+            _permit: permit,
             api,
             path: parameters.path,
             offset: start,

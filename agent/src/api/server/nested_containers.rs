@@ -8,22 +8,26 @@ use proffer_proto::v1::agent::call::Type;
 use proffer_proto::v1::agent::{Call, Response, call};
 use tonic::Status;
 
-use super::{Api, missing};
+use super::authorization::CallerPermissions;
+use super::{Api, acquire, missing};
 use crate::api::sessions::{self, OutputStream, SessionId, Target};
 use crate::spec::ContainerId;
 
 impl Api {
     /// Handles the calls whose response is an output stream.
-    pub(super) async fn stream(&self, call: Call) -> Result<OutputStream, Status> {
+    pub(super) async fn stream(&self, permissions: &CallerPermissions, call: Call) -> Result<OutputStream, Status> {
         match call.r#type() {
             Type::LaunchNestedContainerSession => {
                 let request = call.launch_nested_container_session;
-                self.launch_session(request.ok_or_else(|| missing("launch_nested_container_session"))?)
-                    .await
+                self.launch_session(
+                    permissions,
+                    request.ok_or_else(|| missing("launch_nested_container_session"))?,
+                )
+                .await
             }
             Type::AttachContainerOutput => {
                 let request = call.attach_container_output;
-                self.attach_output(request.ok_or_else(|| missing("attach_container_output"))?)
+                self.attach_output(permissions, request.ok_or_else(|| missing("attach_container_output"))?)
                     .await
             }
             other => Err(Status::invalid_argument(format!(
@@ -33,16 +37,28 @@ impl Api {
         }
     }
 
-    async fn launch_session(&self, request: call::LaunchNestedContainerSession) -> Result<OutputStream, Status> {
+    async fn launch_session(
+        &self,
+        permissions: &CallerPermissions,
+        request: call::LaunchNestedContainerSession,
+    ) -> Result<OutputStream, Status> {
         let (parent, nested) = sessions::split_container_id(&request.container_id)?;
         let nested = nested.ok_or_else(|| {
             Status::invalid_argument("container_id.parent: must name the container in which the program is to run")
         })?;
         let target = self.target(parent, "container_id.parent").await?;
-        self.sessions.launch(&self.launcher, target, nested, request).await
+        let shares = &self.launcher.shares;
+        let permit = acquire(&shares.sessions, permissions, shares.find_team(&target.container))?;
+        self.sessions
+            .launch(&self.launcher, target, nested, request, permit)
+            .await
     }
 
-    async fn attach_output(&self, request: call::AttachContainerOutput) -> Result<OutputStream, Status> {
+    async fn attach_output(
+        &self,
+        permissions: &CallerPermissions,
+        request: call::AttachContainerOutput,
+    ) -> Result<OutputStream, Status> {
         let (mut container, nested) = sessions::split_container_id(&request.container_id)?;
         if let Some(pod_task_container) = self.pod_task_container(&request.container_id) {
             container = pod_task_container;
@@ -54,7 +70,9 @@ impl Api {
         let target = self.target(container, "container_id").await?;
         let spec = target.container_spec(&self.launcher)?;
         let containerizer = self.launcher.containerizer.clone();
-        Ok(sessions::follow(containerizer, target.container, spec.sandbox))
+        let shares = &self.launcher.shares;
+        let permit = acquire(&shares.streams, permissions, shares.find_team(&target.container))?;
+        Ok(sessions::follow(containerizer, target.container, spec.sandbox, permit))
     }
 
     /// If `id` names the container of a task in a pod, returns the agent's internal ID for that container. The API IDs

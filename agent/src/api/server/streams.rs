@@ -51,9 +51,14 @@ pub(super) fn has_streaming_response(call: &Call) -> bool {
 
 /// Responds with a RecordIO stream. The header `Message-Accept`, or else `Accept`, selects the encoding of the records.
 /// The default is JSON.
-pub(super) async fn handle_http_output(api: &Api, headers: &HeaderMap, call: Call) -> Reply {
+pub(super) async fn handle_http_output(
+    api: &Api,
+    permissions: &CallerPermissions,
+    headers: &HeaderMap,
+    call: Call,
+) -> Reply {
     let encoding = encoding_of_messages(headers).map_err(rejection_response)?;
-    let outbound = api.stream(call).await.map_err(error_response)?;
+    let outbound = api.stream(permissions, call).await.map_err(error_response)?;
     let frames = ReceiverStream::new(outbound)
         .map(move |message| message.map(|message| recordio::encode(&encoding.encode(&message))));
     let head = [

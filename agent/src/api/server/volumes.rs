@@ -8,11 +8,11 @@ use std::io::{self, BufWriter, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
 use axum::http::header;
 use axum::response::IntoResponse as _;
+use axum::{Extension, Json};
 use futures_util::StreamExt as _;
 use proffer_units::format_duration;
 use serde_json::json;
@@ -20,9 +20,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{Api, Reply, error_response};
+use super::authorization::CallerPermissions;
+use super::{Api, Reply, acquire, error_response};
 use crate::api::volume_archive::{self as archive, END_MARKER, Import, Imported};
 use crate::launch::persistent_volumes::{LeaseError, Purpose, VolumeAccess, VolumeLease};
+use crate::shares::{Permit, team};
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// The time after which a caller that sends or reads nothing loses its lease.
@@ -50,9 +52,14 @@ impl QueryParameters {
 }
 
 /// Streams the archive. Its length is announced, so that any HTTP client notices a truncation.
-pub(super) async fn export(State(api): State<Api>, Query(volume): Query<QueryParameters>) -> Reply {
+pub(super) async fn export(
+    State(api): State<Api>,
+    Extension(permissions): Extension<CallerPermissions>,
+    Query(volume): Query<QueryParameters>,
+) -> Reply {
+    let permit = admit(&api, &permissions, &volume);
     let (sender, mut chunks) = mpsc::channel(1);
-    let length = on_thread(move |reply| {
+    let length = on_thread(permit, move |reply| {
         let opened = lease(&api, &volume, Purpose::Export).and_then(|lease| {
             let length = archive::entries_bytes(lease.path());
             Ok((length.map_err(|error| failure("read", &volume, &error))?, lease))
@@ -95,9 +102,15 @@ fn write_entries(lease: &VolumeLease, remaining: u64, chunks: &mpsc::Sender<Chun
 }
 
 /// Replaces the volume's contents with the archive in the body. Responds once they are durable.
-pub(super) async fn import(State(api): State<Api>, Query(volume): Query<QueryParameters>, body: Body) -> Reply {
+pub(super) async fn import(
+    State(api): State<Api>,
+    Extension(permissions): Extension<CallerPermissions>,
+    Query(volume): Query<QueryParameters>,
+    body: Body,
+) -> Reply {
+    let permit = admit(&api, &permissions, &volume);
     let (sender, chunks) = mpsc::channel(4);
-    let imported = on_thread(move |reply| {
+    let imported = on_thread(permit, move |reply| {
         let current = io::Cursor::default();
         let _ = reply.send(import_from(&api, &volume, BodyReader { chunks, current }));
     });
@@ -167,8 +180,13 @@ fn import_from(api: &Api, volume: &QueryParameters, input: BodyReader) -> Result
 }
 
 /// Reads the whole volume, and returns the digest of its files.
-pub(super) async fn digest(State(api): State<Api>, Query(volume): Query<QueryParameters>) -> Reply {
-    let digest = on_thread(move |reply| {
+pub(super) async fn digest(
+    State(api): State<Api>,
+    Extension(permissions): Extension<CallerPermissions>,
+    Query(volume): Query<QueryParameters>,
+) -> Reply {
+    let permit = admit(&api, &permissions, &volume);
+    let digest = on_thread(permit, move |reply| {
         let digest = lease(&api, &volume, Purpose::Export).and_then(|lease| {
             archive::digest(lease.path(), || !reply.is_closed()).map_err(|error| failure("read", &volume, &error))
         });
@@ -177,12 +195,25 @@ pub(super) async fn digest(State(api): State<Api>, Query(volume): Query<QueryPar
     Ok(Json(json!({ "digest": digest.await.map_err(error_response)? })).into_response())
 }
 
+fn admit(api: &Api, permissions: &CallerPermissions, volume: &QueryParameters) -> Result<Permit, Status> {
+    acquire(
+        &api.launcher.shares.transfers,
+        permissions,
+        Some(team(Some(&volume.role))),
+    )
+}
+
+/// Runs a transfer, unless it was refused a permit.
 async fn on_thread<T: Send + 'static>(
+    permit: Result<Permit, Status>,
     work: impl FnOnce(oneshot::Sender<Result<T, Status>>) + Send + 'static,
 ) -> Result<T, Status> {
-    let (reply, response) = oneshot::channel();
+    let (permit, (reply, response)) = (permit?, oneshot::channel());
     let thread = std::thread::Builder::new().name("volume-transfer".to_owned());
-    let started = thread.spawn(move || work(reply));
+    let started = thread.spawn(move || {
+        work(reply);
+        drop(permit);
+    });
     started.map_err(|error| Status::unavailable(format!("failed to start a thread: {error}")))?;
     let response = response.await;
     response.map_err(|_| Status::internal("internal error: the transfer's thread panicked"))?

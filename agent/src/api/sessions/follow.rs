@@ -10,6 +10,7 @@ use tonic::Status;
 
 use super::{OUTPUT_QUEUE_MAX, OutputStream, Sender, output, wire};
 use crate::container::containerizer::Containerizer;
+use crate::shares::Permit;
 use crate::spec::ContainerId;
 use crate::storage::sandbox::files;
 
@@ -18,12 +19,18 @@ const CHUNK_BYTES: u64 = 16 << 10;
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
 /// Streams a container's output until the container exits or the reader disconnects.
-pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandbox: PathBuf) -> OutputStream {
+pub(crate) fn follow(
+    containerizer: Containerizer,
+    container: ContainerId,
+    sandbox: PathBuf,
+    permit: Permit,
+) -> OutputStream {
     let (outbound, stream) = mpsc::channel(OUTPUT_QUEUE_MAX);
     // Record the files' current sizes before responding, so that the client misses no later output.
     let mut files = [(data::Type::Stdout, "stdout"), (data::Type::Stderr, "stderr")]
         .map(|(kind, name)| FollowedFile::new(kind, name, &sandbox));
     tokio::spawn(async move {
+        let _permit = permit;
         let exited = containerizer.wait(&container);
         let disconnected = output::until_disconnected(&outbound);
         tokio::pin!(exited, disconnected);

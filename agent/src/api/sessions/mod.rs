@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A session is killed when its output stream closes. If the client reads slowly, the program blocks, as on a full
-//! pipe. Only the latest `EXITED_MAX` exited sessions are kept.
+//! pipe. Beyond `EXITED_MAX` exited sessions, the oldest of the team with the most is dropped.
 
 pub(crate) mod agent_token;
 mod follow;
@@ -20,15 +20,17 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::v1;
 use proffer_proto::v1::agent::{ProcessIo, call};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::container::channel::Channel;
 use crate::container::containerizer::{ExecProcess, Streams};
 use crate::core::ResourceShare;
 use crate::launch::launcher::{Launcher, SpecRequest};
+use crate::shares::{Permit, remove_from_largest};
 use crate::spec::{ContainerId, ContainerSpec, Exit};
 
 pub(crate) use follow::follow;
@@ -36,8 +38,6 @@ pub(crate) use input::{Input, TerminalEof};
 pub(crate) use task_input::TaskInputs;
 pub(crate) use wire::{SessionId, split_container_id};
 
-/// The maximum number of running sessions.
-const SESSIONS_MAX: usize = 256;
 /// The number of exited sessions that are kept for WAIT_CONTAINER.
 const EXITED_MAX: usize = 256;
 /// The maximum number of queued messages in an output stream.
@@ -70,27 +70,16 @@ impl Target {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Sessions {
     table: Mutex<SessionTable>,
-    /// One permit per running or starting session.
-    permits: Arc<Semaphore>,
-}
-
-impl Default for Sessions {
-    fn default() -> Self {
-        Self {
-            table: Mutex::default(),
-            permits: Arc::new(Semaphore::new(SESSIONS_MAX)),
-        }
-    }
 }
 
 #[derive(Debug, Default)]
 struct SessionTable {
     sessions: HashMap<SessionId, Arc<Session>>,
     /// The sessions that have exited, oldest first.
-    exited: VecDeque<SessionId>,
+    exited: VecDeque<(Tenant, SessionId)>,
 }
 
 #[derive(Debug)]
@@ -121,17 +110,14 @@ impl Sessions {
         target: Target,
         name: SessionId,
         request: call::LaunchNestedContainerSession,
+        permit: Permit,
     ) -> Result<OutputStream, Status> {
         let streams = wire::streams(request.container.as_ref())?;
         let spec = spec(launcher, &target, request.command.unwrap_or_default())?;
         if self.table.lock().sessions.contains_key(&name) {
             return Err(name_in_use());
         }
-        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
-            Status::resource_exhausted(format!(
-                "the limit of {SESSIONS_MAX} exec sessions is reached; stop one first"
-            ))
-        })?;
+        let team = launcher.shares.team_of(&target.container);
         let spawned = launcher.containerizer.exec(&spec, streams).await;
         let mut program = spawned
             .map_err(|error| Status::failed_precondition(format!("failed to {}: {}", error.stage, error.reason)))?;
@@ -158,7 +144,7 @@ impl Sessions {
         tokio::spawn(async move {
             output::forward_output(&session, output, errors, outbound.clone()).await;
             // Record the exit first: a client that sees the stream end may remove the session or start another.
-            sessions.record_exit(name);
+            sessions.record_exit(team, name);
             drop((permit, outbound));
         });
         Ok(stream)
@@ -175,21 +161,21 @@ impl Sessions {
         if !table.sessions.contains_key(name) {
             return Err(Status::not_found(format!("container_id: no container is named {name}")));
         }
-        if !table.exited.contains(name) {
+        if table.exited.iter().all(|(_, exited)| exited != name) {
             return Err(Status::failed_precondition(format!(
                 "container_id: {name} is still running; kill it first"
             )));
         }
         table.sessions.remove(name);
-        table.exited.retain(|exited| exited != name);
+        table.exited.retain(|(_, exited)| exited != name);
         Ok(())
     }
 
-    fn record_exit(&self, name: SessionId) {
+    fn record_exit(&self, team: Tenant, name: SessionId) {
         let mut table = self.table.lock();
-        table.exited.push_back(name);
-        while table.exited.len() > EXITED_MAX
-            && let Some(oldest) = table.exited.pop_front()
+        table.exited.push_back((team, name));
+        if table.exited.len() > EXITED_MAX
+            && let Some(oldest) = remove_from_largest(&mut table.exited)
         {
             table.sessions.remove(&oldest);
         }

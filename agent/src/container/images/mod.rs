@@ -16,24 +16,20 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proffer_images::{Config, IdRange, Image, Settings, Store, StoreMetrics};
+use proffer_proto::internal::task_search::role_of;
 use proffer_proto::lifecycle::parse_signal;
-use proffer_proto::v1;
+use proffer_proto::{roles, v1};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 
 pub(crate) use self::command::task_argv as argv_of_task;
 pub(crate) use self::request::{has_image, parse as request};
 use crate::spec::{ContainerId, ImageRoot, User};
-
-/// The maximum number of tasks that wait for images at once, each on its own thread.
-const WAITING_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Images {
     store: Arc<Store>,
     checkpoint_dir: PathBuf,
     running: Mutex<HashMap<ContainerId, Arc<ContainerImage>>>,
-    permits: Arc<Semaphore>,
 }
 
 /// The checkpointed image settings of a container. The field names are a stored format.
@@ -128,17 +124,11 @@ impl Images {
             store,
             checkpoint_dir,
             running: Mutex::default(),
-            permits: Arc::new(Semaphore::new(WAITING_MAX)),
         })
     }
 
     pub(crate) fn store(&self) -> &Store {
         &self.store
-    }
-
-    /// Returns the semaphore that limits the tasks waiting for images.
-    pub(crate) fn permits(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.permits)
     }
 
     /// Returns true if the task's image must be pulled.
@@ -166,7 +156,8 @@ impl Images {
             return Ok(());
         }
         let failed = |problem: String| format!("image {name}: {problem}");
-        let pulled = self.store.get(&pull, is_wanted, on_progress).map_err(failed)?;
+        let team = roles::team(role_of(&task.resources).unwrap_or_default());
+        let pulled = self.store.get(&pull, team, is_wanted, on_progress).map_err(failed)?;
         let user = task.command.as_ref().and_then(|command| command.user.as_deref());
         let settings = self
             .resolve(&name, &pulled.digest, &pulled.image, user)

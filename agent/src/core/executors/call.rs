@@ -14,7 +14,7 @@ use super::super::task::{SentToExecutor, Task};
 use super::super::{
     Core, Effect, ExecutorName, Phase as TaskPhase, TaskName, Timestamp, container_events, status_updates,
 };
-use super::{Executor, Membership, Phase, task_name, terminate};
+use super::{Executor, Membership, Phase, task_name, terminate, update_share};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::Cause;
 
@@ -318,7 +318,7 @@ fn handle_update(
     let uuid = check(&status)?;
     let Some(task) = core
         .tasks
-        .get_mut(&task_name)
+        .get(&task_name)
         .filter(|task| task.executor.as_ref() == Some(&name.executor))
     else {
         return Err(invalid(format!(
@@ -335,7 +335,17 @@ fn handle_update(
         return Ok(());
     }
     check_update_size(&status, &task.updates)?;
-    let TaskPhase::Delegated { sent, .. } = &mut task.phase else {
+    let delegated = core.tasks.values().filter(|task| task.is_delegated());
+    let all = delegated.map(|task| (&task.info, &task.updates));
+    if let Err(exceeded) = update_share::check(&status, (&task.info, &task.updates), all) {
+        let text = format!(
+            "{} of this agent are limited, and {exceeded} bytes; the schedulers must acknowledge them",
+            update_share::NAME
+        );
+        effects.push(Effect::AtShare(exceeded.tenant, update_share::NAME, text.clone()));
+        return Err(invalid(text));
+    }
+    let Some(TaskPhase::Delegated { sent, .. }) = core.tasks.get_mut(&task_name).map(|task| &mut task.phase) else {
         return Err(invalid(format!(
             "`update.status.state` is {}, but the task has already reached a terminal state",
             status.state().as_str_name()

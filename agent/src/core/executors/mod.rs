@@ -19,6 +19,7 @@ mod call;
 mod container_events;
 mod launch;
 mod terminate;
+mod update_share;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use proffer_units::format_duration;
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 use crate::auth::caller::{is_local, is_outside};
 use crate::container::cgroups::Hierarchy;
@@ -24,10 +24,6 @@ use crate::core::checks::{CheckRequest, CheckResult, Probe, ProbeOutcome};
 use crate::event::Event;
 use crate::launch::launcher::Launcher;
 
-/// Limits the number of concurrent command probes, which would otherwise delay each other and task launches. The wait
-/// for a permit does not count towards a check's timeout.
-static COMMAND_PROBES: Semaphore = Semaphore::const_new(16);
-static NETWORK_PROBES: Semaphore = Semaphore::const_new(256);
 /// The size limit of a check's message, and of its output.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
@@ -82,10 +78,11 @@ pub(crate) fn run(launcher: &Arc<Launcher>, request: Box<CheckRequest>, events: 
 
 async fn run_probe(launcher: &Launcher, request: &CheckRequest, output: &Output) -> (ProbeOutcome, String) {
     let permits = match request.probe {
-        Probe::Command(_) => &COMMAND_PROBES,
-        _ => &NETWORK_PROBES,
+        Probe::Command(_) => &launcher.shares.command_probes,
+        _ => &launcher.shares.network_probes,
     };
-    let _permit = permits.acquire().await;
+    // The wait for a permit does not count towards the check's timeout.
+    let _permit = permits.acquire(launcher.shares.team_of(&request.container)).await;
     let config = &launcher.config;
     let addresses = [
         &[config.address],
@@ -98,6 +95,15 @@ async fn run_probe(launcher: &Launcher, request: &CheckRequest, output: &Output)
         hierarchy: launcher.containerizer.hierarchy(),
     };
     let probe = async {
+        if let Probe::Http { address, .. } | Probe::Tcp { address } | Probe::Grpc { address, .. } = &request.probe
+            && address.0.is_loopback()
+            && !launcher.private_ports.may_probe(&request.container, address.1)
+        {
+            return Err(format!(
+                "port {} is private, and does not allow the task's role",
+                address.1
+            ));
+        }
         match &request.probe {
             Probe::Command(command) => command::probe(launcher, request, command, output).await,
             Probe::Http { tls, address, path, .. } => http::probe(*tls, *address, path, host).await,

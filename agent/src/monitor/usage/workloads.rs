@@ -6,9 +6,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
+use proffer_proto::internal::shares::{Usage, limit_for_share};
+
+use crate::shares::team;
 use crate::spec::{ContainerId, Exit};
 
-/// The number of workloads with series of their own.
+/// The number of workloads of a single team with series of their own.
 const WORKLOADS_MAX: usize = 200;
 /// The time for which a series outlasts its last container, so that its final value is scraped.
 const RETENTION: Duration = Duration::from_secs(10 * 60);
@@ -62,7 +65,16 @@ impl Workloads {
         }
         if !self.series.contains_key(&workload) {
             self.expire(now);
-            if self.series.len() >= WORKLOADS_MAX {
+            let mut usage = Usage::default();
+            for series in self
+                .series
+                .keys()
+                .filter(|series| series.name != OTHERS || !series.kind.is_empty())
+            {
+                usage.add(&team(Some(&series.role)), 1);
+            }
+            let limit = limit_for_share(WORKLOADS_MAX as u64);
+            if usage.check(limit, &team(Some(&workload.role)), 1).is_err() {
                 workload = Workload {
                     name: OTHERS.to_owned(),
                     ..Workload::default()
@@ -186,6 +198,11 @@ mod tests {
         let series = workloads.scrape(now, &[]);
         assert_eq!((series.len(), &*series[0].0.name), (WORKLOADS_MAX + 1, OTHERS));
         assert_eq!(series[0].1.cpu_usec, 2 * WORKLOADS_MAX as u64);
+        let mut of_another_team = service("web");
+        of_another_team.role = "ads".to_owned();
+        workloads.record_start(now, &id("other"), of_another_team);
+        workloads.record_exit(now, &id("other"), &exit(None));
+        assert_eq!(workloads.scrape(now, &[]).len(), WORKLOADS_MAX + 2);
         workloads.record_start(now + RETENTION, &id("c"), service("new"));
         let series = workloads.scrape(now + RETENTION, &[]);
         assert_eq!(series, [(service("new"), WorkloadUsage::default())]);

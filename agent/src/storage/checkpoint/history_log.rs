@@ -7,7 +7,7 @@
 //! The checksum covers everything after it. The record is a `proffer.tasks.v1.Record`.
 //!
 //! Frames are appended to the newest file, a *segment*, without a sync, because the journal has their records too. The
-//! segment is *sealed* before each compaction of the journal: it is synced, and never written again. So only the newest
+//! segment is *sealed* before each compaction of the journal: it is synced, and gets no further frames. So only the newest
 //! segment can lack records after a crash, and the journal supplies them. A record may be stored twice.
 //!
 //! Readers skip damaged bytes up to the next marker. It is not valid UTF-8, so no text in a record can imitate a frame.
@@ -54,6 +54,19 @@ impl Frame<'_> {
     pub(crate) fn decode(self) -> Option<Record> {
         Record::decode(self.encoded).ok()
     }
+
+    pub(crate) fn stored_bytes(self) -> u64 {
+        (HEADER_BYTES + self.encoded.len()) as u64
+    }
+
+    pub(crate) fn write(self, bytes: &mut Vec<u8>) {
+        let mut checked = (self.encoded.len() as u32).to_le_bytes().to_vec();
+        checked.extend(self.ended_us.to_le_bytes());
+        checked.extend(self.encoded);
+        bytes.extend(MARKER);
+        bytes.extend(crc32c::crc32c(&checked).to_le_bytes());
+        bytes.extend(checked);
+    }
 }
 
 impl HistoryLog {
@@ -82,7 +95,8 @@ impl HistoryLog {
     pub(crate) fn append(&self, records: impl IntoIterator<Item = Record>) {
         let mut active = self.active.lock();
         for record in records {
-            write_frame(&record, &mut active.unwritten);
+            let (ended_us, encoded) = (record.ended_us(), &record.encode_to_vec());
+            Frame { ended_us, encoded }.write(&mut active.unwritten);
         }
         if let Err(error) = active.write(&self.directory) {
             tracing::debug!(%error, "failed to write the records of finished tasks");
@@ -188,15 +202,6 @@ fn numbers(directory: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::from_iter(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()));
     numbers.sort_unstable();
     Ok(numbers)
-}
-
-fn write_frame(record: &Record, bytes: &mut Vec<u8>) {
-    let mut checked = (record.encoded_len() as u32).to_le_bytes().to_vec();
-    checked.extend(record.ended_us().to_le_bytes());
-    checked.extend(record.encode_to_vec());
-    bytes.extend(MARKER);
-    bytes.extend(crc32c::crc32c(&checked).to_le_bytes());
-    bytes.extend(checked);
 }
 
 /// Returns the intact frames of a segment.

@@ -16,7 +16,7 @@ use crate::storage::confined_path;
 
 pub(super) const NAME: &str = "du";
 /// The unit of `st_blocks`.
-const BLOCK_BYTES: u64 = 512;
+pub(super) const BLOCK_BYTES: u64 = 512;
 /// The interval between scans. It is extended if scans take long.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// A directory tree that is deeper than this counts as exceeding every limit.

@@ -167,6 +167,11 @@ impl BackEnd for SandboxImages {
         ext4::used(sandbox)
     }
 
+    fn footprint(&self, sandbox: &Path) -> io::Result<Option<u64>> {
+        let blocks = std::os::unix::fs::MetadataExt::blocks(&self.image(sandbox).metadata()?);
+        Ok(Some(blocks * super::du::BLOCK_BYTES))
+    }
+
     fn container_exited(&self, sandbox: &Path) {
         if !is_mounted(sandbox).unwrap_or(false) {
             return;

@@ -61,6 +61,11 @@ trait BackEnd: Send + Sync + fmt::Debug {
     /// Returns the sandbox's usage, if that is known without a scan.
     fn used(&self, sandbox: &Path) -> io::Result<Option<u64>>;
 
+    /// Returns the space that a finished sandbox takes on the host, if that is known without a scan.
+    fn footprint(&self, sandbox: &Path) -> io::Result<Option<u64>> {
+        self.used(sandbox)
+    }
+
     /// Called when the sandbox's container has exited.
     fn container_exited(&self, _sandbox: &Path) {}
 
@@ -280,6 +285,14 @@ impl Disk {
     pub fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
         self.owner_of(sandbox)
             .map_or(Ok(None), |back_end| back_end.used(sandbox))
+    }
+
+    /// Returns the space that a finished sandbox takes on the host. It may scan the sandbox.
+    pub(crate) fn footprint(&self, sandbox: &Path) -> io::Result<u64> {
+        let known = self
+            .owner_of(sandbox)
+            .map_or(Ok(None), |back_end| back_end.footprint(sandbox))?;
+        known.map_or_else(|| du::measure(sandbox), Ok)
     }
 
     /// Notifies the back end that the sandbox's container has exited.

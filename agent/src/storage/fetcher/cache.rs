@@ -6,9 +6,11 @@
 //!   <key>.json                    its metadata, written second; an entry without both files is incomplete
 //!   .part-<number>                a download under way; removed at start
 //! ```
-//! Concurrent requests for the same URI share one download. Eviction is least recently used, and skips entries in use.
-//! Content is verified against its checksum on every use, so a damaged or torn file is discarded.
+//! Concurrent requests for the same URI share one download. Eviction takes the least recently used entry of the team
+//! that has cached most, and skips entries in use. Content is verified against its checksum on every use, so a damaged
+//! or torn file is discarded.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -70,6 +72,9 @@ pub(super) struct Metadata {
     pub(super) checksum: String,
     pub(super) bytes: u64,
     version: CacheValidators,
+    /// The team that downloaded it. Older releases store none.
+    #[serde(default)]
+    team: String,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -121,7 +126,7 @@ impl Cache {
             state: Mutex::new(state),
             changed: Condvar::new(),
         };
-        cache.evict(&mut cache.state.lock(), 0);
+        cache.evict(&mut cache.state.lock(), "", 0);
         Ok(cache)
     }
 
@@ -131,6 +136,7 @@ impl Cache {
         &self,
         uri: &str,
         checksum: Option<&str>,
+        team: &str,
         is_wanted: &dyn Fn() -> bool,
         fill: impl FnOnce(&mut File, Option<&CacheValidators>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
@@ -155,7 +161,7 @@ impl Cache {
         let part = self.directory.join(format!("{PART_PREFIX}{}", state.last_part_number));
         drop(state);
 
-        let result = self.fill(uri, &key, &part, cached.as_ref(), fill);
+        let result = self.fill(uri, team, &key, &part, cached.as_ref(), fill);
         if result.is_err() {
             let _ = fs::remove_file(&part);
         }
@@ -205,6 +211,7 @@ impl Cache {
     fn fill(
         &self,
         uri: &str,
+        team: &str,
         key: &str,
         part: &Path,
         cached: Option<&Arc<Content>>,
@@ -235,10 +242,11 @@ impl Cache {
             checksum: downloaded.checksum.to_string(),
             bytes: downloaded.bytes,
             version: downloaded.version,
+            team: team.to_owned(),
         };
         let mut state = self.state.lock();
         self.remove(&mut state, key);
-        let transient = !self.evict(&mut state, info.bytes);
+        let transient = !self.evict(&mut state, team, info.bytes);
         let content = |path: PathBuf| {
             Arc::new(Content {
                 path,
@@ -262,10 +270,10 @@ impl Cache {
         Ok(content)
     }
 
-    /// Evicts unused entries until `bytes` fit. Returns false if they cannot.
-    fn evict(&self, state: &mut State, bytes: u64) -> bool {
+    /// Evicts unused entries until `bytes` of `team` fit. Returns false if they cannot.
+    fn evict(&self, state: &mut State, team: &str, bytes: u64) -> bool {
         while state.bytes().saturating_add(bytes) > self.bytes_max {
-            if bytes > self.bytes_max || !self.evict_oldest(state) {
+            if bytes > self.bytes_max || !self.evict_one(state, team, bytes) {
                 return false;
             }
         }
@@ -274,15 +282,26 @@ impl Cache {
 
     /// Evicts unused entries until the disk has space.
     pub(super) fn evict_until(&self, has_space: &dyn Fn() -> bool) {
-        while !has_space() && self.evict_oldest(&mut self.state.lock()) {}
+        while !has_space() && self.evict_one(&mut self.state.lock(), "", 0) {}
     }
 
-    /// Returns false if all entries are in use.
-    fn evict_oldest(&self, state: &mut State) -> bool {
+    /// Makes room for `bytes` of `team`. Returns false if only entries in use and those of smaller teams remain.
+    /// Entries without a team go first.
+    fn evict_one(&self, state: &mut State, team: &str, bytes: u64) -> bool {
+        let mut usage = HashMap::from([(team, bytes)]);
+        for entry in state.entries.values() {
+            *usage.entry(&entry.content.info.team).or_default() += entry.content.info.bytes;
+        }
+        let size = |entry: &CacheEntry| match entry.content.info.team.as_str() {
+            "" => u64::MAX,
+            owner => usage[owner],
+        };
+        let least = if bytes > 0 { usage[team] } else { 0 };
         let entries = state.entries.iter();
-        let unused = entries.filter(|(_, entry)| Arc::strong_count(&entry.content) == 1);
-        let oldest = unused.min_by_key(|(_, entry)| entry.used).map(|(key, _)| key.clone());
-        oldest.inspect(|key| self.remove(state, key)).is_some()
+        let unused = entries.filter(|(_, entry)| Arc::strong_count(&entry.content) == 1 && size(entry) >= least);
+        let victim = unused.min_by_key(|(_, entry)| (Reverse(size(entry)), entry.used));
+        let victim = victim.map(|(key, _)| key.clone());
+        victim.inspect(|key| self.remove(state, key)).is_some()
     }
 
     fn remove(&self, state: &mut State, key: &str) {
@@ -378,22 +397,22 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::open(directory.path(), 10).unwrap();
         let sum = Some("sha256:x");
-        drop(cache.get("a", sum, &|| true, give("aaaa")).unwrap());
-        let b = cache.get("b", sum, &|| true, give("bbbb")).unwrap();
-        drop(cache.get("a", sum, &|| true, |_, _| panic!("is kept")).unwrap());
-        drop(cache.get("c", sum, &|| true, give("cccc")).unwrap());
+        drop(cache.get("a", sum, "t", &|| true, give("aaaa")).unwrap());
+        let b = cache.get("b", sum, "t", &|| true, give("bbbb")).unwrap();
+        drop(cache.get("a", sum, "t", &|| true, |_, _| panic!("is kept")).unwrap());
+        drop(cache.get("c", sum, "t", &|| true, give("cccc")).unwrap());
         assert_eq!(cache.usage().entries, 2);
         assert_eq!(
-            read(&cache.get("b", sum, &|| true, |_, _| panic!("is in use")).unwrap()),
+            read(&cache.get("b", sum, "t", &|| true, |_, _| panic!("is in use")).unwrap()),
             "bbbb"
         );
         // It does not fit, so it is removed after use.
-        let large = cache.get("d", sum, &|| true, give("dddddddddd")).unwrap();
+        let large = cache.get("d", sum, "t", &|| true, give("dddddddddd")).unwrap();
         assert_eq!(read(&large), "dddddddddd");
         drop(large);
         assert_eq!(names(directory.path()), 2 * cache.usage().entries as usize);
         drop(b);
-        drop(cache.get("e", sum, &|| true, give("eeeeeeeeee")).unwrap());
+        drop(cache.get("e", sum, "t", &|| true, give("eeeeeeeeee")).unwrap());
         assert_eq!(
             cache.usage(),
             CacheUsage {
@@ -402,8 +421,36 @@ mod tests {
                 bytes_max: 10
             }
         );
-        assert!(cache.get("f", sum, &|| true, |_, _| Err("broken".into())).is_err());
+        assert!(cache.get("f", sum, "t", &|| true, |_, _| Err("broken".into())).is_err());
         assert_eq!(names(directory.path()), 2);
+    }
+
+    #[test]
+    fn a_team_that_fills_the_cache_evicts_its_own_downloads() {
+        let directory = tempfile::tempdir().unwrap();
+        let (open, sum) = (|| Cache::open(directory.path(), 10).unwrap(), Some("s"));
+        drop(open().get("older", sum, "", &|| true, give("old")).unwrap());
+        let stored = metadata_path(&directory.path().join(key("older", sum)));
+        fs::write(
+            &stored,
+            fs::read_to_string(&stored).unwrap().replace(r#","team":"""#, ""),
+        )
+        .unwrap();
+        drop(open().get("small", sum, "a", &|| true, give("aaa")).unwrap());
+        let cache = open();
+        assert_eq!(cache.usage().entries, 2);
+        for content in ["111", "222", "333", "4444444444"] {
+            assert_eq!(
+                read(&cache.get(content, sum, "b", &|| true, give(content)).unwrap()),
+                content
+            );
+        }
+        assert!(!stored.exists());
+        drop(
+            cache
+                .get("small", sum, "a", &|| true, |_, _| panic!("is kept"))
+                .unwrap(),
+        );
     }
 
     #[test]
@@ -411,7 +458,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::open(directory.path(), 100).unwrap();
         for uri in ["a", "b", "c"] {
-            drop(cache.get(uri, Some("s"), &|| true, give("content")).unwrap());
+            drop(cache.get(uri, Some("s"), "t", &|| true, give("content")).unwrap());
         }
         drop(cache);
         let path = |uri| directory.path().join(key(uri, Some("s")));
@@ -422,10 +469,16 @@ mod tests {
         assert_eq!(cache.usage().entries, 1);
         assert_eq!(names(directory.path()), 2);
         assert_eq!(
-            read(&cache.get("a", Some("s"), &|| true, |_, _| panic!("is kept")).unwrap()),
+            read(
+                &cache
+                    .get("a", Some("s"), "t", &|| true, |_, _| panic!("is kept"))
+                    .unwrap()
+            ),
             "content"
         );
-        let a = cache.get("a", Some("s"), &|| true, |_, _| panic!("is kept")).unwrap();
+        let a = cache
+            .get("a", Some("s"), "t", &|| true, |_, _| panic!("is kept"))
+            .unwrap();
         cache.discard(&a);
         assert_eq!((cache.usage().entries, names(directory.path())), (0, 0));
     }
@@ -434,13 +487,16 @@ mod tests {
     fn without_a_checksum_the_server_is_asked_whether_it_changed() {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::open(directory.path(), 100).unwrap();
-        drop(cache.get("a", None, &|| true, give("old")).unwrap());
-        let same = cache.get("a", None, &|| true, |_, cached| {
+        drop(cache.get("a", None, "t", &|| true, give("old")).unwrap());
+        let same = cache.get("a", None, "t", &|| true, |_, cached| {
             assert_eq!(cached.unwrap().etag.as_deref(), Some("\"1\""));
             Ok(None)
         });
         assert_eq!(read(&same.unwrap()), "old");
-        assert_eq!(read(&cache.get("a", None, &|| true, give("newer")).unwrap()), "newer");
+        assert_eq!(
+            read(&cache.get("a", None, "t", &|| true, give("newer")).unwrap()),
+            "newer"
+        );
         assert_eq!(cache.usage().bytes, 5);
     }
 
@@ -453,7 +509,7 @@ mod tests {
             for _ in 0..8 {
                 scope.spawn(|| {
                     waiting.wait();
-                    let content = cache.get("a", Some("s"), &|| true, |file, cached| {
+                    let content = cache.get("a", Some("s"), "t", &|| true, |file, cached| {
                         downloads.fetch_add(1, Ordering::Relaxed);
                         give("content")(file, cached)
                     });

@@ -29,7 +29,7 @@ use proffer_images::{Reclaim, transport};
 use proffer_proto::v1::command_info::Uri;
 use proffer_units::format_bytes;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use self::artifact::Source;
 use self::cache::{Cache, Content};
@@ -56,8 +56,6 @@ pub(crate) struct Settings {
     /// The limit on a task's artifacts, after extraction.
     pub(crate) bytes_max: u64,
     pub(crate) connection: transport::Settings,
-    /// The maximum number of tasks that fetch at once.
-    pub(crate) parallel: usize,
 }
 
 #[derive(Debug)]
@@ -70,7 +68,6 @@ pub(crate) struct Fetcher {
     other_data: OnceLock<Box<dyn Reclaim>>,
     /// The bytes that were written since the last check of the free space.
     unchecked_bytes: AtomicU64,
-    permits: Arc<Semaphore>,
     counters: Counters,
 }
 
@@ -137,7 +134,6 @@ impl Fetcher {
             inputs: Inputs::default(),
             other_data: OnceLock::new(),
             unchecked_bytes: AtomicU64::new(SPACE_CHECK_BYTES),
-            permits: Arc::new(Semaphore::new(settings.parallel)),
             counters: Counters::default(),
             settings,
         })
@@ -175,10 +171,6 @@ impl Fetcher {
         };
         // A download calls this within the runtime, where `reclaim` must not block.
         std::thread::scope(|scope| drop(std::thread::Builder::new().spawn_scoped(scope, reclaim)));
-    }
-
-    pub(crate) fn permits(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.permits)
     }
 
     pub(crate) fn metrics(&self) -> FetcherMetrics {
@@ -330,6 +322,7 @@ impl TaskFetch<'_> {
         let (fetcher, cancelled) = (self.fetcher, self.cancelled.clone());
         let is_wanted = || !*cancelled.borrow();
         let checksum = artifact.checksum.map(|checksum| checksum.to_string());
+        let team = proffer_proto::roles::team(self.task.owner.1);
         let key = match artifact.source {
             // Knowing a checksum must not give access to another team's files.
             Source::Upload(_) => format!("upload:///\n{}\n{}", self.task.owner.0, self.task.owner.1),
@@ -337,7 +330,7 @@ impl TaskFetch<'_> {
         };
         fetcher
             .cache
-            .get(&key, checksum.as_deref(), &is_wanted, |file, cached| {
+            .get(&key, checksum.as_deref(), team, &is_wanted, |file, cached| {
                 let downloaded = self.download(artifact, file, bytes_max, cached);
                 let downloaded = match (downloaded, cached) {
                     (Err(problem), Some(_)) if is_wanted() => {

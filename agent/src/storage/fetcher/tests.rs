@@ -128,9 +128,9 @@ impl Place {
                 retry_delay: Duration::from_millis(1),
                 ca_file: None,
                 added_ca_file: None,
+                filter: Default::default(),
                 proxies: transport::Proxies::default(),
             },
-            parallel: 4,
         };
         change(&mut settings);
         Place {

@@ -172,6 +172,23 @@ fn a_record_is_kept_as_long_as_its_sandbox_and_for_a_week_after_it() {
 }
 
 #[test]
+fn a_full_history_drops_the_oldest_records_of_the_largest_team() {
+    let mut agent = Agent::new();
+    for (ended_us, role) in (10..).zip(["a", "b", "b", "b/x", "b", "b"]) {
+        fs::remove_dir(agent.finish(&format!("t{ended_us}"), role, ended_us)).unwrap();
+    }
+    agent.restart();
+    let bytes: u64 = agent.segments().iter().map(|path| path.metadata().unwrap().len()).sum();
+    agent
+        .history()
+        .remove_beyond(SystemTime::now(), bytes * 7 / 12)
+        .unwrap();
+    assert_eq!(agent.ids("all"), ["t15", "t14", "t10"]);
+    let teams = agent.history().teams(&HashSet::from(["c10".to_owned()])).unwrap();
+    assert_eq!(teams["c10"], (Tenant::of_role("a"), 10));
+}
+
+#[test]
 fn the_owners_are_those_of_the_executors_existing_sandboxes() {
     let mut agent = Agent::new();
     agent.finish("reused", "a", 1);

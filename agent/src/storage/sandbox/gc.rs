@@ -1,8 +1,11 @@
-//! Garbage collection of old sandboxes. The fuller the disk, the sooner they are removed.
+//! Garbage collection of old sandboxes. The fuller the disk, the sooner they are removed. On a nearly full disk, a
+//! team beyond its share loses its sandboxes at once.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+
+use proffer_proto::internal::shares::{Tenant, Usage, share};
 
 use super::is_pod;
 use crate::faults;
@@ -87,20 +90,79 @@ pub(crate) fn remove_old(
     old.sort_unstable();
     let mut removed = 0;
     for (_, run) in old.iter().rev().take_while(|_| !has_enough_space()) {
-        if spare(run) {
-            continue;
-        }
-        faults::SANDBOX_BEFORE_REMOVAL.pass();
-        match remove(disk, run) {
-            Ok(()) => removed += 1,
-            Err(error) => tracing::warn!(sandbox = %run.display(), %error, "failed to remove an old sandbox"),
-        }
-        faults::SANDBOX_REMOVED.pass();
+        removed += u64::from(!spare(run) && try_remove(disk, run));
     }
     for directory in tasks.iter().chain(&frameworks) {
         remove_empty(directory, delay);
     }
     removed
+}
+
+/// The team of each sandbox by container, and whether its task has ended long enough ago for a removal.
+pub(crate) type Owners = HashMap<String, (Tenant, bool)>;
+
+/// Removes the largest finished sandboxes of the teams that exceed their share, and returns their number. The teams
+/// share the free space and that of all finished sandboxes. A sandbox without an owner stays.
+pub(crate) fn remove_beyond_shares(
+    layout: &Layout,
+    disk: &Disk,
+    live: &HashSet<String>,
+    free_bytes: u64,
+    owners: &dyn Fn(&HashSet<String>) -> Owners,
+    spare: &dyn Fn(&Path) -> bool,
+) -> u64 {
+    let tasks = subdirectories(&layout.sandboxes()).flat_map(|framework| subdirectories(&framework));
+    let runs = tasks.flat_map(|task| subdirectories(&task));
+    let named = runs.filter_map(|run| Some((run.file_name()?.to_str()?.to_owned(), run)));
+    let finished = named.filter(|(name, _)| !live.contains(name));
+    let mut runs = Vec::from_iter(finished.map(|(name, run)| (footprint(disk, &run), name, run)));
+    let total = runs.iter().fold(0, |total: u64, run| total.saturating_add(run.0));
+    let room = total.saturating_add(free_bytes);
+    // This saves a search of the history if no team can be beyond its share.
+    if total <= share(room, &Tenant::Team(String::new()), total) {
+        return 0;
+    }
+    let owners = owners(&runs.iter().map(|(_, name, _)| name.clone()).collect());
+    runs.sort_unstable();
+    let (mut usage, mut by_team) = (Usage::default(), HashMap::<&Tenant, Vec<_>>::new());
+    for (bytes, name, run) in runs {
+        if let Some((team, is_due)) = owners.get(&name) {
+            usage.add(team, bytes);
+            by_team.entry(team).or_default().push((bytes, run, *is_due));
+        }
+    }
+    let mut removed = 0;
+    while let Some(team) = usage.largest().cloned()
+        && usage.of(&team) > share(room, &team, usage.total() - usage.of(&team))
+        && let Some((bytes, run, true)) = by_team.get_mut(&team).and_then(Vec::pop)
+    {
+        usage.release(&team, bytes);
+        if !spare(&run) && try_remove(disk, &run) {
+            tracing::warn!(sandbox = %run.display(), bytes, %team, "the disk is nearly full: removed a sandbox beyond its team's share");
+            removed += 1;
+        }
+    }
+    removed
+}
+
+/// Returns the space of a container's or a pod's sandbox. It is capped, because a very deep tree has no measure.
+fn footprint(disk: &Disk, run: &Path) -> u64 {
+    let parts = match is_pod(run) {
+        true => subdirectories(&run.join(TASKS)).chain([run.join(SHARED)]).collect(),
+        false => vec![run.to_owned()],
+    };
+    let bytes = parts.iter().map(|part| disk.footprint(part).unwrap_or(0));
+    bytes.fold(0, u64::saturating_add).min(1 << 44)
+}
+
+fn try_remove(disk: &Disk, run: &Path) -> bool {
+    faults::SANDBOX_BEFORE_REMOVAL.pass();
+    let removed = remove(disk, run);
+    if let Err(error) = &removed {
+        tracing::warn!(sandbox = %run.display(), %error, "failed to remove an old sandbox");
+    }
+    faults::SANDBOX_REMOVED.pass();
+    removed.is_ok()
 }
 
 /// Removes a sandbox. In a pod, the tasks' sandboxes go first, because each may have its own quota.
@@ -169,6 +231,27 @@ mod tests {
         );
         assert!(layout.sandbox("f", "a", "live").unwrap().exists());
         assert!(!layout.sandbox("f", "b", "dead-2").unwrap().exists());
+    }
+
+    #[test]
+    fn only_a_team_beyond_its_share_loses_sandboxes_early() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path());
+        let disk = Disk::open(&layout.sandboxes(), layout.sandbox_images(), BackEndChoice::None).unwrap();
+        let runs = [("a1", 100), ("b1", 50), ("b2", 900), ("b-live", 2000)].map(|(name, kibibytes)| {
+            let run = layout.sandbox("f", "task", name).unwrap();
+            std::fs::create_dir_all(&run).unwrap();
+            std::fs::write(run.join("file"), vec![1; kibibytes << 10]).unwrap();
+            run
+        });
+        let remove = |free_bytes, is_due| {
+            let owner = |name: &String| (name.clone(), (Tenant::of_role(&name[..1]), is_due));
+            let owners = |names: &HashSet<String>| names.iter().map(owner).collect();
+            let live = HashSet::from(["b-live".to_owned()]);
+            remove_beyond_shares(&layout, &disk, &live, free_bytes, &owners, &|_| false)
+        };
+        assert_eq!([remove(10 << 20, true), remove(0, false), remove(0, true)], [0, 0, 1]);
+        assert_eq!(runs.map(|run| run.exists()), [true, true, false, true]);
     }
 
     #[test]

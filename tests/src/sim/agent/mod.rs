@@ -526,7 +526,7 @@ impl Agent {
                 Effect::Respond(_, answer) => {
                     assert_eq!(answer, Ok(()), "an executor that keeps to the protocol is refused")
                 }
-                Effect::Resize(_) | Effect::ReleasePod(_) => {}
+                Effect::Resize(_) | Effect::ReleasePod(_) | Effect::AtShare(..) => {}
                 Effect::Stop => unreachable!("nobody asked the agent to leave"),
             }
         }
