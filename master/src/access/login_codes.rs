@@ -112,6 +112,21 @@ mod tests {
     }
 
     #[test]
+    fn many_codes_replace_only_the_oldest_of_the_same_token() {
+        let (codes, start) = (LoginCodes::new(None), Instant::now());
+        let issue = |number: usize| {
+            let user = LoginUser {
+                owner: CallerIdentity::permanent(Caller::Administrator),
+                token: vec![u8::from(number > 0)],
+            };
+            codes.issue(user, start + Duration::from_millis(number as u64))
+        };
+        let issued = Vec::from_iter((0..=CODES_PER_TOKEN_MAX + 1).map(issue));
+        let is_valid = |number: usize| codes.redeem(&issued[number], start).is_some();
+        assert_eq!([0, 1, 2].map(is_valid), [true, false, true]);
+    }
+
+    #[test]
     fn the_code_of_the_setting_works_as_long_as_the_master() {
         let codes = LoginCodes::new(Some("code"));
         for later in [Duration::ZERO, 1000 * CODE_TTL] {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
-use proffer_proto::internal::shares::limit_for_share;
+use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
 use proffer_proto::permissions::is_shared;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::call::Publish;
@@ -27,11 +27,12 @@ use crate::state::workloads::{self, WORKLOAD_TTL};
 
 const NAME_BYTES_MAX: usize = 255;
 const WORKLOAD_BYTES_MAX: usize = 64 << 10;
+/// The limit of a framework that is not shared.
 const FRAMEWORK_BYTES_MAX: u64 = 16 << 20;
-/// The limit of a shared scheduler.
-const SHARED_BYTES: SharedLimit = SharedLimit {
+/// The limit of all frameworks together.
+const CLUSTER_BYTES: SharedLimit = SharedLimit {
     name: "the bytes of published workloads",
-    max: limit_for_share(FRAMEWORK_BYTES_MAX),
+    max: limit_for_share(32 << 20),
     remedy: "the pages show only a summary of further services and jobs; remove those that are not needed",
 };
 /// The size limit of each text in a summary.
@@ -47,42 +48,61 @@ pub(crate) fn publish(
     for (index, workload) in call.subjects.iter().enumerate() {
         check(leader, step, slot, workload).map_err(|rejection| rejection.at(index).within("subjects"))?;
     }
+    let mut usage = cluster_usage(leader, step);
     let base = &mut leader.base;
     let framework = &mut base.frameworks[slot];
     let is_shared = is_shared(&framework.info);
+    let owner = step.registry.access.tenant_of(framework.info.principal());
     framework.takes_requests |= call.takes_requests();
     let workloads = Arc::make_mut(&mut framework.workloads);
     for name in &call.removed {
         workloads.remove(&name.kind, &name.name);
     }
     for (index, mut workload) in call.subjects.into_iter().enumerate() {
-        let (usage, growth) = (workloads.usage(), workloads.growth(&workload));
-        let (tenant, bytes) = (workloads::tenant(&workload), usage.total() + growth);
-        if is_shared
-            && base
-                .at_share
-                .check(step.now, (SHARED_BYTES, usage), &tenant, growth)
-                .is_err()
-        {
-            summarize(&mut workload);
-            if usage
-                .check(2 * SHARED_BYTES.max, &tenant, workloads.growth(&workload))
-                .is_err()
-            {
-                continue;
-            }
-        } else if !is_shared && bytes > FRAMEWORK_BYTES_MAX {
+        let growth = workloads.growth(&workload);
+        let bytes = workloads.usage().total() + growth;
+        if !is_shared && bytes > FRAMEWORK_BYTES_MAX {
             let problem = format!("brings the framework's published data to {bytes} bytes");
             let rejection = Rejection::new("", problem, format!("{FRAMEWORK_BYTES_MAX} bytes"));
             return Err(rejection.at(index).within("subjects"));
         }
-        workloads.put(workload, step.now);
+        let team = workloads::tenant(&workload);
+        let tenant = account(&owner, &team);
+        if base
+            .at_share
+            .check(step.now, (CLUSTER_BYTES, &usage), tenant, growth)
+            .is_err()
+        {
+            summarize(&mut workload);
+        }
+        let growth = workloads.growth(&workload);
+        if usage.check(2 * CLUSTER_BYTES.max, tenant, growth).is_ok() {
+            usage.add(tenant, growth);
+            workloads.put(workload, step.now);
+        }
     }
     if leader.timers.at(Timer::Workloads(slot)).is_none() {
         leader.timers.set(Timer::Workloads(slot), step.now.plus(WORKLOAD_TTL));
     }
     step.effects.answer(request, Answer::Accepted);
     Ok(())
+}
+
+/// Returns the bytes that each tenant has published, in all frameworks.
+fn cluster_usage(leader: &LeaderState, step: &Step<'_>) -> Usage {
+    let mut usage = Usage::default();
+    for (_, framework) in leader.frameworks.iter() {
+        for (team, bytes) in framework.workloads.usage().iter() {
+            let owner = step.registry.access.tenant_of(framework.info.principal());
+            usage.add(account(&owner, team), bytes);
+        }
+    }
+    usage
+}
+
+/// Returns the tenant that a workload counts towards: its framework's owner, unless that serves all teams.
+fn account<'a>(owner: &'a Tenant, team: &'a Tenant) -> &'a Tenant {
+    if *owner == Tenant::System { team } else { owner }
 }
 
 fn summarize(workload: &mut Subject) {

@@ -113,7 +113,7 @@ impl World {
         self.response_to(Input::Operator { request, caller, call }).is_none()
     }
 
-    /// Makes a call of `f1` with a changed payload.
+    /// Makes a scheduler's call with a changed payload.
     fn call_with(&mut self, line: &str, change: impl FnOnce(&mut scheduler::Call)) -> Option<Answer> {
         let mut input = self.input(line).unwrap();
         let Input::SchedulerCall { call, .. } = &mut input else {
@@ -249,8 +249,11 @@ fn a_team_has_a_share_of_the_event_streams_and_watches() {
 #[test]
 fn a_team_beyond_its_share_of_published_workloads_gets_summaries() {
     let mut world = teams(Config::default());
-    for (role, name) in (0..400).map(|number| ("b", number)).chain([("a", 400)]) {
-        let answer = world.call_with(&format!("f1 publishes s{name} role={role}"), |call| {
+    world.effects_of("as bert\n0ms f2 subscribes role=b user=nobody");
+    for (role, name) in (0..600).map(|number| ("b", number)).chain([("a", 600)]) {
+        // The last ones of the team `b` come from its own scheduler.
+        let scheduler = if (500..600).contains(&name) { "f2" } else { "f1" };
+        let answer = world.call_with(&format!("{scheduler} publishes s{name} role={role}"), |call| {
             call.publish.as_mut().unwrap().subjects[0].details = Some("x".repeat(60_000));
         });
         assert_eq!(answer, Some(Answer::Accepted));
@@ -261,7 +264,7 @@ fn a_team_beyond_its_share_of_published_workloads_gets_summaries() {
         let workload = published.iter().find(|published| published.subject.name == name);
         workload.unwrap().subject.details.is_some()
     };
-    assert_eq!(["s0", "s399", "s400"].map(has_details), [true, false, true]);
+    assert_eq!(["s0", "s599", "s600"].map(has_details), [true, false, true]);
     assert_eq!(world.reached("admin"), ["b: the bytes of published workloads"]);
 }
 

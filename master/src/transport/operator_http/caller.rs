@@ -18,6 +18,8 @@ use crate::team_lanes::TeamLanes;
 use crate::transport::authentication;
 use crate::view::{PriorityPermit, ReaderPermit, priority_permit, reader_permit};
 
+/// Requests for views share the driver's queue with the calls of operators.
+static VIEW_LANES: TeamLanes = TeamLanes::new(256);
 static READER_LANES: TeamLanes = TeamLanes::new(1);
 static PRIORITY_LANES: TeamLanes = TeamLanes::new(1);
 
@@ -70,6 +72,7 @@ impl Context {
 
     /// Returns a view of the cluster, filtered for the caller.
     pub(in crate::transport) async fn view(&self) -> Result<Arc<View>, HttpError> {
+        let _in_line = VIEW_LANES.enter(self.tenant(), 1).await;
         self.readers.view(self.visibility()).await
     }
 }

@@ -1,4 +1,4 @@
-//! The shared limits of the masters.
+//! The shared limits of the masters, and of the DNS server.
 
 use std::any::Any;
 
@@ -65,6 +65,11 @@ pub(super) const ROWS: &[Row] = &[
             finding: Some("the replicated state"),
         },
     },
+    test(
+        "DNS over TCP",
+        "frameworks/services/src/dns/server/tests.rs",
+        "idle_connections_do_not_lock_out_a_new_client",
+    ),
     test(
         "queued calls",
         "master/src/driver/queues.rs",
