@@ -15,7 +15,6 @@ use proffer_http::tls::HANDSHAKE_TIMEOUT;
 use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
 use proffer_proto::internal::link::{AgentMessage, Ping, master_message};
 use proffer_proto::internal::task_search::TASK_HISTORY;
-use proffer_proto::internal::tasks::AgentRequest;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::metadata::{CLUSTER, RETRIES_UPDATES};
 use tokio::sync::{mpsc, oneshot};
@@ -24,6 +23,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::auth::identity::{Identity, JoinError};
+use crate::container::private_ports::PrivatePorts;
 use crate::core::Input;
 use crate::event::{Event, Stream};
 use history::HistoryService;
@@ -51,6 +51,7 @@ pub(crate) async fn run(
     mut cluster: Option<String>,
     events: mpsc::Sender<Event>,
     history: HistoryService,
+    private_ports: PrivatePorts,
 ) {
     let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
     // The connection to a follower is cached, because the agent polls that follower until it knows a leader.
@@ -66,7 +67,16 @@ pub(crate) async fn run(
         let Disconnect { failure, reason } = match channel {
             Ok(channel) => {
                 cached_channel = Some((master.clone(), channel.clone()));
-                attach(channel, session, &mut identity, &mut cluster, &events, &history).await
+                attach(
+                    channel,
+                    session,
+                    &mut identity,
+                    &mut cluster,
+                    &events,
+                    &history,
+                    &private_ports,
+                )
+                .await
             }
             Err(disconnect) => disconnect,
         };
@@ -124,11 +134,28 @@ async fn attach(
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
     history: &HistoryService,
+    private_ports: &PrivatePorts,
 ) -> Disconnect {
     let (outbound, outbound_receiver) = mpsc::channel(OUTBOUND_MAX);
     // A strong sender would keep the stream open after the driver has closed it.
     let responses = outbound.downgrade();
-    let on_history_request = |request| history.handle(request, responses.clone());
+    // Handles the messages that the core does not need, and returns the others.
+    let intercept = |body| match body {
+        master_message::Body::HistoryRequest(request) => {
+            history.handle(*request, responses.clone());
+            None
+        }
+        // Enforced before the next message, which may launch a task that it must restrict.
+        master_message::Body::PrivatePorts(update) => {
+            private_ports.update(session, responses.clone(), update);
+            None
+        }
+        master_message::Body::Launch(_) => {
+            private_ports.note_launch(session);
+            Some(body)
+        }
+        _ => Some(body),
+    };
     let (open, closed) = oneshot::channel();
     let stream = Stream {
         session,
@@ -140,7 +167,7 @@ async fn attach(
     }
     let mut registered = false;
     let disconnect = tokio::select! {
-        Err(disconnect) = receive(channel, outbound_receiver, (session, identity), cluster, events, on_history_request, &mut registered) => disconnect,
+        Err(disconnect) = receive(channel, outbound_receiver, (session, identity), cluster, events, intercept, &mut registered) => disconnect,
         _ = closed => Disconnect::unreachable("the agent closed the stream"),
     };
     let _ = events.send(Event::Input(Input::Disconnected(session))).await;
@@ -160,7 +187,7 @@ async fn receive(
     (session, identity): (u64, &mut Identity),
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
-    on_history_request: impl Fn(AgentRequest),
+    intercept: impl Fn(master_message::Body) -> Option<master_message::Body>,
     registered: &mut bool,
 ) -> Result<Infallible, Disconnect> {
     let mut client = AgentLinkClient::new(channel.clone())
@@ -184,11 +211,16 @@ async fn receive(
         forward(events, Event::Input(Input::MasterRetriesUpdates(session))).await?;
     }
     let mut messages = response.into_inner();
+    let mut revalidation = None;
     loop {
         let message = proffer_http::timeout(timeout, messages.message()).await;
         let message = message
             .map_err(|_| Disconnect::unreachable(format!("received no message from the master for {timeout:?}")))??;
-        let message = message.ok_or_else(|| Disconnect::unreachable("the master closed the stream"))?;
+        let mut message = message.ok_or_else(|| Disconnect::unreachable("the master closed the stream"))?;
+        if let Some(body) = message.body.take() {
+            let Some(body) = intercept(body) else { continue };
+            message.body = Some(body);
+        }
         match message.body {
             // Apply the policy before the next message, which may launch a task that the policy must protect.
             Some(master_message::Body::Access(policy)) => {
@@ -199,10 +231,6 @@ async fn receive(
                 identity.renew(channel.clone(), &next.pin).await;
                 continue;
             }
-            Some(master_message::Body::HistoryRequest(request)) => {
-                on_history_request(*request);
-                continue;
-            }
             Some(master_message::Body::Ping(Ping {
                 now_ms: Some(now_ms), ..
             })) => identity.access().set_master_time(now_ms),
@@ -210,6 +238,8 @@ async fn receive(
         }
         if let Some(master_message::Body::Registered(registration)) = &message.body {
             *registered = true;
+            let agent_id = registration.agent_id.value.clone();
+            revalidation.get_or_insert_with(|| identity.access().revalidation().use_master(channel.clone(), agent_id));
             if let Some(master_cluster) = master_cluster.clone() {
                 *cluster = Some(master_cluster.clone());
                 forward(events, Event::Input(Input::Cluster(master_cluster))).await?;

@@ -10,6 +10,8 @@ use std::time::Duration;
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 
+/// A rejection is final if it recurs after this time. A single one can be caused by a busy scheduler.
+const REJECTION_RETRY_DELAY: Duration = Duration::from_secs(1);
 const FLAG: &str = "--watch";
 /// The escape sequence that clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
@@ -23,7 +25,7 @@ fn arguments(all: impl Iterator<Item = OsString>) -> Vec<OsString> {
     all.skip(1).filter(is_not_watch).collect()
 }
 
-/// Reruns the command until it is interrupted or standard output is closed.
+/// Reruns the command until it is interrupted, access is denied, or standard output is closed.
 pub(crate) fn run(interval: Duration, format: Format) -> Result<(), Failure> {
     let program = std::env::current_exe()?;
     let arguments = arguments(std::env::args_os());
@@ -32,9 +34,20 @@ pub(crate) fn run(interval: Duration, format: Format) -> Result<(), Failure> {
         Format::Yaml => "---\n",
         _ => "",
     };
+    let mut was_rejected = false;
     loop {
         let child = Command::new(&program).args(&arguments).output()?;
-        if child.status.code() == Some(FailureKind::Usage.code().into()) {
+        let has_failed = |kind: FailureKind| child.status.code() == Some(kind.code().into());
+        let is_rejected = has_failed(FailureKind::Rejected);
+        if std::mem::replace(&mut was_rejected, is_rejected) && is_rejected {
+            let message = String::from_utf8_lossy(&child.stderr);
+            return Err(Failure::rejected(message.trim().trim_start_matches("proffer: ")));
+        }
+        if is_rejected {
+            std::thread::sleep(REJECTION_RETRY_DELAY);
+            continue;
+        }
+        if has_failed(FailureKind::Usage) {
             return Err(Failure::usage(String::from_utf8_lossy(&child.stderr).trim()));
         }
         if !output::bytes(&[separator.as_bytes(), &child.stdout].concat())? {

@@ -113,7 +113,7 @@ impl Server {
         let host_certificate =
             host_certificate.map(|(certificate, key)| HostCertificate::open(certificate, key).map(Arc::new));
         let host_certificate = host_certificate.transpose().context("--tls-cert and --tls-key")?;
-        let audit = Audit::open(config.audit_file.as_deref()).context("--audit-file")?;
+        let audit = Audit::open(config.audit_file.as_deref(), config.audit_rotation).context("--audit-file")?;
         let restart = watch::Sender::new(false);
         let startup = Startup {
             restart: restart.clone(),
@@ -189,7 +189,7 @@ impl Server {
         let ended = self.failed().await;
         self.stop_accepting.send_replace(true);
         self.accepting.await.context("the listener panicked")?;
-        self.audit.flush().await;
+        self.audit.close().await;
         ended
     }
 }

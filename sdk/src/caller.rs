@@ -1,12 +1,14 @@
 //! The caller of a scheduler's HTTP API, and the permission checks that handlers make.
 
 use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
 
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::request::Parts;
 use proffer_proto::access::{Grants, Right};
+use proffer_proto::internal::security::AuditObject;
 use proffer_proto::permissions::refusal;
 use proffer_proto::v1::scheduler::event::Ask;
 
@@ -30,6 +32,23 @@ pub struct Caller {
     pub(crate) grants: Grants,
     /// True if the caller may see the contents of every workload that the request can affect.
     pub(crate) reads: bool,
+    pub(crate) changed: ChangedObject,
+}
+
+/// The object that a request changes. The clones of a caller share it, and it is no part of the caller's identity.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ChangedObject(Arc<OnceLock<AuditObject>>);
+
+impl ChangedObject {
+    pub(crate) fn get(&self) -> Option<&AuditObject> {
+        self.0.get()
+    }
+}
+
+impl PartialEq for ChangedObject {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 // `Eq` holds, because `Grants` contains no floating-point number.
@@ -63,6 +82,7 @@ impl Caller {
             name: Some(name.into()),
             reads: grants.may_all(Right::Read) || grants.may_all(Right::Run),
             grants,
+            changed: ChangedObject::default(),
         }
     }
 
@@ -78,6 +98,7 @@ impl Caller {
             name: ask.caller.clone(),
             grants,
             reads: ask.reads(),
+            changed: ChangedObject::default(),
         }
     }
 
@@ -87,12 +108,19 @@ impl Caller {
             name: None,
             grants: Grants::unrestricted(),
             reads: true,
+            changed: ChangedObject::default(),
         }
     }
 
     /// Returns the caller's name, or `None` for the administrator and for unauthenticated callers.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
+    }
+
+    /// Returns the party whose [share](crate::Publisher::report_share) of a limit the caller's requests use: its team,
+    /// or the principal itself if it has no single team. It is empty for administrators and unnamed callers.
+    pub fn tenant(&self) -> String {
+        proffer_proto::internal::shares::Tenant::of_caller(self.name(), &self.grants).name()
     }
 
     /// Returns true if the caller may list a role's workloads. If not, respond as if they did not exist.
@@ -147,6 +175,14 @@ impl Caller {
             role: role.to_owned(),
             user: default.or(user).map(str::to_owned),
         })
+    }
+
+    /// Names the workload that this request changes, for the masters' audit log. Only the first call counts.
+    pub fn record_change(&self, name: &str, role: &str) {
+        self.changed.0.get_or_init(|| AuditObject {
+            name: name.to_owned(),
+            role: role.to_owned(),
+        });
     }
 
     fn display_name(&self) -> &str {

@@ -60,6 +60,13 @@ impl CallError {
     }
 }
 
+/// Classifies the status with which a stream has failed.
+impl From<Status> for CallError {
+    fn from(status: Status) -> Self {
+        Self::from_status(&status)
+    }
+}
+
 /// Returns true if the status is an authentication or authorization failure.
 pub(crate) fn is_denial(status: &Status) -> bool {
     matches!(

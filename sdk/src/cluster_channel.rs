@@ -10,7 +10,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Request, Response};
-use proffer_proto::access::AwaitKey;
+use proffer_proto::access::{AwaitKey, Call, Whoami, call};
+use proffer_proto::api::access_client::AccessClient;
 use proffer_proto::api::keys_client::KeysClient;
 use proffer_proto::metadata::CLUSTER;
 use tokio::task::JoinSet;
@@ -18,7 +19,7 @@ use tonic::body::Body;
 use tonic::transport::{Channel, Error};
 use tower::Service;
 
-use crate::credential::Credential;
+use crate::credential::{Credential, RELOAD_INTERVAL};
 
 /// The gRPC status header. It is among the response headers only in a trailers-only response, which is how masters
 /// reject a call.
@@ -52,7 +53,7 @@ pub struct MasterChannel {
     channel: Channel,
     cluster: ClusterId,
     credential: Option<Credential>,
-    /// Runs [`watch_key_rotation`] until the last clone is dropped.
+    /// Runs [`watch_key_rotation`] and [`present_renewed_tokens`] until the last clone is dropped.
     _key_watcher: Option<Arc<JoinSet<()>>>,
 }
 
@@ -66,12 +67,18 @@ impl MasterChannel {
         }
     }
 
-    /// Starts a Tokio task that watches for a rotation of the cluster key, if the credential stays valid after a
-    /// rotation.
+    /// Starts Tokio tasks that watch for a rotation of the cluster key and for a renewed token, if the credential stays
+    /// valid after a rotation.
     pub(crate) fn with_key_watcher(self) -> Self {
         let credential = self.credential.clone().filter(Credential::survives_key_rotation);
-        let watcher =
-            credential.map(|credential| Arc::new(JoinSet::from_iter([watch_key_rotation(self.clone(), credential)])));
+        let watcher = credential.map(|credential| {
+            let mut tasks = JoinSet::new();
+            if credential.is_reloaded() {
+                tasks.spawn(present_renewed_tokens(self.clone(), credential.clone()));
+            }
+            tasks.spawn(watch_key_rotation(self.clone(), credential));
+            Arc::new(tasks)
+        });
         MasterChannel {
             _key_watcher: watcher,
             ..self
@@ -89,6 +96,22 @@ async fn watch_key_rotation(channel: MasterChannel, credential: Credential) {
         let Ok(pin) = next.parse() else { return };
         credential.set_next_pin(pin);
         known = Some(next);
+    }
+}
+
+/// Makes a call whenever the token file has a new token. The master then keeps the connection's streams open after the
+/// earlier token has expired.
+async fn present_renewed_tokens(channel: MasterChannel, credential: Credential) {
+    let (mut client, mut presented) = (AccessClient::new(channel), credential.authorization());
+    loop {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let current = credential.authorization();
+        if current != presented {
+            let body = Some(call::Body::Whoami(Whoami {}));
+            // A failure closes the streams at the expiry, and their clients reconnect.
+            let _ = client.submit(Call { body }).await;
+            presented = current;
+        }
     }
 }
 

@@ -21,7 +21,7 @@ use proffer_identity::{Kind, Pin, Token, administrators, certificate_pem, client
 
 /// The reload interval of a token file, which can be replaced while the program runs. The administrator's token is
 /// replaced daily.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The environment variable that contains a token, or `@` followed by the path of a token file.
 pub const CREDENTIAL_VARIABLE: &str = "PROFFER_CREDENTIAL";
@@ -134,7 +134,7 @@ impl Credential {
     /// Returns the `Authorization` header value, for programs with their own HTTP client.
     pub fn authorization(&self) -> HeaderValue {
         let mut active = self.active();
-        if self.0.file.is_some() && active.loaded_at.elapsed() > RELOAD_INTERVAL {
+        if self.0.file.is_some() && active.loaded_at.elapsed() >= RELOAD_INTERVAL {
             // Never send another cluster's token to this cluster.
             if let Some(token) = self.read_token_file().filter(|token| token.pin == active.token.pin) {
                 (active.header, active.token) = (header(&token), token);
@@ -142,6 +142,11 @@ impl Credential {
             active.loaded_at = Instant::now();
         }
         active.header.clone()
+    }
+
+    /// Returns true if the token is read from a file, and so can be replaced.
+    pub(crate) fn is_reloaded(&self) -> bool {
+        self.0.file.is_some()
     }
 
     /// Returns true if the credential survives a key rotation. Task tokens are derived from the key and do not.

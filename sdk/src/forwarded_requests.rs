@@ -6,6 +6,7 @@
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use http::{Request, StatusCode, header};
+use proffer_proto::internal::audit_object;
 use proffer_proto::v1::scheduler::{call, event};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -60,6 +61,7 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
         content_encoding: None,
     };
     let caller = Caller::from_request_event(&ask);
+    let changed = caller.changed.clone();
     let request = Request::builder()
         .method(ask.method.as_str())
         .uri(ask.path)
@@ -92,11 +94,17 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
         return error_response(StatusCode::INSUFFICIENT_STORAGE, reason);
     };
     let kind = head.headers.get(header::CONTENT_TYPE);
+    let kind = kind.and_then(|kind| kind.to_str().ok());
+    // An older master passes the object on to the caller, who may not be allowed to see it after a refusal.
+    let content_type = match changed.get().filter(|_| head.status.is_success()) {
+        Some(object) => Some(audit_object::attach(kind, object)),
+        None => kind.map(str::to_owned),
+    };
     call::Answer {
         id,
         status: head.status.as_u16().into(),
         body: Some(body),
-        content_type: kind.and_then(|kind| Some(kind.to_str().ok()?.to_owned())),
+        content_type,
         content_encoding,
     }
 }

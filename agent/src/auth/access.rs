@@ -18,6 +18,9 @@ use proffer_proto::internal::link;
 use proffer_units::unix_time;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;
+use tonic::Status;
+
+use super::revalidation::Revalidation;
 
 /// The capacity of the channel that broadcasts revoked principals to requests in progress. If the channel overflows and
 /// a request misses a broadcast, the request is aborted as if its principal were revoked.
@@ -33,6 +36,7 @@ struct Inner {
     certificate: Mutex<Option<Arc<Certificate>>>,
     policy: Mutex<ReceivedPolicy>,
     removed: broadcast::Sender<Arc<[String]>>,
+    revalidation: Arc<Revalidation>,
 }
 
 /// The TLS server settings and the token verifier, both derived from the agent's certificate.
@@ -64,6 +68,7 @@ impl Access {
             certificate: Mutex::default(),
             policy: Mutex::new(ReceivedPolicy { access, time: None }),
             removed,
+            revalidation: Arc::default(),
         })))
     }
 
@@ -129,6 +134,16 @@ impl Access {
         certificate.verifier.check(text, now_ms)
     }
 
+    pub(crate) fn revalidation(&self) -> &Arc<Revalidation> {
+        &self.0.revalidation
+    }
+
+    /// Checks that the masters would still issue a verified token.
+    pub(crate) async fn revalidate(&self, token: &ScopedToken) -> Result<(), Status> {
+        let now_ms = self.0.policy.lock().now_ms();
+        self.0.revalidation.check(token, now_ms).await
+    }
+
     /// Returns true for a valid token that may read only metrics.
     pub(crate) fn is_metrics_token(&self, text: &str) -> bool {
         let Ok(token) = text.parse::<Token>() else { return false };
@@ -140,7 +155,7 @@ impl Access {
         })
     }
 
-    /// Waits until a principal's credentials are revoked.
+    /// Waits until a principal is removed.
     pub(crate) fn revoked(&self, caller: &str) -> impl Future<Output = ()> + Send + use<> {
         let (mut removed, caller) = (self.0.removed.subscribe(), caller.to_owned());
         async move {

@@ -6,13 +6,13 @@
 //! every decision, and audit it under the caller's name. Nothing is cached: a changed permission applies to the next
 //! call.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use proffer_http::channel;
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::Connector;
-use proffer_identity::{Token, client};
+use proffer_identity::{ScopedToken, Token, client};
 use proffer_proto::access::{Call, PassRequest, Whoami, answer, call};
 use proffer_proto::api::access_client::AccessClient;
 use tokio::sync::Semaphore;
@@ -33,6 +33,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Principal {
     pub(crate) name: String,
     credential: Token,
+    /// The scoped token of the request, once the credential is exchanged.
+    pub(crate) exchanged: OnceLock<Arc<ScopedToken>>,
 }
 
 impl std::fmt::Debug for Principal {
@@ -69,6 +71,7 @@ impl Exchange {
             Some(answer::Body::Me(me)) => Ok(Principal {
                 name: me.name.ok_or_else(invalid)?,
                 credential,
+                exchanged: OnceLock::new(),
             }),
             _ => Err(unexpected_response()),
         }

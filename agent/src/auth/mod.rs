@@ -6,3 +6,4 @@ pub(crate) mod caller;
 pub(crate) mod exchange;
 pub(crate) mod identity;
 pub(crate) mod listener;
+pub(crate) mod revalidation;

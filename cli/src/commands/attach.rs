@@ -116,7 +116,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
     let finished = loop {
         tokio::select! {
             message = messages.message() => {
-                if let Some(end) = session::write_output(message.map_err(|status| status.message().to_owned())) {
+                if let Some(end) = session::write_output(message.map_err(Into::into)) {
                     break end;
                 }
             }

@@ -70,7 +70,7 @@ pub(crate) async fn run_in(
     let finished = loop {
         tokio::select! {
             message = messages.message() => {
-                if let Some(end) = session::write_output(message.map_err(|status| status.message().to_owned())) {
+                if let Some(end) = session::write_output(message.map_err(Into::into)) {
                     break end;
                 }
             }

@@ -247,11 +247,12 @@ fn input_call(attach: AttachContainerInput) -> Call {
 }
 
 /// Writes the next message of an output stream. At the end, returns true if all output was written, or false for a closed pipe.
-pub(crate) fn write_output(message: Result<Option<ProcessIo>, String>) -> Option<Result<bool, Failure>> {
+pub(crate) fn write_output(message: Result<Option<ProcessIo>, CallError>) -> Option<Result<bool, Failure>> {
     let data = match message {
         Ok(Some(message)) => message.data?,
         Ok(None) => return Some(Ok(true)),
-        Err(cause) => {
+        Err(CallError::Rejected(text)) => return Some(Err(Failure::rejected(text))),
+        Err(CallError::NotSubscribed(cause) | CallError::Disconnected(cause)) => {
             return Some(Err(Failure::unreachable(format!(
                 "the agent's output stream failed: {cause}"
             ))));

@@ -12,7 +12,7 @@ use proffer_pages::model::{Agent, Amounts, Framework};
 use proffer_pages::text::{name, percent, share};
 
 use super::{ClusterArgs, status, terminal};
-use crate::exit::Failure;
+use crate::exit::{Failure, FailureKind};
 use crate::output;
 
 /// The escape sequence that clears the screen.
@@ -38,6 +38,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &TopArgs) -> Result<(), Fai
         let size = terminal::size().window_size.map_or(LINES, |size| size.rows as usize);
         let text = match status::read(cluster).await {
             Ok(model) => render_frame(&model, size),
+            Err(failure) if failure.kind == FailureKind::Rejected => return Err(failure),
             // The masters may be back at the next refresh.
             Err(failure) => output::printable(&failure.message),
         };

@@ -5,6 +5,9 @@
 //! otherwise to the master's log with the target `audit`. Task launches are logged only to the file. The lines hold no
 //! bodies, environments or secrets. Unauthenticated calls are only counted, because they could fill a disk.
 //!
+//! Each caller has [budgets](super::audit_budget). Beyond them its refusals are only counted, and its other lines go to
+//! a file of its own if the audit file is rotated.
+//!
 //! In a line, `name` is the caller, `call` the requested action, `object` its target, and `answer` either `ok` or the
 //! reason for the rejection. A scoped token is a short-lived token that authorizes one caller on one agent; the
 //! protocol calls it a pass.
@@ -23,9 +26,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
+use super::audit_budget::{Account, Budgets, Charge, Kind};
 use super::audit_file::AuditWriter;
-use crate::driver::AuditSink;
-use crate::driver::audit_events::{AuditEvent, Recorder};
+use crate::driver::audit_events::{AuditEvent, CLIENT_CLOSED_REQUEST, ISSUE_PASS, Recorder};
+use crate::driver::{AuditSink, DriverEvent, Handle};
 
 /// The length to which the `call` and `answer` fields are truncated.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -33,6 +37,8 @@ const TEXT_BYTES_MAX: usize = 1024;
 const DISCONNECTED: &str = "the caller disconnected; the change may have been made";
 /// How often the count of unauthenticated calls is logged.
 const UNAUTHENTICATED_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the budgets are searched for unreported excess lines.
+const EXCESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A response extension with the reason for a rejection.
 #[derive(Debug, Clone)]
@@ -43,6 +49,7 @@ pub struct RejectionReason(pub String);
 pub struct Audit {
     file: Option<Arc<AuditWriter>>,
     unauthenticated: Arc<Mutex<UnauthenticatedCalls>>,
+    budgets: Arc<Mutex<Budgets>>,
 }
 
 #[derive(Debug, Default)]
@@ -68,15 +75,41 @@ impl Audit {
     ///
     /// # Errors
     /// The file cannot be opened for writing.
-    pub fn open(file: Option<&Path>) -> io::Result<Self> {
+    pub fn open(file: Option<&Path>, rotates: bool) -> io::Result<Self> {
         Ok(Self {
-            file: file.map(AuditWriter::open).transpose()?.map(Arc::new),
+            file: file
+                .map(|file| AuditWriter::open(file, rotates))
+                .transpose()?
+                .map(Arc::new),
             unauthenticated: Arc::default(),
+            budgets: Arc::default(),
         })
     }
 
-    /// Waits briefly until all lines are written.
-    pub async fn flush(&self) {
+    /// Logs the remaining counts, and waits briefly until all lines are written.
+    pub async fn close(&self) {
+        self.report_excess(true);
+        self.flush().await;
+    }
+
+    /// Logs the number of lines beyond each budget, until the master stops.
+    pub async fn report_excess_periodically(self, handle: Handle) {
+        while tokio::time::timeout(EXCESS_CHECK_INTERVAL, handle.stopped())
+            .await
+            .is_err()
+        {
+            self.report_excess(false);
+        }
+    }
+
+    fn report_excess(&self, is_final: bool) {
+        let reports = self.budgets.lock().take_reports(Instant::now(), is_final);
+        for (account, count) in reports {
+            self.write_excess(&account, count);
+        }
+    }
+
+    async fn flush(&self) {
         if let Some(file) = &self.file {
             file.flush().await;
         }
@@ -98,19 +131,18 @@ impl Audit {
             recorder: Recorder::default(),
         };
         let response = request.recorder.record(handler).await;
-        match (request.recorder.take(), rejection_of(&response)) {
-            (Some(recorded), rejection) => {
-                request.write(
-                    recorded,
-                    rejection.map_or_else(|| "ok".to_owned(), |(_, reason)| reason),
-                );
+        let is_written = match (request.recorder.take(), rejection_of(&response)) {
+            (Some(recorded), None) => request.write(recorded, Outcome::Changed, "ok".to_owned()),
+            (Some(recorded), Some((outcome, reason))) => request.write(recorded, outcome, reason),
+            (None, Some((Outcome::Denied, reason))) if !caller.is_unknown() => {
+                let line = format_line(caller.name(), request.address(), path, None, reason);
+                self.write(Kind::Refusal, caller.name(), line)
             }
-            (None, Some((true, reason))) if !caller.is_unknown() => {
-                self.write(caller.name(), request.address(), path, None, reason);
-            }
-            (None, _) => return response,
+            (None, _) => false,
+        };
+        if is_written {
+            self.flush().await;
         }
-        self.flush().await;
         response
     }
 
@@ -118,8 +150,13 @@ impl Audit {
     /// launches are logged only to an audit file.
     pub fn for_driver(&self) -> AuditSink {
         let (audit, has_file) = (self.clone(), self.file.is_some());
-        AuditSink::new(has_file, move |name, action, answer| {
-            audit.write(name, String::new(), &action.call, Some(&action.object), answer);
+        AuditSink::new(has_file, move |name, action, answer, event| {
+            let line = format_line(name, String::new(), &action.call, Some(&action.object), answer);
+            match event {
+                DriverEvent::Change => audit.write(Kind::Change, name, line),
+                DriverEvent::Refusal => audit.write(Kind::Refusal, name, line),
+                DriverEvent::Launch { team } => audit.write(Kind::Launch, team, line),
+            };
         })
     }
 
@@ -137,27 +174,68 @@ impl Audit {
         state.last_logged = Some(Instant::now());
         drop(state);
         let answer = format!("{count} refused since the last such line");
-        self.write("strangers", String::new(), "any", None, answer);
+        self.append(format_line("strangers", String::new(), "any", None, answer), None);
     }
 
-    fn write(&self, name: &str, address: String, call: &str, object: Option<&Value>, mut answer: String) {
-        answer.truncate(answer.floor_char_boundary(TEXT_BYTES_MAX));
-        let call = &call[..call.floor_char_boundary(TEXT_BYTES_MAX)];
-        let now = unix_time::now().as_secs();
-        let line = Line {
-            time: format_timestamp(i64::try_from(now).unwrap_or(i64::MAX)),
-            name,
-            address,
-            call,
-            object,
-            answer,
+    /// Writes a line at the expense of a principal or a team. Returns false if it is only counted.
+    fn write(&self, kind: Kind, name: &str, line: String) -> bool {
+        let rotates = self.file.as_ref().is_some_and(|file| file.rotates);
+        let name = name.to_owned();
+        let account = Account { kind, name };
+        let charge = match kind == Kind::Refusal || rotates {
+            true => self.budgets.lock().charge(&account, line.len(), Instant::now()),
+            false => Charge::Within,
         };
-        let line = serde_json::to_string(&line).unwrap_or_default();
+        if let Charge::Beyond(Some(count)) = charge {
+            self.write_excess(&account, count);
+        }
+        match charge {
+            Charge::Within => self.append(line, None),
+            Charge::Beyond(_) if kind == Kind::Refusal => return false,
+            Charge::Beyond(_) => self.append(line, Some(account.file_suffix())),
+        }
+        true
+    }
+
+    fn write_excess(&self, account: &Account, count: u64) {
+        let answer = match account.kind {
+            Kind::Refusal => "these lines were not written".to_owned(),
+            _ => format!("these lines are in FILE{}", account.file_suffix()),
+        };
+        let object = json!({ account.noun(): count });
+        let line = format_line(&account.name, String::new(), "OVER_BUDGET", Some(&object), answer);
+        self.append(line, None);
+    }
+
+    fn append(&self, line: String, file_suffix: Option<String>) {
         match &self.file {
             None => tracing::info!(target: "audit", "{line}"),
-            Some(file) => file.append(line),
+            Some(file) => file.append(line, file_suffix),
         }
     }
+}
+
+fn format_line(name: &str, address: String, call: &str, object: Option<&Value>, mut answer: String) -> String {
+    answer.truncate(answer.floor_char_boundary(TEXT_BYTES_MAX));
+    let now = unix_time::now().as_secs();
+    let line = Line {
+        time: format_timestamp(i64::try_from(now).unwrap_or(i64::MAX)),
+        name,
+        address,
+        call: &call[..call.floor_char_boundary(TEXT_BYTES_MAX)],
+        object,
+        answer,
+    };
+    serde_json::to_string(&line).unwrap_or_default()
+}
+
+/// The effect of a request, as far as its response shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// The change was made, or may have been.
+    Changed,
+    Invalid,
+    Denied,
 }
 
 /// A request in flight. If it is cancelled after submitting a change, its event is logged on drop.
@@ -175,42 +253,59 @@ impl<A: FnOnce() -> String> InFlightRequest<'_, A> {
 
     /// Logs the event. For a request that was forwarded to a scheduler, only the HTTP status is logged, because the
     /// scheduler's error message may quote a service's specification.
-    fn write(&mut self, recorded: AuditEvent, mut answer: String) {
+    fn write(&mut self, recorded: AuditEvent, mut outcome: Outcome, mut answer: String) -> bool {
         let AuditEvent { mut action, status, .. } = recorded;
         if let Some(status) = status {
             action.object["status"] = json!(status);
-            answer = match status {
-                ..400 => "ok".to_owned(),
-                _ => format!("the scheduler answered with status {status}"),
+            (outcome, answer) = match status {
+                ..400 => (Outcome::Changed, "ok".to_owned()),
+                CLIENT_CLOSED_REQUEST => (Outcome::Changed, DISCONNECTED.to_owned()),
+                400..500 => (Outcome::Invalid, format!("the scheduler answered with status {status}")),
+                _ => (Outcome::Changed, format!("the scheduler answered with status {status}")),
             };
         }
-        let address = self.address();
-        self.audit
-            .write(self.caller.name(), address, &action.call, Some(&action.object), answer);
+        let kind = match outcome {
+            Outcome::Changed if action.call == ISSUE_PASS => Kind::ScopedToken,
+            Outcome::Changed => Kind::Change,
+            Outcome::Invalid | Outcome::Denied => Kind::Refusal,
+        };
+        let (name, address) = (self.caller.name(), self.address());
+        let line = format_line(name, address, &action.call, Some(&action.object), answer);
+        self.audit.write(kind, name, line)
     }
 }
 
 impl<A: FnOnce() -> String> Drop for InFlightRequest<'_, A> {
     fn drop(&mut self) {
         if let Some(recorded) = self.recorder.take() {
-            self.write(recorded, DISCONNECTED.to_owned());
+            self.write(recorded, Outcome::Changed, DISCONNECTED.to_owned());
         }
     }
 }
 
-/// For an error response, returns whether access was denied, and the reason.
-fn rejection_of(response: &Response) -> Option<(bool, String)> {
+/// For an error response, returns its outcome and the reason.
+fn rejection_of(response: &Response) -> Option<(Outcome, String)> {
     if let Some(status) = Status::from_header_map(response.headers()) {
-        let denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
-        return (status.code() != Code::Ok).then(|| (denied, status.message().to_owned()));
+        let outcome = match status.code() {
+            Code::Ok => return None,
+            Code::PermissionDenied | Code::Unauthenticated => Outcome::Denied,
+            Code::InvalidArgument | Code::NotFound | Code::ResourceExhausted => Outcome::Invalid,
+            _ => Outcome::Changed,
+        };
+        return Some((outcome, status.message().to_owned()));
     }
     let status = response.status();
-    let denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+    let outcome = match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Outcome::Denied,
+        // 409 is also the response if a scheduler times out.
+        _ if status.is_client_error() && status != StatusCode::CONFLICT => Outcome::Invalid,
+        _ => Outcome::Changed,
+    };
     let is_error = status.is_client_error() || status.is_server_error();
     is_error.then(|| {
         let reason = response.extensions().get::<RejectionReason>();
         (
-            denied,
+            outcome,
             reason.map_or_else(|| status.to_string(), |RejectionReason(text)| text.clone()),
         )
     })
@@ -251,7 +346,7 @@ mod tests {
     async fn changes_and_refusals_are_written_down_and_other_calls_are_not() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
-        let audit = Audit::open(Some(&path)).unwrap();
+        let audit = Audit::open(Some(&path), true).unwrap();
         let anna = Caller::Principal("anna".into());
         let answer = async |body: Option<access::Body>, response: Response| {
             if let Some(body) = body {
@@ -328,7 +423,7 @@ mod tests {
     async fn lines_of(call: master::Call, status: Option<u32>) -> Vec<Value> {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
-        let audit = Audit::open(Some(&path)).unwrap();
+        let audit = Audit::open(Some(&path), true).unwrap();
         let caller = Caller::Principal("anna".into());
         let handler = async {
             let (reply, answered) = oneshot::channel();
@@ -422,10 +517,43 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_flood_displaces_no_line_and_loses_no_change() {
+        const FLOOD: usize = 1000;
+        for rotates in [true, false] {
+            let directory = tempfile::tempdir().unwrap();
+            let audit = Audit::open(Some(&directory.path().join("audit")), rotates).unwrap();
+            for _ in 0..FLOOD {
+                audit.write(Kind::Refusal, "bert", "r".repeat(4096));
+                audit.write(Kind::Change, "bert", "c".repeat(4096));
+            }
+            audit.write(Kind::Change, "anna", "anna's".to_owned());
+            for _ in 0..60 {
+                audit.close().await;
+            }
+            let read = |name: &str| fs::read_to_string(directory.path().join(name)).unwrap_or_default();
+            let (shared, own) = (read("audit"), read("audit.changes-bert.log"));
+            let count = |text: &str, start: char| text.lines().filter(|line| line.starts_with(start)).count();
+            let reported = |noun: &str| -> u64 {
+                let reports = shared
+                    .lines()
+                    .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+                reports.filter_map(|report| report["object"][noun].as_u64()).sum()
+            };
+            let moved = if rotates { FLOOD - 512 } else { 0 };
+            assert_eq!(
+                (count(&shared, 'a'), count(&shared, 'r'), reported("refusals")),
+                (1, 512, 488)
+            );
+            assert_eq!((count(&shared, 'c'), count(&own, 'c')), (FLOOD - moved, moved));
+            assert_eq!(reported("changes"), moved as u64);
+        }
+    }
+
+    #[tokio::test]
     async fn strangers_are_counted() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
-        let audit = Audit::open(Some(&path)).unwrap();
+        let audit = Audit::open(Some(&path), true).unwrap();
         (0..1000).for_each(|_| audit.count_unauthenticated());
         audit.flush().await;
         assert_eq!(fs::read_to_string(&path).unwrap().lines().count(), 1);

@@ -17,6 +17,19 @@ pub struct CallerIdentity {
     pub caller: Caller,
     /// The expiry, in milliseconds since the Unix epoch.
     pub ends_ms: Option<i64>,
+    /// The id of a principal's token.
+    pub token_id: Option<Vec<u8>>,
+}
+
+impl CallerIdentity {
+    /// Returns the identity of a caller whose credential does not expire, or who has none.
+    pub fn permanent(caller: Caller) -> Self {
+        Self {
+            caller,
+            ends_ms: None,
+            token_id: None,
+        }
+    }
 }
 
 /// An authentication failure. Details are revealed only to a caller with the correct secret.
@@ -46,15 +59,10 @@ pub fn authenticate(
             if !token.secret().has_hash(&entry.sha256) {
                 return Err(CredentialError::Unknown);
             }
-            if let Some(expiry) = entry.ends_ms.filter(|expiry| *expiry <= now_ms) {
-                return Err(CredentialError::Expired {
-                    name: principal.name.clone(),
-                    on: format_date(expiry),
-                });
-            }
             Ok(CallerIdentity {
                 caller: Caller::Principal(principal.name.as_str().into()),
-                ends_ms: entry.ends_ms,
+                ends_ms: check_token(access, &principal.name, &token.id, now)?,
+                token_id: Some(token.id.clone()),
             })
         }
         Kind::Administrator => {
@@ -65,6 +73,7 @@ pub fn authenticate(
                 Ok(expiry) if secret.is(token.secret()) && expiry > now_ms => Ok(CallerIdentity {
                     caller: Caller::Administrator,
                     ends_ms: Some(expiry),
+                    token_id: None,
                 }),
                 _ => Err(CredentialError::Unknown),
             }
@@ -72,9 +81,25 @@ pub fn authenticate(
         Kind::Task => {
             let caller = authority.and_then(|authority| task_tokens::caller(authority, token));
             let caller = caller.ok_or(CredentialError::Unknown)?;
-            Ok(CallerIdentity { caller, ends_ms: None })
+            Ok(CallerIdentity::permanent(caller))
         }
         Kind::Agent | Kind::Master | Kind::Scraper => Err(CredentialError::Unknown),
+    }
+}
+
+/// Checks that a principal has a token with this id, and returns its expiry. The secret is not checked.
+///
+/// # Errors
+/// The token was revoked or has expired.
+pub fn check_token(access: &Access, name: &str, id: &[u8], now: SystemTime) -> Result<Option<i64>, CredentialError> {
+    let stored = access.token(id).filter(|(principal, _)| principal.name == name);
+    let (_, token) = stored.ok_or(CredentialError::Unknown)?;
+    match token.ends_ms {
+        Some(expiry) if expiry <= milliseconds(now) => Err(CredentialError::Expired {
+            name: name.to_owned(),
+            on: format_date(expiry),
+        }),
+        expiry => Ok(expiry),
     }
 }
 
@@ -85,7 +110,7 @@ pub(super) fn administrator(authority: &Authority, expiry: SystemTime) -> Token 
     Token::new(Kind::Administrator, authority.pin(), id, secret)
 }
 
-pub(super) fn milliseconds(time: SystemTime) -> i64 {
+pub fn milliseconds(time: SystemTime) -> i64 {
     unix_time::milliseconds(unix_time::from_system_time(time))
 }
 

@@ -2,6 +2,7 @@
 
 pub mod administrator;
 pub mod audit;
+mod audit_budget;
 mod audit_file;
 pub mod credentials;
 pub mod join;

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use proffer_identity::{Authority, ScopedToken};
 use proffer_proto::access::{PassAnswer, PassRequest};
-
-const TOKEN_TTL: Duration = Duration::from_secs(60);
+use proffer_proto::internal::revocation::SCOPED_TOKEN_TTL;
 
 /// Signs the token that the core has authorized. Returns `response` unchanged if no token is needed. Returns `None` if
 /// a name or id, such as the framework id, is too long to fit in a token.
@@ -25,7 +24,7 @@ pub fn issue(
     let (Some(authority), Some(agent), Some(right)) = (authority, &response.credential, request.right) else {
         return Some(response);
     };
-    let expiry = leader_time + TOKEN_TTL;
+    let expiry = leader_time + SCOPED_TOKEN_TTL;
     let scoped = ScopedToken {
         caller: caller.to_owned(),
         agent: agent.clone(),

@@ -12,8 +12,7 @@ use proffer_identity::{Authority, Purpose};
 use proffer_master_core::{Access, Caller};
 use serde::{Deserialize, Serialize};
 
-use super::credentials::CallerIdentity;
-use super::credentials::milliseconds;
+use super::credentials::{CallerIdentity, check_token, milliseconds};
 use super::login_codes::LoginUser;
 
 /// The maximum session lifetime.
@@ -68,17 +67,17 @@ pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: S
     if session.ends_ms <= now_ms {
         return None;
     }
-    let caller = match session.name {
-        None => Caller::Administrator,
+    let (caller, token_id) = match session.name {
+        None => (Caller::Administrator, None),
         Some(name) => {
-            let (principal, token) = access.token(&session.token)?;
-            let is_valid = principal.name == name && token.ends_ms.is_none_or(|expiry| expiry > now_ms);
-            is_valid.then(|| Caller::Principal(name.as_str().into()))?
+            check_token(access, &name, &session.token, now).ok()?;
+            (Caller::Principal(name.into()), Some(session.token))
         }
     };
     Some(CallerIdentity {
         caller,
         ends_ms: Some(session.ends_ms),
+        token_id,
     })
 }
 
@@ -125,10 +124,7 @@ mod tests {
         };
         let mut master = Master::new(Config::default());
         master.restore(registry(vec![entry]));
-        let anna = CallerIdentity {
-            caller: Caller::Principal("anna".into()),
-            ends_ms: None,
-        };
+        let anna = CallerIdentity::permanent(Caller::Principal("anna".into()));
         let user = LoginUser {
             owner: anna.clone(),
             token,

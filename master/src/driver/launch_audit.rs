@@ -11,6 +11,7 @@ use std::sync::Arc;
 use proffer_master_core::access::user_of;
 use proffer_master_core::{Caller, Master};
 use proffer_proto::internal::link::{MasterMessage, master_message};
+use proffer_proto::roles;
 use proffer_proto::v1::{AgentId, FrameworkId, TaskInfo};
 use serde_json::json;
 
@@ -19,27 +20,43 @@ use super::audit_events::AuditAction;
 /// The text that is logged in place of a user name if the task runs as the default user of its container image.
 const IMAGE_USER: &str = "the image's";
 
-/// A sink that takes the caller's name, the action and its result.
-type Write = dyn Fn(&str, &AuditAction, String) + Send + Sync;
+/// The kind of an audit event of the driver.
+#[derive(Debug, Clone, Copy)]
+pub enum DriverEvent<'a> {
+    /// A change that was made, or may have been.
+    Change,
+    Refusal,
+    /// A launch, which counts towards its team, because a shared scheduler launches the tasks of all teams.
+    Launch {
+        team: &'a str,
+    },
+}
+
+/// A sink that takes the caller's name, the action, its result and its kind.
+type Write = dyn Fn(&str, &AuditAction, String, DriverEvent<'_>) + Send + Sync;
 
 /// The audit log sink for the driver's events.
 #[derive(Clone)]
 pub struct AuditSink {
     write: Arc<Write>,
-    logs_launches: bool,
+    /// True if there is an audit file, which also gets the frequent events.
+    pub(super) has_file: bool,
 }
 
 impl AuditSink {
     /// Creates a sink that calls `write` for each event.
-    pub fn new(logs_launches: bool, write: impl Fn(&str, &AuditAction, String) + Send + Sync + 'static) -> Self {
+    pub fn new(
+        has_file: bool,
+        write: impl Fn(&str, &AuditAction, String, DriverEvent<'_>) + Send + Sync + 'static,
+    ) -> Self {
         Self {
             write: Arc::new(write),
-            logs_launches,
+            has_file,
         }
     }
 
-    pub(super) fn write(&self, caller: &str, action: &AuditAction, result: String) {
-        (self.write)(caller, action, result);
+    pub(super) fn write(&self, caller: &str, action: &AuditAction, result: String, event: DriverEvent<'_>) {
+        (self.write)(caller, action, result, event);
     }
 }
 
@@ -49,11 +66,11 @@ impl fmt::Debug for AuditSink {
     }
 }
 
-/// The launches of the core's current step, collected by framework and agent until the step ends.
+/// The launches of the core's current step, collected by framework, agent and role until the step ends.
 #[derive(Debug)]
 pub(super) struct LaunchAudit {
     log: Option<AuditSink>,
-    launched: BTreeMap<(FrameworkId, AgentId), LaunchRecord>,
+    launched: BTreeMap<(FrameworkId, AgentId, String), LaunchRecord>,
 }
 
 #[derive(Debug)]
@@ -68,7 +85,7 @@ struct LaunchRecord {
 impl LaunchAudit {
     pub(super) fn new(log: Option<AuditSink>) -> Self {
         Self {
-            log: log.filter(|log| log.logs_launches),
+            log: log.filter(|log| log.has_file),
             launched: BTreeMap::new(),
         }
     }
@@ -83,7 +100,14 @@ impl LaunchAudit {
             return;
         };
         // A launch with executors sends several messages for one offer. They are merged into one event.
-        let launched = self.launched.entry((id.clone(), first.agent_id.clone()));
+        let mut allocations = first
+            .resources
+            .iter()
+            .filter_map(|resource| resource.allocation_info.as_ref());
+        let role = allocations.next().map_or(roles::ANY, |allocation| allocation.role());
+        let launched = self
+            .launched
+            .entry((id.clone(), first.agent_id.clone(), role.to_owned()));
         let launched = launched.or_insert_with(|| LaunchRecord {
             caller: master.caller_of(id).cloned().unwrap_or_default(),
             framework: framework.name.clone(),
@@ -97,15 +121,24 @@ impl LaunchAudit {
     /// Logs the launches of the step.
     pub(super) fn write(&mut self) {
         let Some(log) = &self.log else { return };
-        while let Some(((framework_id, agent), launched)) = self.launched.pop_first() {
+        while let Some(((framework_id, agent, role), launched)) = self.launched.pop_first() {
             let object = json!({
                 "framework": launched.framework,
                 "framework_id": framework_id.value,
                 "agent": agent.value,
+                "role": role,
                 "tasks": launched.tasks,
             });
             let call = "LAUNCH".to_owned();
-            log.write(launched.caller.name(), &AuditAction { call, object }, "ok".to_owned());
+            let event = DriverEvent::Launch {
+                team: roles::team(&role),
+            };
+            log.write(
+                launched.caller.name(),
+                &AuditAction { call, object },
+                "ok".to_owned(),
+                event,
+            );
         }
     }
 }

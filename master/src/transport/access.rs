@@ -11,6 +11,7 @@ use proffer_identity::{Authority, Machine};
 use proffer_master_core::Answer;
 use proffer_proto::access::{self, Call, OutdatedAgent, answer, call};
 use proffer_proto::api::access_server::Access;
+use proffer_proto::internal::revocation::holder;
 use tonic::{Request, Response, Status};
 
 use super::agent_tokens::AgentTokens;
@@ -61,7 +62,8 @@ impl Access for Service {
         let token = authentication::token(&request.metadata().clone().into_headers());
         let mut call = Box::new(request.into_inner());
         if let Some(call::Body::Pass(pass_request)) = call.body {
-            let name = owner.caller.name().to_owned();
+            let name = owner.caller.name();
+            let name = owner.token_id.map_or_else(|| name.to_owned(), |id| holder(name, &id));
             let pass = self.agents.pass(owner.caller, &name, pass_request).await?;
             let body = Some(answer::Body::Pass(pass));
             return Ok(Response::new(access::Answer { body }));

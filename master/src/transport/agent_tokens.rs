@@ -46,13 +46,7 @@ impl AgentTokens {
         name: &str,
         pass_request: PassRequest,
     ) -> Result<PassAnswer, Status> {
-        let body = Some(call::Body::Pass(pass_request.clone()));
-        let call = |reply| driver::Request::Access {
-            caller: caller.clone(),
-            call: Box::new(Call { body }),
-            reply,
-        };
-        let mut decision = status::send(&self.context.handle, call).await?;
+        let mut decision = self.decide(&caller, &pass_request).await?;
         if let Some(revised) = self.check_stored_owners(&caller, &pass_request, &decision).await? {
             decision = revised;
         }
@@ -71,6 +65,17 @@ impl AgentTokens {
             self.context.handle.leader_time(),
         );
         issued.ok_or_else(|| Status::invalid_argument(TOO_LONG))
+    }
+
+    /// Returns the decision by the masters' own data.
+    pub(super) async fn decide(&self, caller: &Caller, request: &PassRequest) -> Result<Answer, Status> {
+        let body = Some(call::Body::Pass(request.clone()));
+        let call = |reply| driver::Request::Access {
+            caller: caller.clone(),
+            call: Box::new(Call { body }),
+            reply,
+        };
+        status::send(&self.context.handle, call).await
     }
 
     /// Revises the decision on a token that reads sandboxes, by the owners that their agent has stored. The decision

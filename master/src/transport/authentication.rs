@@ -30,6 +30,7 @@ use tonic::Status;
 use super::client_certificate::Peer;
 use super::operator_http::forward::FORWARDED_FOR;
 use super::plaintext::PlaintextPolicy;
+use super::revocation::OpenRequest;
 use super::ui::login;
 use super::{error_responses, status};
 use crate::access::audit::Audit;
@@ -58,10 +59,8 @@ pub(super) struct Authentication {
 
 /// Returns the owner of a request's credential.
 pub(super) fn owner(extensions: &Extensions) -> CallerIdentity {
-    extensions.get::<CallerIdentity>().cloned().unwrap_or(CallerIdentity {
-        caller: Caller::default(),
-        ends_ms: None,
-    })
+    let owner = extensions.get::<CallerIdentity>().cloned();
+    owner.unwrap_or_else(|| CallerIdentity::permanent(Caller::default()))
 }
 
 /// Returns the caller of a request.
@@ -98,10 +97,7 @@ pub(super) async fn authenticate_request(
     }
     let owner = match state.authenticate_headers(request.uri().path(), request.headers(), access.is_closed()) {
         Ok(Some(owner)) => owner,
-        Ok(None) => CallerIdentity {
-            caller: Caller::Unknown(address),
-            ends_ms: None,
-        },
+        Ok(None) => CallerIdentity::permanent(Caller::Unknown(address)),
         Err(rejection) => {
             state.audit.count_unauthenticated();
             return unauthorized(request.headers(), &rejection.to_string());
@@ -148,17 +144,30 @@ pub(super) async fn authenticate_request(
         None => peer.map_or_else(String::new, |peer| peer.address.ip().to_string()),
     };
     let handler = async {
+        let is_plaintext = request
+            .extensions()
+            .get::<Peer>()
+            .is_some_and(|peer| !peer.is_encrypted);
         // A machine's certificate determines what it may call.
-        let is_certificate_only = is_machine && owner.caller.is_unknown();
-        if !is_certificate_only && let Err(rejection) = check_path(&state.handle, &owner.caller, request.uri().path()) {
+        if is_machine && owner.caller.is_unknown() {
+            request.extensions_mut().insert(owner);
+            return next.run(request).await;
+        }
+        if let Err(rejection) = check_path(&state.handle, &owner.caller, request.uri().path()) {
             return match is_grpc(request.headers()) {
                 true => status::from_http_error(&rejection).into_http(),
                 false if is_page(request.uri().path()) => login::forbidden(request.headers(), &rejection),
                 false => error_responses::rejected(&rejection),
             };
         }
+        let requires_authentication = access.is_closed();
+        let open = OpenRequest::new(state.handle.clone(), access, owner.clone(), &request, check_path);
         request.extensions_mut().insert(owner);
-        next.run(request).await
+        let response = open.run(request, next).await;
+        match is_plaintext && response.status().is_redirection() {
+            true => state.plaintext.secure_redirect(response, requires_authentication).await,
+            false => response,
+        }
     };
     state
         .audit

@@ -44,11 +44,12 @@ pub(super) fn machine<T>(request: &tonic::Request<T>) -> Option<&Machine> {
 /// The gRPC paths that machines call.
 const JOINING: &str = "/proffer.api.v1.Joining/";
 const AGENT_LINK: &str = "/proffer.api.v1.AgentLink/";
+const SCOPED_TOKENS: &str = "/proffer.api.v1.ScopedTokens/";
 const RENEW: &str = "/proffer.api.v1.Keys/Renew";
 
 /// Checks that this kind of machine may call the service.
 fn check_service(machine: &Machine, path: &str) -> Result<(), &'static str> {
-    let is_agent_service = path.starts_with(AGENT_LINK) || path == RENEW;
+    let is_agent_service = path.starts_with(AGENT_LINK) || path.starts_with(SCOPED_TOKENS) || path == RENEW;
     match machine {
         _ if path.starts_with(JOINING) => Ok(()),
         Machine::Agent { .. } if !is_agent_service => Err("an agent certificate is valid only for the agent link"),

@@ -28,6 +28,7 @@ use super::caller_activity::{CallerMark, ObservedStream};
 use super::client_certificate::Peer;
 use super::error_responses;
 use super::http::ConnectionCloser;
+use super::revocation::LatestToken;
 use super::tls::{self, Certificates};
 use super::write_coalescing::CoalescingStream;
 
@@ -199,7 +200,9 @@ async fn serve_http<S>(
         stream,
         mark: mark.clone(),
     };
+    let latest_token = LatestToken::default();
     let handler = move |mut request: Request| {
+        request.extensions_mut().insert(latest_token.clone());
         request.extensions_mut().insert(peer.clone());
         request.extensions_mut().insert(handler_closer.clone());
         request.extensions_mut().insert(mark.clone());

@@ -8,8 +8,10 @@
 //! | [`Encoding`] | JSON and protobuf encodings of the v1 API |
 //! | [`guard`] | protection against cross-site requests and DNS rebinding |
 //! | [`listen()`] | a listener with a large backlog |
-//! | [`serve()`] | the accept loop |
+//! | [`serve()`], [`serve_with_tls()`] | the accept loop |
+//! | [`local_host`] | the addresses of this host |
 //! | [`connection`] | header and idle timeouts of a server connection |
+//! | [`revocation`] | termination of a stream whose caller is no longer authorized |
 //! | [`metrics`] | the Prometheus text format |
 //! | [`timeout()`] | a timeout that tolerates pauses of this process |
 //! | [`tls`] | TLS connections within a cluster |
@@ -30,10 +32,12 @@ pub mod guard;
 mod imports;
 pub mod leader_search;
 mod listen;
+pub mod local_host;
 pub mod metrics;
 pub mod pending_connections;
 pub mod pool;
 pub mod proxy;
+pub mod revocation;
 mod serve;
 mod timeout;
 pub mod tls;
@@ -42,7 +46,7 @@ pub mod tls;
 pub use deprecated::{Refusal, newcomers};
 pub use encoding::Encoding;
 pub use listen::listen;
-pub use serve::serve;
+pub use serve::{serve, serve_with_tls};
 pub use timeout::timeout;
 
 use http::StatusCode;

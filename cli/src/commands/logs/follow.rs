@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
+use proffer_proto::access::Right;
+use proffer_proto::permissions::refusal;
 use proffer_proto::v1::{AgentId, FrameworkId, TaskId};
 use proffer_sdk::CallError;
-use proffer_sdk::operator::{MissingReason, OperatorClient, TaskPage, TaskQuery, TaskRecord};
+use proffer_sdk::operator::{AccessClient, MissingReason, OperatorClient, TaskPage, TaskQuery, TaskRecord};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -75,13 +77,15 @@ impl Printer {
         let mut searched_at = (!task_search::has_outage(page)).then(|| self.listed_until(&page.tasks, self.created_at));
         let (mut is_last, mut is_outage_reported) = (false, false);
         let mut pause = SEARCH_INTERVAL_MIN;
+        let (mut access, mut roles) = (self.cluster.access(), BTreeSet::new());
         loop {
             for task in std::mem::take(&mut tasks) {
+                roles.extend(task.record.role.clone());
                 copies.start(self, task, source.is_finite()).await;
             }
             self.options.tail = None;
             copies.reap(self, is_last).await;
-            if is_last || self.is_aborted() {
+            if is_last || self.is_aborted() || self.has_denial() && copies.running.is_empty() {
                 return;
             }
             if !source.is_finite() {
@@ -106,6 +110,9 @@ impl Printer {
                     searched_at = is_complete.then(|| self.listed_until(&records, started_at));
                     let may_be_active = |record: &TaskRecord| record.ended_at.is_none();
                     let is_idle = is_complete && !records.iter().any(may_be_active);
+                    if is_idle && let Err(denial) = check_read(&mut access, &roles).await {
+                        return self.abort(Err(denial));
+                    }
                     is_last = has_finished || source.ends_with_its_tasks() && is_idle;
                     copies.update(&records, |agent| is_last || poller.knows_tasks_of(agent));
                     let has_output = |record: &TaskRecord| {
@@ -134,6 +141,23 @@ impl Printer {
             .filter(is_starting)
             .filter_map(|record| record.started_at);
         starts.fold(searched_at, SystemTime::min)
+    }
+}
+
+/// Fails if the caller may read none of the roles that it has followed. A search omits the tasks of such roles, as if
+/// they had finished.
+async fn check_read(access: &mut AccessClient, roles: &BTreeSet<String>) -> Result<(), Failure> {
+    let Some(first) = roles.first() else { return Ok(()) };
+    match access.whoami().await {
+        Ok(caller)
+            if !roles
+                .iter()
+                .any(|role| caller.grants.may_on_workload(Right::Read, role)) =>
+        {
+            Err(Failure::rejected(refusal(caller.name(), Right::Read, Some(first))))
+        }
+        // The next search reports an error.
+        _ => Ok(()),
     }
 }
 

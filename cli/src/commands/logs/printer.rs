@@ -101,6 +101,11 @@ impl Printer {
         self.abort.is_some()
     }
 
+    /// Returns true if the output of a task was denied since the last call of [`Self::take_failures`].
+    pub(super) fn has_denial(&self) -> bool {
+        self.problems.values().any(|(kind, _)| *kind == FailureKind::Rejected)
+    }
+
     /// Returns a failure for each problem since the last call.
     pub(super) fn take_failures(&mut self) -> Vec<Failure> {
         let failure = |(problem, (kind, tasks)): (String, (FailureKind, Vec<String>))| {

@@ -43,6 +43,7 @@ async fn show_progress(client: &SchedulerClient, name: &str) -> Result<(), Failu
     loop {
         let (status, migration) = match status(client, name).await {
             Ok(status) => status,
+            Err(failure) if client.is_denied(&failure).await => return Err(failure),
             // Retry for a while, because a standby scheduler may be taking over.
             Err(failure) if failure.kind != FailureKind::NotFound && last_response.elapsed() < SCHEDULER_TIMEOUT => {
                 tokio::time::sleep(INTERVAL).await;
@@ -78,7 +79,12 @@ pub(super) async fn wait_for_change(
     let is_rebuild = steps.into_iter().flatten().any(|step| step["action"] == "rebuild");
     let mut settled_at = None;
     loop {
-        let status = status(client, name).await;
+        let status = match status(client, name).await {
+            Err(failure) if failure.kind == FailureKind::NotFound || client.is_denied(&failure).await => {
+                return Err(failure);
+            }
+            status => status,
+        };
         if let Ok((status, migration)) = &status {
             if steps.is_some() && is_replaced(status, response) {
                 let text = format!("a later update of {name} has replaced this one, which may not have taken effect");

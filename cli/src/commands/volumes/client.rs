@@ -112,7 +112,10 @@ impl<'a> VolumeClient<'a> {
         let receive = async { self.json::<Imported>(request.upload(chunks).await).await };
         tokio::select! {
             biased;
-            imported = receive => Ok(imported?.setuid_removed),
+            imported = receive => match imported {
+                Ok(imported) => Ok(imported.setuid_removed),
+                Err(failure) => Err(self.explain("/volumes/import", failure).await),
+            },
             failed = send => failed,
         }
     }
@@ -178,6 +181,17 @@ impl<'a> VolumeClient<'a> {
         parsed.map_err(|error| Failure::failed(format!("unexpected response from the agent: {error}")))
     }
 
+    /// Returns the denial if a transfer broke because the caller has lost its access, and otherwise `failure`.
+    async fn explain(&self, path: &str, failure: Failure) -> Failure {
+        if failure.kind != FailureKind::Unreachable {
+            return failure;
+        }
+        let denial = self.request("GET", path, "").await.err();
+        denial
+            .filter(|denial| denial.kind == FailureKind::Rejected)
+            .unwrap_or(failure)
+    }
+
     fn failure(&self, error: ClientError) -> Failure {
         match error {
             ClientError::Broken(_) => Failure::unreachable(format!(
@@ -194,7 +208,10 @@ impl<'a> VolumeClient<'a> {
 impl Export<'_> {
     /// Returns the next chunk, or `None` once the archive is complete.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
-        let chunk = self.stream.next().await.map_err(|error| self.client.failure(error))?;
+        let chunk = match self.stream.next().await {
+            Ok(chunk) => chunk,
+            Err(error) => return Err(self.client.explain("/volumes/export", self.client.failure(error)).await),
+        };
         Ok(chunk.map(Vec::from).inspect(|chunk| self.progress.advance(chunk.len())))
     }
 }

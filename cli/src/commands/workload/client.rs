@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use proffer_http::client::{ClientError, Request};
+use proffer_http::tls::Connector;
 use proffer_proto::access::Right;
 use proffer_proto::permissions::shell_word;
 use proffer_sdk::CallError;
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 use super::{SchedulerArgs, scheduler_choice};
 use crate::commands::OrFail;
 use crate::exit::{Failure, FailureKind};
-use crate::platform;
+use crate::{credentials, platform};
 
 /// Default timeout of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -138,6 +139,19 @@ impl SchedulerClient {
         })
     }
 
+    /// Returns true if a GET request failed because the caller has lost its access, so that a retry cannot help.
+    #[cfg(any(feature = "jobs", feature = "streaming"))]
+    pub(crate) async fn is_denied(&self, failure: &Failure) -> bool {
+        if failure.kind != FailureKind::Rejected || matches!(self.route, Route::Control(_)) {
+            return failure.kind == FailureKind::Rejected;
+        }
+        // The masters also reject requests for a scheduler that is busy.
+        match self.args.cluster.whoami().await {
+            Ok(caller) => !caller.grants.has(Right::List) && !caller.grants.has(Right::Run),
+            Err(failure) => failure.kind == FailureKind::Rejected,
+        }
+    }
+
     /// Sends a request. An empty response body becomes null.
     pub(crate) async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
         self.request_with_timeout(REQUEST_TIMEOUT, method, path, body).await
@@ -219,14 +233,30 @@ impl SchedulerClient {
         path: &str,
         body: Option<&Body>,
     ) -> Result<(u16, Vec<u8>), Failure> {
-        // The control port does not prove its identity, and may belong to another cluster than the current context.
+        // The port may belong to another cluster than the current context.
         let withholds_token = self.args.control_address().is_some() && self.args.cluster.is_implicitly_remote();
-        let send = async |address: &str| {
-            // The connection is not encrypted, so send the token only over loopback.
-            let credential = self.args.cluster.master.credential().ok().flatten();
-            let credential = credential.filter(|_| is_loopback(address) && !withholds_token);
-            let token = credential.map(|credential| credential.token());
-            request(timeout, address, token.as_deref(), method, path, body).await
+        let credential = self.args.cluster.master.credential().ok().flatten();
+        let token = credential.map(|credential| credential.token());
+        let send = async |target: &str| {
+            let request = || build_request(timeout, target, method, path, body);
+            match token.as_deref() {
+                // A server on another host must not redirect the token to a local port.
+                Some(token) if is_loopback(address) && is_loopback(target) && !withholds_token => {
+                    send_request(request().token(token)).await
+                }
+                Some(token) => match self.send_over_tls(token, &request).await {
+                    Err(ClientError::NoTls) => send_request(request()).await,
+                    // Some paths need no token, but a body may hold passwords.
+                    Err(error @ ClientError::Insecure(_)) if body.is_none() || withholds_token => {
+                        match send_request(request()).await {
+                            Ok((401, _)) if !withholds_token => Err(error),
+                            response => response,
+                        }
+                    }
+                    response => response,
+                },
+                None => send_request(request()).await,
+            }
         };
         let mut response = send(address).await;
         if let Ok((307, reply)) = &response
@@ -241,7 +271,28 @@ impl SchedulerClient {
                 format!("the scheduler at {address} needs a token; name the context of its cluster with --context");
             return Err(Failure::rejected(text));
         }
-        response.map_err(|error| Failure::unreachable(format!("the scheduler at {address} does not respond ({error})")))
+        response.map_err(|error| match error {
+            ClientError::Insecure(reason) => Failure::rejected(format!(
+                "{reason}; use the masters instead of --control, or name the scheduler's principal with --framework"
+            )),
+            error => Failure::unreachable(format!("the scheduler at {address} does not respond ({error})")),
+        })
+    }
+
+    /// Sends the token only to a scheduler that [may get it](scheduler_choice::may_get_token), by its certificate.
+    async fn send_over_tls(&self, token: &str, request: &impl Fn() -> Request) -> Result<(u16, Vec<u8>), ClientError> {
+        let pin = credentials::pin(token).ok_or(ClientError::NoTls)?;
+        let trusting = |principal: &str| {
+            let connector = Connector::to_scheduler(pin, &[principal]);
+            request().over(Some(connector)).token(token)
+        };
+        let response = send_request(trusting(&self.args.framework)).await;
+        if matches!(response, Err(ClientError::Insecure(_)))
+            && let Ok(caller) = self.args.cluster.whoami().await
+        {
+            return send_request(trusting(caller.name())).await;
+        }
+        response
     }
 }
 
@@ -376,25 +427,18 @@ fn author() -> Option<String> {
     author.chars().all(is_plain).then_some(author)
 }
 
-async fn request(
-    timeout: Duration,
-    address: &str,
-    token: Option<&str>,
-    method: &str,
-    path: &str,
-    body: Option<&Body>,
-) -> Result<(u16, Vec<u8>), ClientError> {
-    let mut request = Request::new(method, address, path)
+fn build_request(timeout: Duration, address: &str, method: &str, path: &str, body: Option<&Body>) -> Request {
+    let request = Request::new(method, address, path)
         .within(timeout)
         .body_limit(RESPONSE_BYTES_MAX);
-    if let Some(token) = token {
-        request = request.token(token);
-    }
-    let request = match body {
+    match body {
         Some(Body::Json(value)) => request.json(value),
         Some(Body::Bytes(bytes)) => request.bytes(bytes.clone()),
         None => request,
-    };
+    }
+}
+
+async fn send_request(request: Request) -> Result<(u16, Vec<u8>), ClientError> {
     let reply = request.send().await?;
     Ok((reply.status.as_u16(), reply.body.into()))
 }

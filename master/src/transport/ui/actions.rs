@@ -30,6 +30,8 @@ pub(super) async fn change(site: UiState, request: Request) -> Response {
     let Some(action) = Action::read(path.rsplit('/').next().unwrap_or_default(), &query) else {
         return StatusCode::BAD_REQUEST.into_response();
     };
+    // The cached model may be older than the object of the action.
+    site.invalidate_model().await;
     let model = match site.model().await {
         Ok(model) => model,
         Err(rejection) => return (rejection.status, rejection.text).into_response(),

@@ -2,6 +2,7 @@
 //!
 //! `matrix/table.txt` has the rows and explains their format. The product itself provides the list of what needs a row.
 
+mod audit;
 mod coverage;
 mod requests;
 mod table;
@@ -11,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use futures_util::future::join_all;
 use proffer_tests::{Caller, require_isolation};
 
+use audit::AuditLog;
 use coverage::Surface;
 use requests::Outcome;
 use table::{Cell, Row};
@@ -46,7 +48,10 @@ impl Column {
 async fn every_route_command_and_page_answers_each_credential_as_the_table_says() -> anyhow::Result<()> {
     require_isolation!();
     let (rows, local_commands) = table::read()?;
-    let mut world = World::start().await?;
+    let directory = tempfile::tempdir()?;
+    let audit_file = directory.path().join("audit");
+    let mut world = World::start(&audit_file).await?;
+    let mut audit = AuditLog::open(&audit_file)?;
     let surface = Surface::of(&mut world)?;
     let rows = surface.with_aliases(rows);
     let mut failures = surface.compare(&rows, &local_commands)?;
@@ -59,7 +64,11 @@ async fn every_route_command_and_page_answers_each_credential_as_the_table_says(
         // The owning team comes last, because it may remove the row's object.
         let [others @ .., own] = Column::ALL;
         failures.extend(join_all(others.map(check)).await.into_iter().flatten());
-        failures.extend(check(own).await);
+        audit.read()?;
+        match check(own).await {
+            Some(failure) => failures.push(failure),
+            None => failures.extend(audit.check(row).await),
+        }
     }
     world.stop().await?;
     ensure!(

@@ -76,7 +76,7 @@ pub(super) fn may_use(
     let name = caller.name();
     let accepted = match Permissions::of(&registry.access, caller) {
         Permissions::None => return Err(Answer::Unauthenticated),
-        Permissions::Task(scope) if is_in_scope(registry, scope, namespace, keys) => return Ok(()),
+        Permissions::Task(scope) if is_in_scope(step, scope, namespace, keys) => return Ok(()),
         Permissions::Task(_) => "the keys in the task's token, as long as its scheduler may write them".to_owned(),
         permissions if is_granted(registry, permissions, right, namespace) => return Ok(()),
         _ => format!(
@@ -101,14 +101,19 @@ fn is_granted(registry: &Registry, permissions: Permissions<'_>, right: Right, n
 }
 
 /// Returns true if a task's token covers these keys. Such a token has no expiry: it is valid while its framework exists
-/// and the framework's principal may write the namespace.
-fn is_in_scope(registry: &Registry, scope: &TaskScope, namespace: &str, keys: Keys<'_>) -> bool {
+/// and the framework's principal has an unexpired token and may write the namespace.
+fn is_in_scope(step: &Step<'_>, scope: &TaskScope, namespace: &str, keys: Keys<'_>) -> bool {
+    let (registry, now_ms) = (step.registry, step.now.as_millis_i64());
     let Some(framework) = registry.frameworks.get(&scope.framework) else {
         return false;
     };
     let name = framework.info.principal();
     let scheduler_may_write = match registry.access.principal(name) {
-        Some(principal) => is_granted(registry, Permissions::Of(principal), Right::Manage, namespace),
+        Some(principal) => {
+            let mut expiries = principal.tokens.iter().map(|token| token.ends_ms);
+            expiries.any(|expiry| expiry.is_none_or(|expiry| expiry > now_ms))
+                && is_granted(registry, Permissions::Of(principal), Right::Manage, namespace)
+        }
         None => name.is_empty() || !registry.access.is_closed(),
     };
     let is_key_in_scope = matches!(keys, Keys::One(key) if scope.keys.iter().any(|granted| granted == key));

@@ -1,7 +1,7 @@
 //! The cluster of the matrix, team a's objects in it, and the values of the table's placeholders.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -57,8 +57,9 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) async fn start() -> anyhow::Result<Self> {
+    pub(super) async fn start(audit_file: &Path) -> anyhow::Result<Self> {
         let builder = Cluster::builder("matrix").cpus(16.0).mem(8192);
+        let builder = builder.master_arg(format!("--audit-file={}", audit_file.display()));
         let mut teams = Teams::start(builder.master_arg(LOG_ROUTES).agent_arg(LOG_ROUTES)).await?;
         teams.scheduler_flags.push(LOG_ROUTES.to_owned());
         let agent = teams.admin.operator().get_agents().await?.agents.remove(0).agent_info;

@@ -1,0 +1,149 @@
+//! Termination of open requests, such as streams and long polls, whose caller is no longer authorized.
+//!
+//! Every request is authorized again each second, until its response is complete. So no handler needs code for the
+//! expiry of a credential.
+//!
+//! The administrator's token is exempt. It is replaced daily, and its holder could issue a permanent token anyway.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use http::{StatusCode, Uri};
+use parking_lot::Mutex;
+use proffer_http::guard::is_grpc;
+use proffer_http::{HttpError, revocation};
+use proffer_master_core::access::WITHOUT_CREDENTIAL;
+use proffer_master_core::{Access, Caller};
+use proffer_proto::internal::revocation::{PERMISSIONS_CHANGED, is_narrowed};
+use tonic::{Code, Status};
+
+use super::{error_responses, status};
+use crate::access::credentials::{CallerIdentity, CredentialError, check_token, milliseconds};
+use crate::driver::Handle;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const SESSION_EXPIRED: &str = "the session has expired; log in again";
+/// The gRPC services whose open calls survive the loss of an unrelated permission, because they do not depend on it
+/// or because the state machine closes them. A needless disconnection could cost a scheduler its tasks.
+const SELF_CHECKED_SERVICES: [&str; 4] = ["Scheduler/", "State/", "Access/", "Keys/"];
+
+/// Authorizes a caller as far as the path allows.
+type PathCheck = fn(&Handle, &Caller, &str) -> Result<(), HttpError>;
+
+/// A request extension with the id of the latest token on the request's gRPC connection. A client presents a renewed
+/// token there, so that its streams outlive the earlier token.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LatestToken(Arc<Mutex<Vec<u8>>>);
+
+/// The authorization of a request in progress.
+#[derive(Clone)]
+pub(super) struct OpenRequest {
+    handle: Handle,
+    /// The permissions at the last check.
+    access: Arc<Access>,
+    owner: CallerIdentity,
+    latest_token: Option<LatestToken>,
+    uri: Uri,
+    check_path: PathCheck,
+}
+
+impl OpenRequest {
+    pub(super) fn new(
+        handle: Handle,
+        access: Arc<Access>,
+        owner: CallerIdentity,
+        request: &Request,
+        check_path: PathCheck,
+    ) -> Self {
+        let latest_token = request.extensions().get::<LatestToken>();
+        let latest_token = latest_token.filter(|_| is_grpc(request.headers())).cloned();
+        if let (Some(LatestToken(latest)), Some(id)) = (&latest_token, &owner.token_id) {
+            latest.lock().clone_from(id);
+        }
+        Self {
+            handle,
+            access,
+            owner,
+            latest_token,
+            uri: request.uri().clone(),
+            check_path,
+        }
+    }
+
+    /// Handles the request for as long as it is authorized.
+    pub(super) async fn run(self, mut request: Request, next: Next) -> Response {
+        let (is_grpc, has_token) = (is_grpc(request.headers()), self.owner.token_id.is_some());
+        // These calls are read even while the client reads no responses.
+        if self.uri.path().ends_with("/SubmitMany") {
+            request = request.map(|body| revocation::request_body(body, self.clone().revoked()));
+        }
+        match revocation::run(next.run(request), self.revoked()).await {
+            // A new leader may apply a principal's removal after this request was authenticated.
+            Ok(response) if has_token && lacks_credential(&response) => {
+                Status::unauthenticated(CredentialError::Unknown.to_string()).into_http()
+            }
+            Ok(response) => response,
+            Err(refusal) if is_grpc => refusal.into_http(),
+            Err(refusal) => {
+                let status = match refusal.code() {
+                    Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+                    Code::PermissionDenied => StatusCode::FORBIDDEN,
+                    _ => StatusCode::SERVICE_UNAVAILABLE,
+                };
+                error_responses::rejected(&HttpError::new(status, refusal.message()))
+            }
+        }
+    }
+
+    async fn revoked(mut self) -> Status {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Err(refusal) = self.check() {
+                let (caller, path) = (self.owner.caller.name(), self.uri.path());
+                tracing::info!(caller, path, reason = refusal.message(), "terminated an open request");
+                return refusal;
+            }
+        }
+    }
+
+    fn check(&mut self) -> Result<(), Status> {
+        let (access, now) = (self.handle.access(), SystemTime::now());
+        let before = std::mem::replace(&mut self.access, access.clone());
+        let (caller, path) = (&self.owner.caller, self.uri.path());
+        if path.starts_with("/ui/") && self.owner.ends_ms.is_some_and(|expiry| expiry <= milliseconds(now)) {
+            return Err(Status::unauthenticated(SESSION_EXPIRED));
+        }
+        if let Some(id) = &self.owner.token_id
+            && let Err(error) = check_token(&access, caller.name(), id, now)
+        {
+            let is_valid = |latest: &LatestToken| check_token(&access, caller.name(), &latest.0.lock(), now).is_ok();
+            if !self.latest_token.as_ref().is_some_and(is_valid) {
+                return Err(Status::unauthenticated(error.to_string()));
+            }
+        }
+        if Arc::ptr_eq(&before, &access) {
+            return Ok(());
+        }
+        (self.check_path)(&self.handle, caller, path).map_err(|rejection| status::from_http_error(&rejection))?;
+        match before.principal(caller.name()).zip(access.principal(caller.name())) {
+            Some((before, after)) if !is_self_checked(path) && is_narrowed(&before.grants, &after.grants) => {
+                Err(Status::unavailable(PERMISSIONS_CHANGED))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn lacks_credential(response: &Response) -> bool {
+    Status::from_header_map(response.headers()).is_some_and(|status| status.message() == WITHOUT_CREDENTIAL)
+}
+
+fn is_self_checked(path: &str) -> bool {
+    match path.strip_prefix("/proffer.api.v1.") {
+        Some(method) => SELF_CHECKED_SERVICES.iter().any(|service| method.starts_with(service)),
+        None => path.trim_end_matches('/').ends_with("/api/v1/scheduler"),
+    }
+}
