@@ -31,8 +31,9 @@ const DESTINATION_PORT: u16 = 3;
 /// `CTA_FILTER_F_CTA_*` of the kernel's `nf_conntrack_netlink.c`
 const BY_SOURCE: u32 = 1;
 const BY_PROTOCOL: u32 = 1 << 3;
-/// The number of entries deleted in one request.
-const DELETE_BATCH_SIZE: usize = 500;
+/// The number of entries deleted in one request. Their acknowledgements, of up to 1.3 KiB each with the kernel's
+/// overhead, must fit into the socket's receive buffer.
+const DELETE_BATCH_SIZE: usize = 64;
 /// Filtering by one address costs the kernel two scans of its conntrack table. For more addresses than this, it is
 /// cheaper to dump the whole table once.
 const FILTERED_ADDRESSES_MAX: usize = 2;
