@@ -1,6 +1,7 @@
 //! The container spec and related plain data types: resources, volumes, policy, exit status and usage.
 
 mod refused_binds;
+mod refused_connections;
 
 pub use proffer_proto::output_labels;
 pub(crate) use proffer_proto::output_labels::task_label;
@@ -17,6 +18,7 @@ use proffer_proto::v1::{self, capability_info::Capability};
 use serde::{Deserialize, Serialize};
 
 pub use refused_binds::RefusedBinds;
+pub use refused_connections::{Refusals, RefusedConnections};
 
 /// A container ID: 1 to 128 characters of `[A-Za-z0-9._-]`, without leading, trailing or consecutive dots. It is used
 /// as the name of directories and cgroups. A dot marks nesting: the container `pod.task` belongs to `pod`, a group of
@@ -505,6 +507,7 @@ pub struct Exit {
     /// Output that could not be stored, if any.
     pub output_lost_bytes: Option<u64>,
     pub refused_binds: Option<RefusedBinds>,
+    pub refused_connections: Option<RefusedConnections>,
     /// The time of the exit, if the agent was down then.
     pub ended_at: Option<std::time::SystemTime>,
     /// The outcome of storing the task's declared outputs, if it has some and its program has succeeded.

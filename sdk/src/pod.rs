@@ -3,8 +3,8 @@
 use proffer_proto::v1::offer::{Operation, operation};
 use proffer_proto::v1::volume::{self, source};
 use proffer_proto::v1::{
-    ContainerInfo, ExecutorInfo, NetworkInfo, Resource, TaskGroupInfo, TaskId, TaskInfo, Volume, container_info,
-    executor_info,
+    ContainerInfo, ExecutorInfo, Label, Labels, NetworkInfo, Resource, TaskGroupInfo, TaskId, TaskInfo, Volume,
+    container_info, executor_info,
 };
 
 use crate::offers::{Placement, TaskShape, rounded_up};
@@ -36,6 +36,7 @@ pub struct Pod {
     id: String,
     shared_disk_mib: Option<f64>,
     networks: Vec<NetworkInfo>,
+    labels: Vec<Label>,
     main: Task,
     sidecars: Vec<Sidecar>,
 }
@@ -54,6 +55,7 @@ impl Pod {
             id: id.into(),
             shared_disk_mib: None,
             networks: Vec::new(),
+            labels: Vec::new(),
             main: main.into(),
             sidecars: Vec::new(),
         }
@@ -80,6 +82,12 @@ impl Pod {
     /// mapped into them.
     pub fn networks(mut self, networks: Vec<NetworkInfo>) -> Self {
         self.networks = networks;
+        self
+    }
+
+    /// Sets the labels of the pod's executor.
+    pub fn labels(mut self, labels: Vec<Label>) -> Self {
+        self.labels = labels;
         self
     }
 
@@ -117,6 +125,7 @@ impl Pod {
                     ..ContainerInfo::default()
                 })
             }),
+            labels: (!self.labels.is_empty()).then_some(Labels { labels: self.labels }),
             ..ExecutorInfo::default()
         };
         let (mut together, mut independent) = (Vec::new(), Vec::new());

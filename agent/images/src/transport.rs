@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-pub use proffer_http::pool::RequestError as Error;
+pub use proffer_http::pool::{PeerFilter, RequestError as Error};
 use proffer_http::pool::{Client, LazyTls, Origin};
 pub use proffer_http::proxy::Proxies;
 use proffer_identity::trust::{CA_BUNDLES, Trust};
@@ -29,6 +29,8 @@ pub struct Settings {
     /// The delay before the first retry. It quadruples with each further retry.
     pub retry_delay: Duration,
     pub proxies: Proxies,
+    /// Rejects the servers that tasks must not reach through the agent.
+    pub filter: PeerFilter,
 }
 
 impl Settings {
@@ -64,7 +66,7 @@ impl Downloader {
         let owned = settings.clone();
         let tls = LazyTls::new(CA_SETTINGS, move || owned.load_tls());
         Downloader {
-            client: Client::new(settings.proxies.clone(), Some(tls)),
+            client: Client::with_filter(settings.proxies.clone(), Some(tls), settings.filter.clone()),
             stall_timeout: settings.stall_timeout,
         }
     }

@@ -1,6 +1,7 @@
 //! Loading and attaching of cgroup BPF programs: `bpf(2)`.
 
 pub mod map;
+pub mod trie;
 
 use std::io;
 use std::mem::size_of;

@@ -107,6 +107,15 @@ pub struct NetworkArgs {
         value_name = "DIR:..."
     )]
     pub cni_plugin_dir: String,
+    /// Roles that may join a network, with the roles below them. A network that is not listed is open to all
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_NETWORK_ROLES",
+        value_delimiter = ',',
+        value_name = "NETWORK=ROLE,...",
+        value_parser = network_role
+    )]
+    pub network_roles: Vec<String>,
 }
 
 impl NetworkArgs {
@@ -179,6 +188,7 @@ impl NetworkArgs {
             ("host-forwarding", self.host_forwarding.clone()),
             ("cni-config-dir", self.cni_config_dir.display().to_string()),
             ("cni-plugin-dir", plugins.join(":")),
+            ("network-roles", self.network_roles.join(",")),
         ]
     }
 }
@@ -189,6 +199,16 @@ fn domain_name(text: &str) -> Result<String, String> {
     let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_allowed);
     let name = name.split('.').all(is_label).then(|| name.to_owned());
     name.ok_or_else(|| "a domain name, such as proffer or services.example.org, is accepted".to_owned())
+}
+
+fn network_role(text: &str) -> Result<String, String> {
+    let grant = text.trim().split_once('=').filter(|(network, _)| !network.is_empty());
+    let (network, role) = grant.ok_or("NETWORK=ROLE, such as office=data,office=web, is accepted")?;
+    if network == "host" {
+        return Err("the host's network cannot be restricted".to_owned());
+    }
+    proffer_proto::roles::check(role, "role").map_err(|rejection| rejection.to_string())?;
+    Ok(format!("{network}={role}"))
 }
 
 fn dns_server(text: &str) -> Result<SocketAddrV4, String> {

@@ -7,13 +7,13 @@ use proffer_proto::{task_labels, v1};
 use proffer_units::unix_time;
 
 use super::executors::{self, Membership};
-use super::refused_binds;
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
 use super::{
     Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, stop, terminate,
     volumes,
 };
+use super::{refused_binds, refused_connections};
 use crate::spec::{ContainerId, Exit, Oom, output_labels, scalar_resource};
 use crate::storage::checkpoint::record::Cause;
 
@@ -102,7 +102,11 @@ pub(super) fn exited(
     stop::report_failure(task, &mut draft);
     let is_unhealthy = matches!(task.phase, Phase::Terminating(termination) if termination.cause == Cause::Unhealthy);
     refused_binds::explain(&mut draft, exit.refused_binds.as_ref(), is_unhealthy);
+    refused_binds::explain(&mut draft, exit.refused_connections.as_ref(), is_unhealthy);
     task.phase = Phase::Terminated;
+    if let Some(refused) = &exit.refused_connections {
+        refused_connections::record(core, container, refused.clone());
+    }
     if let Some(refused) = &exit.refused_binds {
         refused_binds::record(core, container, refused.clone());
     }

@@ -55,8 +55,8 @@ pub(super) fn record(core: &mut Core, container: &ContainerId, refused: RefusedB
     }
 }
 
-/// Adds the refused binds to the message of a task that failed, or that its health check killed.
-pub(super) fn explain(draft: &mut StatusDraft, refused: Option<&RefusedBinds>, is_unhealthy: bool) {
+/// Adds refused binds or connections to the message of a task that failed, or that its health check killed.
+pub(super) fn explain(draft: &mut StatusDraft, refused: Option<&impl std::fmt::Display>, is_unhealthy: bool) {
     if let (Some(message), Some(refused)) = (&mut draft.message, refused)
         && (is_unhealthy || draft.state == v1::TaskState::TaskFailed)
     {

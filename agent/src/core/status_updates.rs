@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use proffer_proto::internal::link::{Acknowledge, Freed, StatusUpdate, agent_message};
+use proffer_proto::internal::private_ports::REFUSED_CONNECTIONS_LABEL;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::{redact, v1};
 
@@ -272,7 +273,8 @@ fn status(
 ) -> v1::TaskStatus {
     let draft = draft
         .with_label(IMAGE_LABEL, task.image.as_ref())
-        .with_label(REFUSED_BINDS_LABEL, task.refused_binds.as_ref());
+        .with_label(REFUSED_BINDS_LABEL, task.refused_binds.as_ref())
+        .with_label(REFUSED_CONNECTIONS_LABEL, task.refused_connections.as_ref());
     v1::TaskStatus {
         task_id: task.info.task_id.clone(),
         state: draft.state.into(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_proto::{secrets, v1};
 
 use super::{TaskName, Timestamp};
-use crate::spec::{ContainerId, RefusedBinds};
+use crate::spec::{ContainerId, RefusedBinds, RefusedConnections};
 use crate::storage::checkpoint::record::{Cause, Launch, Lifecycle};
 
 /// A task that is running, or has unacknowledged updates.
@@ -27,6 +27,7 @@ pub struct Task {
     /// The container's `bind(2)` calls that the `ports` isolator has refused. After a restart they are read from the
     /// kernel again.
     pub(super) refused_binds: Option<RefusedBinds>,
+    pub(super) refused_connections: Option<RefusedConnections>,
     /// Its executor; `None` for a command task.
     pub executor: Option<String>,
     /// For a task in a task group: the ID of the group's first task.
@@ -134,6 +135,7 @@ impl Task {
             latest: v1::TaskState::TaskStaging,
             image: None,
             refused_binds: None,
+            refused_connections: None,
             executor: launch.executor.clone(),
             group: launch.group.clone(),
             acknowledged_uuids: launch.acknowledged_uuids.clone(),

@@ -21,7 +21,8 @@ pub(crate) async fn run(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
         let launcher = Arc::clone(&launcher);
         let inspected = tokio::task::spawn_blocking(move || {
             launcher.networks.reconcile();
-            networks::attributes(&launcher.config.attributes, &launcher.networks)
+            let (grants, host) = (&launcher.config.network.network_roles, launcher.private_ports.host());
+            networks::attributes(&launcher.config.attributes, &launcher.networks, grants, host)
         });
         if let Ok(attributes) = inspected.await {
             let _ = events.send(Event::Input(Input::Attributes(attributes))).await;

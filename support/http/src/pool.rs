@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -135,6 +136,25 @@ impl fmt::Debug for LazyTls {
     }
 }
 
+/// A check of the address that a connection has reached. The default accepts all.
+#[derive(Clone, Default)]
+pub struct PeerFilter(Option<Arc<PeerCheck>>);
+
+type PeerCheck = dyn Fn(SocketAddr) -> Result<(), String> + Send + Sync;
+
+impl PeerFilter {
+    /// Creates a filter whose `check` returns the reason for a rejection.
+    pub fn new(check: impl Fn(SocketAddr) -> Result<(), String> + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(check)))
+    }
+}
+
+impl fmt::Debug for PeerFilter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("PeerFilter")
+    }
+}
+
 /// A pooling HTTP client. A connection returns to the pool when the response body has been read to its end.
 #[derive(Debug)]
 pub struct Client {
@@ -145,7 +165,13 @@ pub struct Client {
 impl Client {
     /// Creates a client with an empty pool. Without `tls`, requests to https URLs fail.
     pub fn new(proxies: Proxies, tls: Option<LazyTls>) -> Self {
+        Self::with_filter(proxies, tls, PeerFilter::default())
+    }
+
+    /// Like [`Self::new`], for a client that sends nothing to a server that `filter` rejects.
+    pub fn with_filter(proxies: Proxies, tls: Option<LazyTls>, filter: PeerFilter) -> Self {
         let dialer = Dialer {
+            filter,
             proxies: Arc::new(proxies),
             tls: tls.map(Arc::new),
         };
@@ -228,6 +254,7 @@ fn request_error(error: &legacy::Error) -> RequestError {
 /// Opens the connections of the pool.
 #[derive(Debug, Clone)]
 struct Dialer {
+    filter: PeerFilter,
     proxies: Arc<Proxies>,
     tls: Option<Arc<LazyTls>>,
 }
@@ -246,6 +273,9 @@ impl Dialer {
         };
         let first_hop = proxy.map_or(url, |proxy| proxy.url.clone());
         let mut stream = connect_tcp(first_hop).await.map_err(failed)?;
+        if let Some(check) = &self.filter.0 {
+            check(stream.peer_addr().map_err(failed)?).map_err(RequestError::Permanent)?;
+        }
         if !origin.is_https {
             return Ok(PooledConnection::new(Box::new(stream), proxy.is_some()));
         }

@@ -6,8 +6,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use super::{IdAttributes, bpf};
 
-const MAP_CREATE: libc::c_int = 0;
-const MAP_LOOKUP_ELEM: libc::c_int = 1;
+pub(super) const MAP_CREATE: libc::c_int = 0;
+pub(super) const MAP_LOOKUP_ELEM: libc::c_int = 1;
 const MAP_GET_FD_BY_ID: libc::c_int = 14;
 const OBJ_GET_INFO_BY_FD: libc::c_int = 15;
 const MAP_TYPE_CGROUP_STORAGE: u32 = 19;
@@ -19,26 +19,26 @@ const VALUE_BYTES: u32 = size_of::<[u64; COUNTERS]>() as u32;
 /// `union bpf_attr` for `BPF_MAP_CREATE`, up to `map_name`.
 #[repr(C)]
 #[derive(Default)]
-struct CreateAttributes {
-    map_type: u32,
-    key_size: u32,
-    value_size: u32,
-    max_entries: u32,
-    map_flags: u32,
-    inner_map_fd: u32,
-    numa_node: u32,
-    map_name: [u8; 16],
+pub(super) struct CreateAttributes {
+    pub(super) map_type: u32,
+    pub(super) key_size: u32,
+    pub(super) value_size: u32,
+    pub(super) max_entries: u32,
+    pub(super) map_flags: u32,
+    pub(super) inner_map_fd: u32,
+    pub(super) numa_node: u32,
+    pub(super) map_name: [u8; 16],
 }
 
-/// `union bpf_attr` for `BPF_MAP_LOOKUP_ELEM`.
+/// `union bpf_attr` for `BPF_MAP_LOOKUP_ELEM` and the other commands on one element.
 #[repr(C)]
 #[derive(Default)]
-struct LookupAttributes {
-    map_fd: u32,
-    padding: u32,
-    key: u64,
-    value: u64,
-    flags: u64,
+pub(super) struct LookupAttributes {
+    pub(super) map_fd: u32,
+    pub(super) padding: u32,
+    pub(super) key: u64,
+    pub(super) value: u64,
+    pub(super) flags: u64,
 }
 
 /// `union bpf_attr` for `BPF_OBJ_GET_INFO_BY_FD`.

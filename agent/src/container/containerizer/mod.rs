@@ -543,6 +543,7 @@ impl From<record::Exit> for Exit {
             output_bytes: exit.output,
             output_lost_bytes: exit.output_lost,
             refused_binds: None,
+            refused_connections: None,
             ended_at: None,
             lost: exit.code.is_none() && exit.signal.is_none(),
         }

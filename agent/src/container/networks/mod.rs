@@ -4,6 +4,7 @@ mod request;
 mod status;
 
 use proffer_network::Networks;
+use proffer_proto::internal::private_ports;
 use proffer_proto::networks::{ATTRIBUTE, DEFAULT_FAILED_ATTRIBUTE, NO_DEFAULT_ATTRIBUTE};
 use proffer_proto::v1;
 use proffer_proto::v1::value::Type;
@@ -12,21 +13,25 @@ pub(crate) use request::{group_request, hostname, needs_plugins, task_port_mappi
 pub(crate) use status::{infos, with_labels};
 
 /// Returns the agent's attributes: the `configured` ones, plus generated ones that list the available networks and, if
-/// the default network is unavailable, give the reason. Blocks while it inspects the host.
-pub(crate) fn attributes(configured: &[v1::Attribute], networks: &Networks) -> Vec<v1::Attribute> {
+/// the default network is unavailable, give the reason. `grants` restricts networks to roles, and `host` is set if the
+/// agent enforces private ports. Blocks while it inspects the host.
+pub(crate) fn attributes(
+    configured: &[v1::Attribute],
+    networks: &Networks,
+    grants: &[String],
+    host: Option<&str>,
+) -> Vec<v1::Attribute> {
     let available = networks.availability();
     let mut attributes = configured.to_vec();
+    attributes.retain(|other| ![private_ports::ATTRIBUTE, private_ports::GRANTS_ATTRIBUTE].contains(&&*other.name));
+    attributes.extend(host.map(|host| set(private_ports::ATTRIBUTE, vec![host.to_owned()])));
+    attributes.extend((!grants.is_empty()).then(|| set(private_ports::GRANTS_ATTRIBUTE, grants.to_vec())));
     let mut add = |attribute: v1::Attribute| {
         if !configured.iter().any(|other| other.name == attribute.name) {
             attributes.push(attribute);
         }
     };
-    add(v1::Attribute {
-        name: ATTRIBUTE.into(),
-        r#type: Type::Set.into(),
-        set: Some(v1::value::Set { item: available.names }),
-        ..v1::Attribute::default()
-    });
+    add(set(ATTRIBUTE, available.names));
     if let Some(unavailability) = available.unavailability {
         add(text(NO_DEFAULT_ATTRIBUTE, unavailability));
         if available.is_default_in_use {
@@ -34,6 +39,15 @@ pub(crate) fn attributes(configured: &[v1::Attribute], networks: &Networks) -> V
         }
     }
     attributes
+}
+
+fn set(name: &str, item: Vec<String>) -> v1::Attribute {
+    v1::Attribute {
+        name: name.into(),
+        r#type: Type::Set.into(),
+        set: Some(v1::value::Set { item }),
+        ..v1::Attribute::default()
+    }
 }
 
 fn text(name: &str, value: String) -> v1::Attribute {

@@ -5,12 +5,14 @@ use std::path::PathBuf;
 
 use proffer_errors::with_causes;
 use proffer_network::{DEFAULT, Network, Request};
+use proffer_proto::internal::private_ports::is_granted;
 use proffer_proto::networks::IF_EXPOSED_LABEL;
 
-use super::{Launch, Launcher, failed, invalid, needs_root};
+use super::{Launch, Launcher, failed, invalid, needs_root, private_ports};
 use crate::container::images::Images;
 use crate::container::networks;
 use crate::core::{Input, LaunchFailure, LaunchRequest, Start};
+use crate::launch::failure::unauthorized;
 use crate::spec::{ContainerId, ContainerSpec};
 
 /// Returns the network requests of the container and its pod; empty for the host network. `executor.size` holds the
@@ -64,6 +66,14 @@ impl Launcher {
         for (container, request) in requests(launch, &self.images)? {
             if self.config.policy.rootless {
                 return Err(needs_root("a network of its own"));
+            }
+            let (grants, role) = (&self.config.network.network_roles, private_ports::role(launch));
+            if let Some(closed) = (request.networks.iter()).find(|network| !is_granted(grants, &network.name, role)) {
+                let name = &closed.name;
+                return Err(unauthorized(format!(
+                    "container.network_infos: the network `{name}` is not granted to the role {role}; an \
+                     administrator can add `{name}={role}` to the agent's --network-roles"
+                )));
             }
             let connected = self.networks.connect(container.as_str(), &request);
             let forwarded = connected.and_then(|_| {

@@ -101,6 +101,7 @@ impl CleanupQueue {
 
 fn release(launcher: &Launcher, cleanup: &Cleanup, sandbox: Option<PathBuf>) {
     let (Cleanup::Container(container, _) | Cleanup::Pod(container)) = cleanup;
+    launcher.private_ports.release(container);
     launcher.persistent.inspect_released();
     launcher.networks.disconnect_soon(container.as_str());
     let result = match cleanup {

@@ -5,6 +5,7 @@
 //! ├── executors.sock                          the socket of the executor API
 //! ├── certificate                             0600, the agent's certificate and private key
 //! ├── access                                  0600, the access policy last received from the masters
+//! ├── private-ports                           0600, the cluster's private ports: see `container::private_ports`
 //! ├── lock                                    0600, locked by the running agent
 //! ├── journal                                 0600, the checkpointed state: see `journal`
 //! ├── journal.new                             a compaction under way; removed at start
@@ -87,6 +88,10 @@ impl Layout {
     /// The access policy last received from the masters.
     pub fn access_policy(&self) -> PathBuf {
         self.work.join("access")
+    }
+
+    pub(crate) fn private_ports(&self) -> PathBuf {
+        self.work.join("private-ports")
     }
 
     pub fn journal(&self) -> PathBuf {

@@ -308,6 +308,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
         network: args.network(),
         launched: None,
         refused_binds: String::new(),
+        refused_connections: String::new(),
         events,
     };
     let driver = Driver::new(scheduler, args.options(cluster, &role)?);

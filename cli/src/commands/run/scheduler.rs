@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_proto::internal::private_ports::REFUSED_CONNECTIONS_LABEL;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::command_info::Uri;
 use proffer_proto::v1::scheduler::Call;
@@ -68,6 +69,8 @@ pub(super) struct RunScheduler {
     pub(super) launched: Option<TaskId>,
     /// The last report shown to the user about ports that the agent did not let the task bind.
     pub(super) refused_binds: String,
+    /// The same for connections that a private port has refused.
+    pub(super) refused_connections: String,
     pub(super) events: mpsc::UnboundedSender<Event>,
 }
 
@@ -87,6 +90,20 @@ impl RunScheduler {
             report.clone_into(&mut self.refused_binds);
             self.emit(Event::Notice(format!(
                 "the command {report}; it gets a port of the host with `--port`, and can bind any port with `--network default` or `--publish PORT`"
+            )));
+        }
+    }
+
+    fn report_refused_connections(&mut self, status: &TaskStatus) {
+        let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
+        let label = labels.find(|label| label.key == REFUSED_CONNECTIONS_LABEL);
+        if let Some(report) = label
+            .map(|label| label.value())
+            .filter(|report| *report != self.refused_connections)
+        {
+            report.clone_into(&mut self.refused_connections);
+            self.emit(Event::Notice(format!(
+                "the command {report}; the port's owner can add the role to its `allow.roles`"
             )));
         }
     }
@@ -169,6 +186,7 @@ impl Scheduler for RunScheduler {
             return;
         }
         self.report_refused_binds(&status);
+        self.report_refused_connections(&status);
         let never_ran = is_conflict(&status) || status.reason() == task_status::Reason::InvalidOffers;
         match status.state() {
             // The offer was gone before it was accepted.

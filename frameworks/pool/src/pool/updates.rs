@@ -2,7 +2,7 @@
 
 use proffer_proto::demand::leave_by;
 use proffer_proto::exit::Exit;
-use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
+use proffer_proto::internal::private_ports::refusals;
 use proffer_proto::v1::{TaskState, TaskStatus, task_status};
 use proffer_sdk::is_over;
 
@@ -94,12 +94,8 @@ fn reason(status: &TaskStatus) -> Reason {
 
 fn message(status: &TaskStatus) -> String {
     let message = status.message.as_deref().unwrap_or(status.state().as_str_name());
-    let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
-    match labels
-        .find(|label| label.key == REFUSED_BINDS_LABEL)
-        .map(|label| label.value())
-    {
-        Some(binds) if !message.contains(binds) => format!("{message}; it {binds}"),
+    match refusals(status.labels.as_ref()) {
+        Some(binds) if !message.contains(&binds) => format!("{message}; it {binds}"),
         _ => message.to_owned(),
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod operation_status;
 pub(crate) mod orphans;
 pub(crate) mod pending_accept;
 pub(crate) mod pending_updates;
+pub(crate) mod private_ports;
 pub(crate) mod proposals;
 pub(crate) mod reconcile;
 pub(crate) mod resource_layout;
@@ -66,6 +67,7 @@ pub(crate) struct Cluster {
     maintenance: ChangeQueue<MaintenanceRequest>,
     reregistration: ReregistrationCount,
     oom_events: oom_events::OomEvents,
+    private_ports: private_ports::PrivatePorts,
     /// No agent or framework times out before this time. This lets them reconnect after the master process was paused.
     timeouts_resume_at: Timestamp,
 }

@@ -48,6 +48,8 @@ pub(crate) enum Timer {
     Workloads(FrameworkSlot),
     /// The next timeout of a forwarded request.
     ForwardedRequests,
+    /// The distribution of the collected changes of private ports.
+    PrivatePorts,
 }
 
 impl Timer {

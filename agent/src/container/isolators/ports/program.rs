@@ -6,13 +6,18 @@
 //! | 4 to 15 | the first six refused ports |
 //! | 16 to 31 | the first eight ports that were bound to the task address instead of a wildcard |
 //!
-//! The programs get a `struct bpf_sock_addr` (linux/bpf.h). The instruction set is that of RFC 9669.
+//! The programs get a `struct bpf_sock_addr` (linux/bpf.h).
 
 use std::net::Ipv4Addr;
 use std::ops::{Range, RangeInclusive};
 
-use proffer_shim::bpf::{self, Hook, map};
+use proffer_shim::bpf::{Hook, map};
 
+use crate::container::assembler::{
+    ADD_K, ALWAYS, AT_MOST_K_32, ATOMIC_ADD_32, Assembler, CALL, EQUAL_K_32, EQUAL_X, FRAME, FROM_BIG_ENDIAN, IPV4,
+    IPV6, Jump, LESS_K_32, LOAD_16, LOAD_32, MAPPED, MOVE_K, MOVE_X, NOT_EQUAL_K_32, NOT_EQUAL_X, PORT, STORE_16,
+    STORE_32,
+};
 use crate::spec::RefusedBinds;
 
 /// The return value that allows a bind even without `CAP_NET_BIND_SERVICE` (Linux 5.12).
@@ -23,43 +28,14 @@ const REFUSE: i32 = 0;
 const REFUSED_PORTS: Range<i16> = 4..16;
 const REBOUND_PORTS: Range<i16> = 16..32;
 
-/// Offsets in `struct bpf_sock_addr`.
-const IPV4: i16 = 4;
-const IPV6: [i16; 4] = [8, 12, 16, 20];
-const PORT: i16 = 24;
-/// The third word of an IPv4-mapped IPv6 address.
-const MAPPED: i32 = i32::from_ne_bytes([0, 0, 0xff, 0xff]);
-
-/// Opcodes. `K` takes an immediate and `X` a register. Comparisons of 32 bits end in `32`.
-const MOVE_K: u8 = 0xb7;
-const MOVE_X: u8 = 0xbf;
-const ADD_K: u8 = 0x07;
-const FROM_BIG_ENDIAN: u8 = 0xdc;
-const LOAD_WIDE: u8 = 0x18;
-const LOAD_16: u8 = 0x69;
-const LOAD_32: u8 = 0x61;
-const STORE_16: u8 = 0x6b;
-const STORE_32: u8 = 0x63;
-const ATOMIC_ADD_32: u8 = 0xc3;
-const ALWAYS: u8 = 0x05;
-const EQUAL_X: u8 = 0x1d;
-const NOT_EQUAL_X: u8 = 0x5d;
-const EQUAL_K_32: u8 = 0x16;
-const NOT_EQUAL_K_32: u8 = 0x56;
-const LESS_K_32: u8 = 0xa6;
-const AT_MOST_K_32: u8 = 0xb6;
-const CALL: u8 = 0x85;
-const EXIT: u8 = 0x95;
-
 /// The numbers of the helper functions of bpf-helpers(7).
 const GETSOCKOPT: i32 = 57;
 const GET_LOCAL_STORAGE: i32 = 81;
 const GET_NETNS_COOKIE: i32 = 122;
 
-/// The registers that keep the context and the port across calls, and the frame pointer.
+/// The registers that keep the context and the port across calls.
 const CONTEXT: u8 = 6;
 const PORT_NUMBER: u8 = 7;
-const FRAME: u8 = 10;
 
 /// The settings that all programs of an agent share.
 #[derive(Debug, Clone, Copy)]
@@ -152,46 +128,13 @@ fn word(address: Ipv4Addr) -> i32 {
     i32::from_ne_bytes(address.octets())
 }
 
-#[derive(Debug, Default)]
-struct Assembler(Vec<[u8; 8]>);
-
-/// The position of a forward jump whose target is not set yet.
-#[derive(Debug)]
-#[must_use]
-struct Jump(usize);
-
 impl Assembler {
-    fn push(&mut self, opcode: u8, (destination, source): (u8, u8), offset: i16, immediate: i32) {
-        let registers = source << 4 | destination;
-        self.0.push(bpf::instruction(opcode, registers, offset, immediate));
-    }
-
-    fn jump(&mut self, opcode: u8, registers: (u8, u8), immediate: i32) -> Jump {
-        self.push(opcode, registers, 0, immediate);
-        Jump(self.0.len() - 1)
-    }
-
-    /// Makes the next instruction the target of the jumps.
-    fn patch_jumps(&mut self, jumps: impl IntoIterator<Item = Jump>) {
-        for Jump(position) in jumps {
-            let offset = i16::try_from(self.0.len() - position - 1).expect("the number of ranges is limited");
-            self.0[position][2..4].copy_from_slice(&offset.to_le_bytes());
-        }
-    }
-
-    /// Takes two instructions.
-    fn exit(&mut self, verdict: i32) {
-        self.push(MOVE_K, (0, 0), 0, verdict);
-        self.push(EXIT, (0, 0), 0, 0);
-    }
-
     /// Sets [`CONTEXT`] and [`PORT_NUMBER`]. Outside the host's network, exits with `verdict`.
     fn load_port(&mut self, host_cookie: Option<u64>, verdict: i32) {
         self.push(MOVE_X, (CONTEXT, 1), 0, 0);
         if let Some(cookie) = host_cookie {
             self.push(CALL, (0, 0), 0, GET_NETNS_COOKIE);
-            self.push(LOAD_WIDE, (1, 0), 0, cookie as i32);
-            self.push(0, (0, 0), 0, (cookie >> 32) as i32);
+            self.load_wide(1, cookie);
             self.push(EQUAL_X, (0, 1), 2, 0);
             self.exit(verdict);
         }
@@ -201,9 +144,7 @@ impl Assembler {
 
     /// Points r0 to the storage of the cgroup that the program is attached to.
     fn get_storage(&mut self, map: i32) {
-        // The source 1 marks the immediate as the descriptor of a map.
-        self.push(LOAD_WIDE, (1, 1), 0, map);
-        self.push(0, (0, 0), 0, 0);
+        self.load_map(map);
         self.push(MOVE_K, (2, 0), 0, 0);
         self.push(CALL, (0, 0), 0, GET_LOCAL_STORAGE);
     }

@@ -10,7 +10,7 @@ use proffer_proto::v1::task_status::Reason;
 use super::{registration, timeout};
 use crate::allocation;
 use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
-use crate::cluster::{Cluster, executors, orphans, pending_accept, pending_updates, tasks};
+use crate::cluster::{Cluster, executors, orphans, pending_accept, pending_updates, private_ports, tasks};
 use crate::state::agent::{Agent, Link, Phase};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::config::PlantedBug;
@@ -154,6 +154,7 @@ pub(crate) fn on_marked_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, 
     (agent.phase, agent.disconnection_recorded) = (Phase::Unreachable { since }, false);
     let id = agent.id.clone();
     cluster.timers.cancel(Timer::AgentTimeout(slot));
+    private_ports::on_unreachable(cluster, step, &id);
     tasks::mark_unreachable(cluster, step, slot, since);
     orphans::remove_all(cluster, slot);
     executors::remove_all(cluster, slot);

@@ -27,7 +27,7 @@ use proffer_proto::{Rejection, v1};
 use crate::allocation::{self, agent_usage, offers, quota};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, RETRY_DELAY, propose};
-use crate::cluster::{Cluster, drain, operation_status, resource_layout};
+use crate::cluster::{Cluster, drain, operation_status, private_ports, resource_layout};
 use crate::state::agent::{Agent, Phase};
 use crate::state::agent_info::SharedAgentInfo;
 use crate::state::input::ConnectionId;
@@ -69,6 +69,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
         agent.drain_state = stored.standing.unwrap_or_default();
         agent.set_layout(stored.layout.as_ref());
         let slot = allocation::add_agent(cluster, agent);
+        private_ports::on_recovered(cluster, slot);
         if is_recovered {
             // Count the agent in the cluster's total resources now, so that the fair shares of roles do not change with
             // every reregistration.

@@ -12,7 +12,7 @@ use super::{access_policy, adoption, certificates, copies, disconnection, remova
 use crate::allocation::{self, agent_usage, evacuation, quota};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
-use crate::cluster::{Cluster, drain, executors, maintenance, resource_layout, tasks};
+use crate::cluster::{Cluster, drain, executors, maintenance, private_ports, resource_layout, tasks};
 use crate::state::agent::{Agent, Link, Phase};
 use crate::state::agent_info::SharedAgentInfo;
 use crate::state::change_tracking::TrackedChange;
@@ -395,6 +395,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     timeout::on_attached(cluster, step, slot);
     // The agent needs the access policy before it launches anything that must be protected.
     access_policy::send(cluster, step, slot, &[]);
+    private_ports::on_attached(cluster, step, slot);
     resource_layout::send(cluster, step, slot);
     let unknown = executors::reconcile_reported(cluster, slot, register.executors);
     // After a restore, the tasks of an agent that the backup lacks may have been reported as unknown.

@@ -122,6 +122,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, terminati
     let Some(agent) = allocation::remove_agent(cluster, slot) else {
         return;
     };
+    crate::cluster::private_ports::on_removed(cluster, step, &agent.id);
     if agent.unreachable_since().is_none() {
         cluster.changes.track(|| TrackedChange::AgentRemoved(agent.id.clone()));
     }
