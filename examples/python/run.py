@@ -4,13 +4,16 @@
 Usage: run.py HOST:PORT COMMAND, for example: run.py 127.0.0.1:5050 'echo hello > greeting'
 
 The master wants a credential: run.py NAME:TOKEN@HOST:PORT COMMAND, or a token in PROFFER_CREDENTIAL, which may be @ and its file.
+For a master on another host, set PROFFER_CA_FILE to a file with the output of `proffer access ca`.
 """
 
 import base64
 import getpass
 import http.client
+import ipaddress
 import json
 import os
+import ssl
 import sys
 
 PATH = "/api/v1/scheduler"
@@ -39,7 +42,7 @@ class Scheduler:
 
     def post(self, call):
         # The connection of the subscription is busy with events, so each call has its own.
-        connection = http.client.HTTPConnection(self.master)
+        connection = connect(self.master, "Authorization" in self.headers)
         connection.request("POST", PATH, json.dumps(call), self.headers)
         return connection.getresponse()
 
@@ -53,6 +56,17 @@ class Scheduler:
         while length := self.stream.readline():
             event = json.loads(self.stream.read(int(length)))
             yield event["type"], event.get(event["type"].lower())
+
+
+def connect(master, has_token):
+    if ca_file := os.environ.get("PROFFER_CA_FILE"):
+        return http.client.HTTPSConnection(master, context=ssl.create_default_context(cafile=ca_file))
+    connection = http.client.HTTPConnection(master)
+    connection.connect()
+    own, peer = connection.sock.getsockname()[0], connection.sock.getpeername()[0]
+    if has_token and own != peer and not ipaddress.ip_address(peer).is_loopback:
+        sys.exit(f"a token for {master} needs TLS: set PROFFER_CA_FILE")
+    return connection
 
 
 def credential():

@@ -8,7 +8,7 @@ use proffer_units::backoff::Backoff;
 use crate::masters::Masters;
 use crate::state::{State, StateError};
 
-const KEY: &str = "framework-id";
+pub(crate) const KEY: &str = "framework-id";
 
 #[derive(Debug, Clone)]
 pub(crate) struct FrameworkIdStore {

@@ -42,6 +42,13 @@ pub(crate) fn proc_uid() -> Option<u32> {
     proffer_files::platform::owner(&std::fs::metadata("/proc/self").ok()?)
 }
 
+/// Returns this process's limit on open files, if there is a proc file system.
+pub(crate) fn open_files_max() -> Option<usize> {
+    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
+    let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    values.split_whitespace().next()?.parse().ok()
+}
+
 #[cfg(target_os = "linux")]
 mod host {
     use std::fs;

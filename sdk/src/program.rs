@@ -9,6 +9,7 @@
 //!   [`leadership`](crate::leadership).
 //! - The framework id is stored, so that the next process takes over the tasks. If the framework was removed, a new one
 //!   is registered.
+//! - The control port also serves TLS, with a certificate from the masters.
 //! - SIGTERM and SIGINT stop the program and leave its tasks running.
 //!
 //! ```no_run
@@ -57,10 +58,13 @@
 //! [`Standby::lead`] returns a [`Handle`].
 
 mod args;
+mod audit;
 mod authorization;
 mod config;
+mod control_tls;
 mod handle;
 mod peer_user;
+mod request_limits;
 mod run;
 mod standby;
 mod term;
@@ -70,7 +74,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 pub use args::Args;
-pub use config::{Config, namespace};
+pub use config::{AllowPlaintext, Config, namespace};
 pub use handle::{Ended, Handle};
 pub use run::{main, run, start_logging};
 pub use standby::{Standby, listen};

@@ -6,6 +6,7 @@
 pub mod bench;
 pub mod caller;
 pub mod capabilities;
+pub mod capture;
 pub mod chaos;
 pub mod cluster;
 pub mod credential;

@@ -34,6 +34,14 @@ pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 /// nor write commit records.
 pub const RESET_VARIABLE: &str = "PROFFER_STREAM_RESET_VERSION";
 
+/// The environment variable that is `true` if workers must refuse the attempt's token from another host without TLS.
+pub(crate) const REQUIRE_TLS_VARIABLE: &str = "PROFFER_STREAM_REQUIRE_TLS";
+
+/// Derives the TLS key of control requests from an attempt's token.
+pub(crate) fn control_key(token: &str) -> proffer_identity::SharedKey {
+    proffer_identity::SharedKey::of(format!("control requests {token}").as_bytes())
+}
+
 /// How long the scheduler retries the cleanup task that ends a cancelled job's open Kafka transactions. After this
 /// time, Kafka itself has aborted the transactions that use the default timeout.
 pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);

@@ -8,8 +8,9 @@
 //! ```
 //!
 //! Attempts and epochs are defined in [`crate::assignment`]. A POST needs the attempt's token, as `Authorization:
-//! Bearer TOKEN`. Without the token, a status has no error texts or paths. Errors are returned as `{"error": ...}`. A
-//! stop request applies only to one attempt, so the caller must repeat it if the job restarts meanwhile.
+//! Bearer TOKEN`. The scheduler sends it over TLS, with a key derived from the token. Without the token, a status has
+//! no error texts or paths. Errors are returned as `{"error": ...}`. A stop request applies only to one attempt, so the
+//! caller must repeat it if the job restarts meanwhile.
 
 use serde::{Deserialize, Serialize};
 

@@ -73,6 +73,8 @@ pub struct Dial {
     open: Arc<dyn Fn(Uri) -> Opening + Send + Sync>,
     /// The trusted cluster and this master's certificate.
     tls: Option<Connector>,
+    /// False if a peer without TLS is an error.
+    may_fall_back: bool,
     /// The time of the last key rotation step. Clones share it.
     key_changed: Arc<Mutex<Option<Instant>>>,
 }
@@ -107,6 +109,7 @@ impl Dial {
                 Box::pin(async move { Ok(Box::new(opening.await?) as Stream) })
             }),
             tls: None,
+            may_fall_back: true,
             key_changed: Arc::default(),
         }
     }
@@ -115,6 +118,14 @@ impl Dial {
     pub fn over_tls(&self, settings: Arc<ClientConfig>) -> Self {
         Self {
             tls: Some(Connector::to_masters(settings)),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a connector that never falls back from TLS to plaintext.
+    pub fn without_fallback(&self) -> Self {
+        Self {
+            may_fall_back: false,
             ..self.clone()
         }
     }
@@ -142,7 +153,7 @@ impl Dial {
         let plain = (self.open)(uri.clone()).await?;
         let Some(connector) = &self.tls else { return Ok(plain) };
         match tls_handshake(plain, connector).await {
-            Err(error) if client::speaks_no_tls(&error) => {
+            Err(error) if self.may_fall_back && client::speaks_no_tls(&error) => {
                 tracing::debug!(%uri, "peer has no `cluster.key`; falling back to plaintext");
                 (self.open)(uri).await
             }

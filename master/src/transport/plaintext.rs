@@ -3,13 +3,12 @@
 //! `setting` is the flag `--allow-plaintext`. Without it, a cluster that requires authentication accepts plaintext only
 //! from the master's own host.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
-
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use http::{Method, StatusCode, header};
+use http::{HeaderValue, Method, StatusCode, header};
 use proffer_http::HttpError;
 use proffer_http::guard::is_grpc;
+use proffer_http::local_host::{is_local, resolves_locally};
 use tonic::Status;
 
 use super::client_certificate::Peer;
@@ -31,15 +30,33 @@ pub(super) struct PlaintextPolicy {
 impl PlaintextPolicy {
     /// Returns true if the request's transport is acceptable.
     pub(super) fn allows(self, peer: &Peer, requires_authentication: bool) -> bool {
-        if peer.is_encrypted || !self.has_tls {
-            return true;
-        }
+        peer.is_encrypted
+            || self.allows_other_hosts(requires_authentication)
+            || !matches!(self.setting, Some(PlainHttp::No)) && is_local(peer.address.ip())
+    }
+
+    fn allows_other_hosts(self, requires_authentication: bool) -> bool {
         match self.setting {
+            _ if !self.has_tls => true,
             Some(PlainHttp::All) => true,
-            Some(PlainHttp::No) => false,
-            None if !requires_authentication => true,
-            None | Some(PlainHttp::Loopback) => is_local(peer.address.ip()),
+            Some(PlainHttp::No | PlainHttp::Loopback) => false,
+            None => !requires_authentication,
         }
+    }
+
+    /// Changes a redirect to a leader on another host to TLS, if the leader would reject plaintext. Such a redirect has
+    /// no scheme, so a local client would repeat its token in clear.
+    pub(super) async fn secure_redirect(self, mut response: Response, requires_authentication: bool) -> Response {
+        let location = response.headers().get(header::LOCATION);
+        let target = location.and_then(|location| location.to_str().ok()?.strip_prefix("//"));
+        let target = target.filter(|_| !self.allows_other_hosts(requires_authentication));
+        if let Some(target) = target.map(str::to_owned)
+            && !resolves_locally(target.split('/').next().unwrap_or_default()).await
+            && let Ok(location) = HeaderValue::try_from(format!("https://{target}"))
+        {
+            response.headers_mut().insert(header::LOCATION, location);
+        }
+        response
     }
 
     /// Redirects browsers to TLS, and returns an error to other clients.
@@ -55,11 +72,6 @@ impl PlaintextPolicy {
         }
         error_responses::rejected(&HttpError::new(StatusCode::FORBIDDEN, REFUSED_HTTP))
     }
-}
-
-/// Returns true if the address belongs to this host: it is a loopback address, or a socket can be bound to it.
-fn is_local(address: IpAddr) -> bool {
-    address.to_canonical().is_loopback() || UdpSocket::bind(SocketAddr::new(address, 0)).is_ok()
 }
 
 #[cfg(test)]
@@ -93,6 +105,24 @@ mod tests {
                 "{setting:?} {requires_authentication}"
             );
             assert!(plain.allows(&peer("192.0.2.1:1", true), requires_authentication));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_local_client_is_redirected_to_another_host_over_tls() {
+        let policy = PlaintextPolicy {
+            setting: None,
+            has_tls: true,
+        };
+        for (location, requires_authentication, expected) in [
+            ("//192.0.2.1:5050/api", true, "https://192.0.2.1:5050/api"),
+            ("//192.0.2.1:5050/api", false, "//192.0.2.1:5050/api"),
+            ("//127.0.0.1:5051/api", true, "//127.0.0.1:5051/api"),
+            ("/ui/", true, "/ui/"),
+        ] {
+            let response = Redirect::temporary(location).into_response();
+            let response = policy.secure_redirect(response, requires_authentication).await;
+            assert_eq!(response.headers()["location"], expected);
         }
     }
 

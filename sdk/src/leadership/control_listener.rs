@@ -2,23 +2,51 @@
 //! redirects them to the active scheduler. During an election, requests wait.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::serve::Listener;
+use parking_lot::Mutex;
+use proffer_http::local_host::{is_local, resolves_locally};
+use proffer_http::tls::{Encrypted, ServerTls};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tower::ServiceExt as _;
+
+use crate::http_api::error_response;
+use crate::platform::open_files_max;
 
 /// How long a request waits for an election result.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Prometheus and compatible collectors send this header with each scrape.
 const SCRAPE_HEADER: &str = "x-prometheus-scrape-timeout-seconds";
+
+/// The most connections, unless the limit on open files is lower.
+const CONNECTIONS_MAX: usize = 8192;
+
+/// The minimum interval between warnings about tokens in plaintext.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+const TLS_REQUIRED: &str = "this port requires TLS for a token from another host: send the request through the masters, \
+    use https:// with the CA certificate that \"proffer access ca\" prints and the server name \
+    scheduler.proffer.internal, or start the scheduler with --allow-plaintext all";
+
+/// Returns true if a token from another host must arrive over TLS.
+type RequiresTls = Arc<dyn Fn() -> bool + Send + Sync>;
+
+#[derive(Clone)]
+struct Dispatcher {
+    backend: watch::Receiver<Backend>,
+    requires_tls: RequiresTls,
+    warned_at: Arc<Mutex<Option<Instant>>>,
+}
 
 /// The server on a scheduler's control port. Dropping it stops the server.
 #[derive(Debug)]
@@ -38,11 +66,27 @@ enum Backend {
 }
 
 impl ControlListener {
-    /// Starts the server. Requests wait until the active scheduler is known.
+    /// Starts the server, without TLS. Requests wait until the active scheduler is known.
     pub fn start(listener: impl Listener<Addr = SocketAddr>) -> Self {
-        let (backend, backend_updates) = watch::channel(Backend::Unknown);
-        let router = Router::new().fallback(dispatch).with_state(backend_updates);
-        let server = proffer_http::serve(listener, router, |_, address| address);
+        let tls = ServerTls::default();
+        tls.set(None);
+        Self::with_tls(listener, tls, Arc::new(|| false))
+    }
+
+    pub(crate) fn with_tls(
+        listener: impl Listener<Addr = SocketAddr>,
+        tls: ServerTls,
+        requires_tls: RequiresTls,
+    ) -> Self {
+        let backend = watch::Sender::new(Backend::Unknown);
+        let router = Router::new().fallback(dispatch).with_state(Dispatcher {
+            backend: backend.subscribe(),
+            requires_tls,
+            warned_at: Arc::default(),
+        });
+        // The scheduler needs file descriptors of its own, for its connections to the masters.
+        let connections_max = open_files_max().map_or(CONNECTIONS_MAX, |files| CONNECTIONS_MAX.min(files - files / 8));
+        let server = proffer_http::serve_with_tls(listener, router, tls, connections_max);
         Self { backend, server }
     }
 
@@ -84,18 +128,46 @@ impl Drop for ControlListener {
     }
 }
 
-async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: Request) -> Response {
+impl Dispatcher {
+    /// Returns true if a request must be refused for its credential in plaintext. Warns if that is still allowed.
+    fn refuses_plaintext(&self, peer: SocketAddr) -> bool {
+        if is_local(peer.ip()) {
+            return false;
+        }
+        if (self.requires_tls)() {
+            return true;
+        }
+        let mut warned_at = self.warned_at.lock();
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(client = %peer.ip(), "a credential reached the control port from another host without TLS");
+        }
+        false
+    }
+}
+
+async fn dispatch(
+    State(dispatcher): State<Dispatcher>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    request: Request,
+) -> Response {
+    let mut backend = dispatcher.backend.clone();
     let resolved = tokio::time::timeout(
         ELECTION_TIMEOUT,
         backend.wait_for(|backend| !matches!(backend, Backend::Unknown)),
     );
     let resolved = resolved.await.ok().and_then(|resolved| Some(resolved.ok()?.clone()));
+    let is_encrypted = request.extensions().get::<Encrypted>().is_some();
+    let has_plaintext_credential = !is_encrypted && request.headers().contains_key(header::AUTHORIZATION);
+    if has_plaintext_credential && dispatcher.refuses_plaintext(peer) {
+        return error_response(StatusCode::FORBIDDEN, TLS_REQUIRED);
+    }
     let active = match resolved {
         Some(Backend::Local(router)) => return router.oneshot(request).await.into_response(),
         Some(Backend::Redirect(active)) => active,
         Some(Backend::Unknown) | None => {
             let message = "the active scheduler is not known yet; retry later";
-            return crate::http_api::error_response(StatusCode::SERVICE_UNAVAILABLE, message);
+            return error_response(StatusCode::SERVICE_UNAVAILABLE, message);
         }
     };
     // A metrics collector also scrapes the active scheduler directly. If it followed a redirect from a standby, it
@@ -109,12 +181,50 @@ async fn dispatch(State(mut backend): State<watch::Receiver<Backend>>, request: 
     if request.uri().path() == "/health" {
         return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();
     }
-    let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-    let location = format!("http://{active}{path}");
+    let (head, _) = request.into_parts();
+    // A client that follows the redirect may repeat its token.
+    let needs_tls = has_plaintext_credential && (dispatcher.requires_tls)() && !resolves_locally(&active).await;
+    let scheme = if is_encrypted || needs_tls { "https" } else { "http" };
+    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+    let location = format!("{scheme}://{active}{path}");
     (
         StatusCode::TEMPORARY_REDIRECT,
         [(header::LOCATION, location)],
         axum::Json(body),
     )
         .into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_standby_neither_accepts_nor_redirects_a_token_between_hosts_in_plaintext() {
+        let (local, remote) = ("127.0.0.1:1", "192.0.2.1:1");
+        for (requires_tls, peer, has_token, active, expected) in [
+            (true, remote, true, local, None),
+            (true, remote, false, remote, Some("http://192.0.2.1:1/a")),
+            (true, local, true, remote, Some("https://192.0.2.1:1/a")),
+            (true, local, true, local, Some("http://127.0.0.1:1/a")),
+            (false, remote, true, remote, Some("http://192.0.2.1:1/a")),
+        ] {
+            let dispatcher = Dispatcher {
+                backend: watch::channel(Backend::Redirect(active.to_owned())).1,
+                requires_tls: Arc::new(move || requires_tls),
+                warned_at: Arc::default(),
+            };
+            let mut request = Request::get("/a");
+            if has_token {
+                request = request.header(header::AUTHORIZATION, "Bearer pfr_x");
+            }
+            let request = request.body(Body::empty()).unwrap();
+            let response = dispatch(State(dispatcher), ConnectInfo(peer.parse().unwrap()), request).await;
+            let location = response.headers().get(header::LOCATION);
+            assert_eq!(location.map(|location| location.to_str().unwrap()), expected);
+            assert_eq!(response.status() == StatusCode::FORBIDDEN, expected.is_none());
+        }
+    }
 }

@@ -243,6 +243,22 @@ impl AccessClient {
         }
     }
 
+    /// Returns the certificate chain for a scheduler's control port.
+    #[cfg(feature = "program")]
+    pub(crate) async fn scheduler_certificate(&self, public_key: &[u8]) -> Result<Vec<Vec<u8>>, CallError> {
+        use proffer_proto::internal::api::certificates_client::CertificatesClient;
+        use proffer_proto::internal::certificates::IssueRequest;
+
+        let attempt = |connection: Connection| {
+            let (mut client, public_key) = (CertificatesClient::new(connection.channel.clone()), public_key.to_vec());
+            async move {
+                let issued = client.issue(IssueRequest { public_key });
+                connection.attempt(connection.response_timeout, issued).await
+            }
+        };
+        Ok(self.leader.call(self.timeout, attempt).await?.0.chain)
+    }
+
     /// Generates a token, and the hash for the masters to store.
     async fn new_token(&mut self, lifetime: Option<Duration>) -> Result<(String, NewToken), CallError> {
         let pin = self.whoami().await?.pin.and_then(|pin| pin.parse::<Pin>().ok());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use tracing_subscriber::EnvFilter;
 
-use super::Config;
+use super::{AllowPlaintext, Config};
 use crate::masters::Masters;
 
 /// The common flags. Flatten them into a program's own arguments.
@@ -45,6 +45,8 @@ pub struct Args {
     pub failover_timeout: Duration,
     /// The address of the control port, where the scheduler serves its HTTP API.
     pub control: SocketAddr,
+    /// The clients that may send a token to the control port without TLS.
+    pub allow_plaintext: Option<AllowPlaintext>,
     /// A file to write the control port's address to.
     pub address_file: Option<PathBuf>,
     /// The log filter.
@@ -59,6 +61,7 @@ impl Args {
             user: self.user.clone(),
             failover_timeout: self.failover_timeout,
             control: self.control,
+            allow_plaintext: self.allow_plaintext,
             ..Config::new(self.master.clone(), &self.name)
         }
     }
@@ -84,6 +87,7 @@ impl clap::FromArgMatches for Args {
             user: matches.get_one("user").cloned(),
             failover_timeout: value(matches, "failover_timeout")?,
             control: value(matches, "control")?,
+            allow_plaintext: matches.get_one("allow_plaintext").copied(),
             address_file: matches.get_one("address_file").cloned(),
             log_level: value(matches, "log_level")?,
         })
@@ -107,7 +111,7 @@ fn value<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Re
 }
 
 /// Leaks the generated names, because clap needs `'static` strings.
-fn flags(program: &str) -> [Arg; 8] {
+fn flags(program: &str) -> [Arg; 9] {
     let flag = |id: &'static str, value_name: &'static str, help: &'static str| {
         let variable = format!("PROFFER_{program}_{id}").replace('-', "_").to_uppercase();
         let flag = Arg::new(id).long(&*id.replace('_', "-").leak());
@@ -145,6 +149,14 @@ fn flags(program: &str) -> [Arg; 8] {
         )
         .default_value("127.0.0.1:0")
         .value_parser(proffer_parsers::listening_address),
+        flag(
+            "allow_plaintext",
+            "WHO",
+            "Who may send a token to the control port without TLS: `loopback` (this host) or `all`. By default \
+             `loopback`, but `all` for an upgraded scheduler and while authentication is optional",
+        )
+        .hide_possible_values(true)
+        .value_parser(value_parser!(AllowPlaintext)),
         flag(
             "address_file",
             "FILE",

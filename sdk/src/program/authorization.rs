@@ -5,6 +5,8 @@
 //! cluster requires authentication (its field `closed`). The guard makes that call with a caller's token to identify
 //! the caller, and with the scheduler's own token to learn the scheduler's roles.
 
+mod revocation;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,11 +20,14 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use parking_lot::Mutex;
 use proffer_proto::access::{Grant, Grants, Me, Right};
+use proffer_proto::internal::shares::Tenant;
 use proffer_proto::permissions::{ADMINISTRATOR, ALL, NotForwarded, Recipient, is_shared, refusal};
 use proffer_proto::v1::FrameworkInfo;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::audit::AuditEvent;
+use super::request_limits::{RequestLimits, tenant_of_address};
 use super::{Config, peer_user};
 use crate::caller::{AtOpenPath, Caller};
 use crate::calls::CallError;
@@ -38,7 +43,7 @@ const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
 const CREDENTIAL_CACHE_ENTRIES_MAX: usize = 1000;
 
 const WITHOUT_CREDENTIAL: &str = "this call needs a credential. Send it through the masters, for example with `proffer service` or `proffer \
- stream`, or on the scheduler's machine pass a token in `Authorization: Bearer`";
+ stream`, or pass a token in `Authorization: Bearer`, from another host over https://";
 
 /// The middleware that checks each request at the control port.
 #[derive(Clone, Debug)]
@@ -54,6 +59,9 @@ struct Shared {
     cluster: watch::Sender<ClusterAccess>,
     /// For each recently seen token: the time of the lookup, and the token's principal.
     credential_cache: Mutex<HashMap<String, (Instant, Me)>>,
+    requests: RequestLimits,
+    /// The requests whose token the masters are checking, by address.
+    lookups: RequestLimits,
 }
 
 /// The cluster's access settings and this scheduler's roles, as the masters last reported them.
@@ -87,6 +95,8 @@ impl Guard {
             framework,
             publisher,
             credential_cache: Mutex::default(),
+            requests: RequestLimits::default(),
+            lookups: RequestLimits::default(),
         }))
     }
 
@@ -123,6 +133,17 @@ impl Guard {
 
     pub(super) fn protect(&self, router: Router) -> Router {
         router.layer(from_fn_with_state(self.clone(), check))
+    }
+
+    /// Runs a request's handler within the tenant's share.
+    async fn run(&self, tenant: Tenant, request: Request, next: Next) -> Response {
+        match self.0.requests.admit(&tenant, &request) {
+            Ok(_permit) => next.run(request).await,
+            Err(refusal) => {
+                (self.0.publisher).report_share(&tenant.name(), refusal.limit, &refusal.text);
+                error_response(StatusCode::TOO_MANY_REQUESTS, &refusal.text)
+            }
+        }
     }
 
     /// Returns true if a request needs no credential.
@@ -213,7 +234,7 @@ fn list_only_caller(name: Option<String>) -> Caller {
     Caller {
         name,
         grants,
-        reads: false,
+        ..Caller::default()
     }
 }
 
@@ -226,25 +247,44 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
         } else if requires_authentication {
             request.extensions_mut().insert(AtOpenPath(list_only_caller(None)));
         }
-        return next.run(request).await;
+        return guard.run(tenant_of_address(&request), request, next).await;
     }
-    let unauthenticated = |reason: &str| Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
-    let identity = match token(&request) {
-        // As at the masters, a token restricts its caller even if the cluster does not require authentication.
-        Some(token) => guard.identify(&token).await,
-        None if !requires_authentication => return next.run(request).await,
+    let config = &guard.0.config;
+    // As at the masters, a token restricts its caller even if the cluster does not require authentication.
+    let token = match token(&request) {
+        Some(token) => token,
+        None if !requires_authentication => {
+            if !request.method().is_safe() {
+                request.extensions_mut().insert(Caller::unrestricted());
+            }
+            let event = AuditEvent::start(config, None, None, &request);
+            let response = guard.run(tenant_of_address(&request), request, next).await;
+            return event.finish(response).await;
+        }
         None if request.headers().contains_key(header::AUTHORIZATION) => {
-            unauthenticated("this credential is not accepted")
+            return error_response(StatusCode::UNAUTHORIZED, "this credential is not accepted");
         }
-        None => unauthenticated(WITHOUT_CREDENTIAL),
+        None => return error_response(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
     };
-    match identity.and_then(|identity| guard.authorize(request.method(), request.uri().path(), &identity)) {
-        Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
-        }
+    // Without its body, which is not read yet.
+    let lookup = match guard.0.lookups.admit(&tenant_of_address(&request), &Request::default()) {
+        Ok(permit) => permit,
+        Err(refusal) => return error_response(StatusCode::TOO_MANY_REQUESTS, &refusal.text),
+    };
+    let identity = match guard.identify(&token).await {
+        Ok(identity) => identity,
+        Err((status, reason)) => return error_response(status, &reason),
+    };
+    drop(lookup);
+    let tenant = Tenant::of_caller(identity.name.as_deref(), &identity.grants);
+    let authorized = guard.authorize(request.method(), request.uri().path(), &identity);
+    let authorized = authorized.map(|caller| drop(request.extensions_mut().insert(caller)));
+    let event = AuditEvent::start(config, Some(&token), identity.name.as_deref(), &request);
+    let response = match authorized {
+        Ok(()) => revocation::run(guard.clone(), token, identity.grants, guard.run(tenant, request, next)).await,
         Err((status, reason)) => error_response(status, &reason),
-    }
+    };
+    event.finish(response).await
 }
 
 #[cfg(test)]

@@ -7,6 +7,16 @@ use crate::framework::Framework;
 use crate::leadership::reachable;
 use crate::masters::Masters;
 
+/// The clients that may send a token to the control port without TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum AllowPlaintext {
+    /// Clients on this host
+    Loopback,
+    /// All clients
+    All,
+}
+
 /// A program's configuration. [`Args::config`](super::Args::config) builds it from the command line.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -23,6 +33,10 @@ pub struct Config {
     pub failover_timeout: Duration,
     /// The address of the control port, where the scheduler serves its HTTP API.
     pub control: SocketAddr,
+    /// The clients that may send a token without TLS. The default is those on this host. It is all clients if
+    /// authentication is optional, if the port has no certificate, if the scheduler first ran in a version without TLS,
+    /// or without [`takes_turns`](Self::takes_turns).
+    pub allow_plaintext: Option<AllowPlaintext>,
     /// The program's namespace in the masters' key-value store.
     pub namespace: String,
     /// If true, leader election is enabled: the process waits on standby until it is elected. If false, the process is
@@ -62,6 +76,7 @@ impl Config {
             user: None,
             failover_timeout: Duration::from_secs(7 * 24 * 3600),
             control: SocketAddr::from(([127, 0, 0, 1], 0)),
+            allow_plaintext: None,
             takes_turns: true,
             opens_to_hosts: false,
             own_user_only: std::env::var_os(Self::OWN_USER_ONLY_VARIABLE).is_some_and(|value| value == "true"),

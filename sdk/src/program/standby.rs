@@ -2,6 +2,7 @@
 //! scheduler.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::routing::get;
 use axum::serve::Listener;
@@ -10,6 +11,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::authorization::Guard;
+use super::control_tls::ControlTls;
 use super::handle::drive;
 use super::{Config, Error, Handle, LeadershipTerm, Program};
 use crate::leadership::{Candidate, ControlListener, Fence, Leader, LeadershipError, Lease};
@@ -21,6 +23,9 @@ pub struct Standby<P> {
     config: Config,
     control: SocketAddr,
     pub(super) listener: ControlListener,
+    tls: Arc<ControlTls>,
+    /// Renews the certificate until it is dropped.
+    _renewal: JoinSet<()>,
     program: P,
     /// True if the masters removed the previous framework and its tasks, so that the next scheduler registers a new
     /// framework.
@@ -51,10 +56,15 @@ impl<P: Program> Standby<P> {
             address: config.control,
             source,
         })?;
+        let tls = Arc::new(ControlTls::new(&config));
+        let policy = Arc::clone(&tls);
+        let listener = ControlListener::with_tls(listener, tls.server.clone(), Arc::new(move || policy.is_required()));
         Ok(Self {
+            _renewal: JoinSet::from_iter([Arc::clone(&tls).renew_periodically(config.masters.clone())]),
             config,
             control,
-            listener: ControlListener::start(listener),
+            listener,
+            tls,
             program,
             is_new_framework: false,
         })
@@ -112,6 +122,7 @@ impl<P: Program> Standby<P> {
 
     async fn wait_for_election(&mut self) -> Result<(Option<Lease>, LeadershipTerm), Error> {
         let state = State::of(self.config.masters.clone(), &self.config.namespace);
+        self.tls.load_default(&self.config, &state).await;
         let (listener, program) = (&self.listener, &mut self.program);
         let lease = if self.config.takes_turns {
             let (masters, me) = (self.config.masters.clone(), Leader::new(self.control));
@@ -133,6 +144,7 @@ impl<P: Program> Standby<P> {
                 .map_or_else(|| Fence::unfenced(state.clone()), |lease| lease.fence()),
             state,
             is_new_framework: std::mem::take(&mut self.is_new_framework),
+            requires_tls: self.tls.is_required(),
             open_paths: vec!["/metrics"],
             router: Router::new().route("/health", get(async || Json(json!({ "active": true })))),
             background_tasks: JoinSet::new(),

@@ -21,6 +21,7 @@ pub struct LeadershipTerm {
     pub(super) state: State,
     pub(super) fence: Fence,
     pub(super) is_new_framework: bool,
+    pub(super) requires_tls: bool,
     pub(super) router: Router,
     pub(super) open_paths: Vec<&'static str>,
     pub(super) background_tasks: JoinSet<()>,
@@ -35,7 +36,7 @@ impl LeadershipTerm {
     /// Returns the program's namespace in the masters' key-value store. Earlier active schedulers used the same
     /// namespace.
     ///
-    /// The keys `leader` and `framework-id` are reserved.
+    /// The keys `leader`, `framework-id` and `control-tls` are reserved.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -49,6 +50,12 @@ impl LeadershipTerm {
     /// Returns true if the previous framework was removed with its tasks, so that this term registers a new one.
     pub fn is_new_framework(&self) -> bool {
         self.is_new_framework
+    }
+
+    /// Returns true if, at the start of this term, the control port refuses tokens from other hosts without TLS. See
+    /// [`Config::allow_plaintext`].
+    pub fn requires_tls(&self) -> bool {
+        self.requires_tls
     }
 
     /// Returns the framework described by the configuration.

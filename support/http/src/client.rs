@@ -18,6 +18,7 @@ use http_body_util::combinators::BoxBody;
 use hyper::body::{Body as HttpBody, Frame};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use proffer_identity::client::speaks_no_tls;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
@@ -44,6 +45,9 @@ pub enum ClientError {
     /// The TLS handshake failed, for example because the server is not the expected one.
     #[error("{0}")]
     Insecure(String),
+    /// The server answered the TLS handshake in plaintext.
+    #[error("the server does not use TLS")]
+    NoTls,
     /// The connect timeout expired.
     #[error("connection timed out after {0:?}")]
     NoConnection(Duration),
@@ -210,6 +214,7 @@ impl Request {
             };
             match connector.handshake(connection).await {
                 Ok(connection) => Ok(Box::new(connection) as Box<dyn Duplex>),
+                Err(error) if speaks_no_tls(&error) => Err(ClientError::NoTls),
                 Err(error) => Err(ClientError::Insecure(tls::reason(&self.address, &error))),
             }
         };

@@ -5,7 +5,7 @@ use std::io;
 use tokio::net::TcpStream;
 
 /// The first byte of a TLS handshake record. No HTTP request starts with it.
-const HANDSHAKE: u8 = 0x16;
+pub const HANDSHAKE: u8 = 0x16;
 
 /// Returns true if the peer starts a TLS handshake. Consumes no input.
 ///

@@ -2,6 +2,8 @@
 //!
 //! Such a connection is called *pending*. The limit keeps a client from locking others out with idle connections. When
 //! the limit is reached, the oldest pending connection of the IP address with the most pending connections is evicted.
+//!
+//! A server that keeps each slot for the life of its connection limits all its connections by the same rule.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +22,8 @@ pub struct PendingConnections(Arc<Mutex<Registry>>);
 struct Registry {
     next_id: u64,
     count: usize,
+    /// Replaces [`COUNT_MAX`].
+    count_max: Option<usize>,
     /// Each address's connections, oldest first.
     queues: BTreeMap<IpAddr, Queue>,
     /// For each IP address: its number of connections, the id of its oldest connection, and the address. The next
@@ -39,11 +43,18 @@ pub struct PendingSlot {
 }
 
 impl PendingConnections {
+    /// Creates a set with another limit than the default.
+    pub fn with_limit(count_max: usize) -> Self {
+        let connections = Self::default();
+        connections.lock().count_max = Some(count_max);
+        connections
+    }
+
     /// Adds a connection, and evicts another one if the set is full.
     pub fn enter(&self, address: IpAddr) -> PendingSlot {
         let (sender, evicted) = oneshot::channel();
         let mut registry = self.lock();
-        if registry.count >= COUNT_MAX {
+        if registry.count >= registry.count_max.unwrap_or(COUNT_MAX) {
             registry.evict_one();
         }
         let id = registry.next_id;

@@ -1,4 +1,4 @@
-//! TLS connections to the masters and agents of one cluster.
+//! TLS connections to the masters, agents and schedulers of one cluster.
 //!
 //! The client verifies the server against the cluster's *pin*, the fingerprint of its CA key, before it sends anything.
 //! A server of another cluster therefore learns only the requested server name.
@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use http::Uri;
 use proffer_errors::with_causes;
-use proffer_identity::{Pin, client};
-use rustls::ClientConfig;
+use proffer_identity::{Pin, SCHEDULER_NAME, SharedKey, client};
 use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -51,6 +52,23 @@ impl Connector {
         }
     }
 
+    /// Creates a connector for the control port of a scheduler that serves all roles, or that one of `principals` runs.
+    pub fn to_scheduler(pin: Pin, principals: &[&str]) -> Self {
+        Self {
+            settings: client::settings_for_scheduler(pin, principals),
+            name: ServerName::try_from(SCHEDULER_NAME).expect("SCHEDULER_NAME is a valid host name"),
+        }
+    }
+
+    /// Creates a connector for a server that has the same key.
+    pub fn with_shared_key(key: &SharedKey) -> Self {
+        Self {
+            settings: key.client(),
+            // TLS requires a server name, but this one is neither sent nor verified.
+            name: ServerName::try_from("peer").expect("the name is a valid host name"),
+        }
+    }
+
     /// Performs the TLS handshake on an open connection.
     ///
     /// # Errors
@@ -84,8 +102,45 @@ impl Connector {
     }
 }
 
+/// The replaceable certificate of a server. Handshakes wait until it is set for the first time. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct ServerTls(watch::Sender<Certificate>);
+
+#[derive(Debug, Default)]
+enum Certificate {
+    #[default]
+    Pending,
+    Absent,
+    Present(Arc<ServerConfig>),
+}
+
+impl ServerTls {
+    /// Sets the configuration for new connections. With `None`, the server speaks only plaintext.
+    pub fn set(&self, settings: Option<Arc<ServerConfig>>) {
+        let certificate = settings.map_or(Certificate::Absent, Certificate::Present);
+        self.0.send_replace(certificate);
+    }
+
+    pub(crate) async fn get(&self) -> Option<Arc<ServerConfig>> {
+        let mut updates = self.0.subscribe();
+        let certificate = updates.wait_for(|certificate| !matches!(certificate, Certificate::Pending));
+        match &*certificate.await.ok()? {
+            Certificate::Present(settings) => Some(Arc::clone(settings)),
+            Certificate::Pending | Certificate::Absent => None,
+        }
+    }
+}
+
+/// The extension of a request that [`serve_with_tls`](crate::serve_with_tls) received over TLS.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Encrypted;
+
 /// Formats a connection error. `server` names the server, such as `the master at 10.0.0.1:5050`.
 pub fn reason(server: &str, error: &(dyn Error + 'static)) -> String {
+    if let Some(error) = client::untrusted_scheduler(error) {
+        return format!("failed to verify {server}: {error}");
+    }
     match client::is_other_cluster(error) {
         true => format!("failed to verify {server}: {}", client::OtherCluster),
         false => with_causes(error),

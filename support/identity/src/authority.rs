@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use crate::certificate::{Credential, Machine, MachineKey, pin_of};
-use crate::{AGENT_NAME, Key, MASTER_NAME, Pin, Purpose, pem, random};
+use crate::{AGENT_NAME, Key, MASTER_NAME, Pin, Purpose, SCHEDULER_NAME, pem, random, scheduler_name};
 
 /// The bytes that precede the private scalar in a PKCS#8 P-256 key. They are the same for every encoder that includes
 /// the public key, so the scalar can be found without a DER parser.
@@ -21,6 +21,8 @@ const PKCS8_PREFIX: [u8; 36] = [
 /// The validity period of the certificates that are served to browsers. Apple clients reject those that are valid for
 /// more than 825 days, or 398 days for public CAs.
 const HOST_VALIDITY_DAYS: u64 = 397;
+/// The validity period of a scheduler's certificate. It limits the time for which a removed principal keeps its name.
+const SCHEDULER_VALIDITY: Duration = Duration::from_secs(48 * 3600);
 
 /// The cluster's certificate authority.
 pub struct Authority {
@@ -159,6 +161,33 @@ impl Authority {
             SanType::URI(machine.uri().try_into().expect("the machine URI is ASCII")),
         ];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        let signed = params.signed_by(&PublicKey::new(public_key)?, &self.issuer);
+        signed.map(Into::into).map_err(|_| NotAPublicKey)
+    }
+
+    /// Issues a certificate for a scheduler's control port. It has the [server name](scheduler_name) of `principal`,
+    /// and [`SCHEDULER_NAME`] if the scheduler serves all roles.
+    ///
+    /// # Errors
+    /// Fails if the key is not in the format of [`MachineKey::public`].
+    pub fn certify_scheduler(
+        &self,
+        principal: Option<&str>,
+        serves_all: bool,
+        public_key: &[u8],
+        now: SystemTime,
+    ) -> Result<CertificateDer<'static>, NotAPublicKey> {
+        let names = [
+            principal.map(scheduler_name),
+            serves_all.then(|| SCHEDULER_NAME.to_owned()),
+        ];
+        // Some clients take the common name for a server name, so it is not one.
+        let mut params = leaf_params("Proffer scheduler");
+        let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        params.not_before = date_time_ymd(1970, 1, 1);
+        params.not_after = params.not_before + now + SCHEDULER_VALIDITY;
+        params.subject_alt_names = names.iter().flatten().filter_map(|name| host_name(name)).collect();
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         let signed = params.signed_by(&PublicKey::new(public_key)?, &self.issuer);
         signed.map(Into::into).map_err(|_| NotAPublicKey)
     }

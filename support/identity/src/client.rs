@@ -1,4 +1,4 @@
-//! TLS client configurations for connecting to masters and agents.
+//! TLS client configurations for connecting to masters, agents and schedulers.
 //!
 //! The client verifies the server's certificate chain against the cluster's *pin*, the fingerprint of its CA key. A
 //! server outside the cluster therefore learns only the requested server name.
@@ -15,23 +15,31 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, InvalidMessa
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::certificate::pin_of;
-use crate::{AGENT_NAME, Credential, LEADER_ONLY, MASTER_NAME, Machine, Pin, provider};
+use crate::{AGENT_NAME, Credential, LEADER_ONLY, MASTER_NAME, Machine, Pin, SCHEDULER_NAME, provider, scheduler_name};
 
 /// Returns the configuration for connecting to a cluster's masters, with an optional client certificate.
 pub fn settings(pin: Pin, credential: Option<&Credential>) -> Arc<ClientConfig> {
-    pinned_config(pin, None, credential)
+    pinned_config(pin, Expected::RequestedName, credential)
 }
 
 /// Returns the configuration for connecting to one agent, identified by its credential id.
 pub fn settings_for_agent(pin: Pin, agent: &str) -> Arc<ClientConfig> {
     let credential = agent.to_owned();
-    pinned_config(pin, Some(Machine::Agent { credential }), None)
+    pinned_config(pin, Expected::Machine(Machine::Agent { credential }), None)
 }
 
-fn pinned_config(pin: Pin, machine: Option<Machine>, credential: Option<&Credential>) -> Arc<ClientConfig> {
+/// Returns the configuration for connecting to a scheduler that serves all roles, or that one of `principals` runs.
+pub fn settings_for_scheduler(pin: Pin, principals: &[&str]) -> Arc<ClientConfig> {
+    let names = principals.iter().map(|principal| scheduler_name(principal));
+    let names = names.chain([SCHEDULER_NAME.to_owned()]);
+    let names = names.filter_map(|name| name.try_into().ok()).collect();
+    pinned_config(pin, Expected::Scheduler(names), None)
+}
+
+fn pinned_config(pin: Pin, expected: Expected, credential: Option<&Credential>) -> Arc<ClientConfig> {
     let verifier = Arc::new(PinnedClusterVerifier {
         pin,
-        machine,
+        expected,
         algorithms: provider().signature_verification_algorithms,
     });
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
@@ -83,6 +91,20 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
     )
 }
 
+/// The server belongs to the cluster, but is not a scheduler that the client trusts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("its certificate is not that of a scheduler for all roles, nor of the expected principal. Nothing was sent")]
+#[non_exhaustive]
+pub struct UntrustedScheduler;
+
+/// Returns the error if a connection failed because the server is not a trusted scheduler.
+pub fn untrusted_scheduler(error: &(dyn Error + 'static)) -> Option<UntrustedScheduler> {
+    match find_tls_error(error)? {
+        rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(other))) => other.downcast_ref().copied(),
+        _ => None,
+    }
+}
+
 /// Returns true if a connection failed because the server does not speak TLS.
 pub fn speaks_no_tls(error: &(dyn Error + 'static)) -> bool {
     matches!(
@@ -104,11 +126,20 @@ fn find_tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Er
     None
 }
 
+/// The identity that a server must prove.
+#[derive(Debug)]
+enum Expected {
+    RequestedName,
+    /// The requested name, and this machine.
+    Machine(Machine),
+    /// One of these names.
+    Scheduler(Vec<ServerName<'static>>),
+}
+
 #[derive(Debug)]
 struct PinnedClusterVerifier {
     pin: Pin,
-    /// If set, only this machine is accepted.
-    machine: Option<Machine>,
+    expected: Expected,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -135,11 +166,19 @@ impl ServerCertVerifier for PinnedClusterVerifier {
         certificate
             .verify_for_usage(algorithms, &[anchor], &[], now, KeyUsage::server_auth(), None, None)
             .map_err(invalid)?;
-        certificate
-            .verify_is_valid_for_subject_name(server_name)
-            .map_err(invalid)?;
-        if self.machine.is_some() && Machine::of(end_entity) != self.machine {
-            return Err(other());
+        let check_name = |name: &ServerName<'_>| certificate.verify_is_valid_for_subject_name(name);
+        match &self.expected {
+            Expected::RequestedName => check_name(server_name).map_err(invalid)?,
+            Expected::Machine(machine) => {
+                check_name(server_name).map_err(invalid)?;
+                if Machine::of(end_entity).as_ref() != Some(machine) {
+                    return Err(other());
+                }
+            }
+            Expected::Scheduler(names) if names.iter().any(|name| check_name(name).is_ok()) => {}
+            Expected::Scheduler(_) => {
+                return Err(CertificateError::Other(OtherError(Arc::new(UntrustedScheduler))).into());
+            }
         }
         Ok(ServerCertVerified::assertion())
     }

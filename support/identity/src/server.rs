@@ -1,4 +1,4 @@
-//! TLS server configurations for masters and agents.
+//! TLS server configurations for masters, agents and schedulers.
 //!
 //! Proffer's own programs request [`MASTER_NAME`] and may present a machine certificate. Other clients request a host
 //! name and are never asked for a certificate, because browsers would prompt their users.
@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 
-use crate::{Authority, Credential, MASTER_NAME, Machine, provider};
+use crate::{Authority, Credential, MASTER_NAME, Machine, MachineKey, provider};
 
 /// Host certificates are renewed at this age, well before they expire.
 const HOST_CERTIFICATE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -180,6 +180,17 @@ pub fn of_agent(credential: &Credential) -> Arc<ServerConfig> {
     let builder = builder.expect("the provider supports the default TLS versions");
     let (key, chain) = (credential.key.clone_key(), credential.chain.clone());
     with_credential(builder.with_no_client_auth(), Credential { key, chain })
+}
+
+/// Returns the configuration of a scheduler's control port. `chain` has the DER of the scheduler's certificate, then
+/// that of the CA's.
+///
+/// # Errors
+/// The chain is invalid, or is for another key.
+pub fn of_scheduler(key: MachineKey, chain: Vec<Vec<u8>>) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let Credential { key, chain } = Credential::new(key, chain.into_iter().map(Into::into).collect());
+    let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+    Ok(finalize(builder.with_no_client_auth().with_single_cert(chain, key)?))
 }
 
 fn with_credential(

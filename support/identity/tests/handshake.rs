@@ -1,10 +1,13 @@
-//! In-memory TLS handshakes between masters and their clients.
+//! In-memory TLS handshakes between masters or schedulers and their clients.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
-use proffer_identity::{Authority, Credential, MASTER_NAME, Machine, Pin, client, server};
+use proffer_identity::{
+    AGENT_NAME, Authority, Credential, MASTER_NAME, Machine, MachineKey, Pin, SCHEDULER_NAME, client, server,
+};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
 /// The client's and the server's error.
 type Errors = (Option<rustls::Error>, Option<rustls::Error>);
@@ -16,8 +19,16 @@ fn shake(server: &server::Server, settings: Arc<ClientConfig>, name: &str) -> Re
         ServerName::DnsName(name) => Some(name.as_ref().to_owned()),
         _ => None,
     };
-    let mut client = ClientConnection::new(settings, name).unwrap();
-    let mut server = ServerConnection::new(server.settings(asked.as_deref())).unwrap();
+    shake_with(server.settings(asked.as_deref()), settings, name)
+}
+
+fn shake_with(
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    name: ServerName<'static>,
+) -> Result<ServerConnection, Box<Errors>> {
+    let mut client = ClientConnection::new(client, name).unwrap();
+    let mut server = ServerConnection::new(server).unwrap();
     let (mut of_client, mut of_server) = (None, None);
     for _ in 0..10 {
         let mut bytes = Vec::new();
@@ -108,4 +119,42 @@ fn foreign_programs_trust_the_authority_and_ask_for_a_host() {
 fn a_pin_is_read_as_it_was_written() {
     let pin = Authority::generate().pin();
     assert_eq!(pin.to_string().parse::<Pin>(), Ok(pin));
+}
+
+/// Returns the key and the chain of a scheduler.
+fn scheduler(authority: &Authority, principal: &str, serves_all: bool, now: SystemTime) -> (MachineKey, Vec<Vec<u8>>) {
+    let key = MachineKey::generate();
+    let certificate = authority.certify_scheduler(Some(principal), serves_all, key.public(), now);
+    let chain = vec![certificate.unwrap().to_vec(), authority.certificate().to_vec()];
+    (key, chain)
+}
+
+#[test]
+fn a_scheduler_is_trusted_only_under_the_name_of_its_principal() {
+    let (authority, now) = (Arc::new(Authority::generate()), SystemTime::now());
+    let pin = authority.pin();
+    let is_trusted = |(key, chain), client, name: &'static str| {
+        let server = server::of_scheduler(key, chain).unwrap();
+        shake_with(server, client, name.try_into().unwrap()).is_ok()
+    };
+    let trusting = |principals: &[&str]| client::settings_for_scheduler(pin, principals);
+    let of_team = |principal| scheduler(&authority, principal, false, now);
+    let shared = |authority, now| scheduler(authority, "services", true, now);
+    assert!(is_trusted(of_team("anna"), trusting(&["bert", "anna"]), SCHEDULER_NAME));
+    assert!(is_trusted(shared(&authority, now), trusting(&[]), SCHEDULER_NAME));
+    for principal in ["anna", "Bert", "*", "", MASTER_NAME, SCHEDULER_NAME] {
+        assert!(!is_trusted(of_team(principal), trusting(&["bert"]), SCHEDULER_NAME));
+        for name in [MASTER_NAME, AGENT_NAME, "localhost"] {
+            assert!(!is_trusted(of_team(principal), client::settings(pin, None), name));
+        }
+    }
+    let expired = shared(&authority, now - Duration::from_secs(49 * 3600));
+    assert!(!is_trusted(expired, trusting(&[]), SCHEDULER_NAME));
+    let other = Authority::generate();
+    assert!(!is_trusted(shared(&other, now), trusting(&[]), SCHEDULER_NAME));
+    assert!(shake(&master(&authority), trusting(&[]), SCHEDULER_NAME).is_err());
+    // The masters do not accept it as a client certificate.
+    let (key, chain) = shared(&authority, now);
+    let credential = Credential::new(key, chain.into_iter().map(Into::into).collect());
+    assert!(shake(&master(&authority), caller(&authority, Some(&credential)), MASTER_NAME).is_err());
 }

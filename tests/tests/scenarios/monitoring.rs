@@ -109,6 +109,7 @@ async fn check(site: &mut Site) -> anyhow::Result<()> {
     for node in ["n1", "n2"] {
         let control = format!("{}:{SERVICES_PORT}", site.hosts.address(node));
         let request = proffer_http::client::Request::get(&control, "/v1/services").within(DEADLINE);
+        let request = request.over(Some(proffer_tests::http::to_scheduler(&token)?));
         statuses.insert(request.token(token.trim()).send().await?.status.as_u16());
     }
     ensure!(statuses.contains(&403) && !statuses.contains(&200), "{statuses:?}");

@@ -20,7 +20,7 @@ use super::job::{Job, JobPhase, NextAttempt, PlacementNeed};
 use super::placement::WorkerRequest;
 use super::record::{Attempt, Millis, Record, Worker};
 use super::{StoreError, script, worker};
-use crate::assignment::{Assignment, CommitEntry, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
+use crate::assignment::{Assignment, CommitEntry, REQUIRE_TLS_VARIABLE, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::worker_error_key;
 use crate::resume;
 
@@ -190,6 +190,7 @@ impl Streaming {
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             let task = worker::with_secret(task, resume::VARIABLE, &resume);
+            let task = worker::with_secret(task, REQUIRE_TLS_VARIABLE, &self.requires_tls.to_string());
             gang = gang.info(worker::with_credential(task, spec, credential.as_deref()));
         }
         tracing::info!(

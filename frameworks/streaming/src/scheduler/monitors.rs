@@ -17,6 +17,7 @@ use super::event_loop::Message;
 use super::job::ProbeResult;
 use super::store::{guarded_id, parse};
 use super::worker::WorkerClient;
+use super::worker_connection::prevent_downgrade;
 use crate::assignment::SNAPSHOT_PREFIX;
 use crate::report::Phase;
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
@@ -99,6 +100,7 @@ pub(super) fn poll_status(
     sender: Sender<Message>,
 ) -> Monitor {
     Monitor::from_iter([async move {
+        let _uses_tls = prevent_downgrade(&client.token);
         let mut polls = 0;
         let mut is_running = false;
         loop {

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use proffer_sdk::program;
 
-use super::{Config, Error, STORE, Standby, listen, worker};
+use super::startup::listen_with;
+use super::{Config, Error, STORE, Standby, worker};
 
 /// Run the streaming scheduler
 #[derive(Clone, Debug, clap::Parser)]
@@ -32,13 +33,16 @@ pub struct Args {
 /// # Errors
 /// An argument is invalid, or the scheduler fails.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
-    program::main(&args.program, start_standby(build_config(&args)))?;
+    program::main(
+        &args.program,
+        start_standby(build_config(&args), args.program.allow_plaintext),
+    )?;
     Ok(())
 }
 
-async fn start_standby(config: Config) -> Result<Standby, Error> {
+async fn start_standby(config: Config, allow_plaintext: Option<program::AllowPlaintext>) -> Result<Standby, Error> {
     tracing::info!(masters = %config.masters, name = config.name, role = config.role, "starting the streaming scheduler");
-    listen(config).await
+    listen_with(config, allow_plaintext).await
 }
 
 fn build_config(args: &Args) -> Config {

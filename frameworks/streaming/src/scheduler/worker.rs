@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use super::Config;
 use super::record::Worker;
 use super::spec::JobSpec;
+use super::worker_connection::{self, Access};
 use super::worker_options::{WorkerOptions, same_path};
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
 use crate::report::{Status, Stop, StopRequest};
@@ -229,8 +230,8 @@ impl WorkerClient {
     }
 
     pub(super) async fn detailed_status(&self) -> Result<DetailedStatus, AskError> {
-        let request = self.request("GET", "/v1/status").within(REQUEST_TIMEOUT);
-        self.parse(&self.send(request).await?)
+        let request = || self.request("GET", "/v1/status").within(REQUEST_TIMEOUT);
+        self.parse(&self.send(Access::Read, request).await?)
     }
 
     /// Requests a stop. The job's commit entry shows when it is complete.
@@ -238,8 +239,12 @@ impl WorkerClient {
     /// # Errors
     /// There is no response within a second, or the request is rejected.
     pub async fn stop(&self, mode: Stop) -> Result<(), AskError> {
-        let request = self.request("POST", "/v1/stop").json(&StopRequest { mode });
-        self.send(request.within(REQUEST_TIMEOUT)).await.map(drop)
+        let request = || {
+            self.request("POST", "/v1/stop")
+                .json(&StopRequest { mode })
+                .within(REQUEST_TIMEOUT)
+        };
+        self.send(Access::Change, request).await.map(drop)
     }
 
     /// Takes a savepoint, and waits for its commit.
@@ -247,16 +252,17 @@ impl WorkerClient {
     /// # Errors
     /// There is no response within a minute, or the request is rejected.
     pub async fn savepoint(&self) -> Result<Savepoint, AskError> {
-        let request = self.request("POST", "/v1/savepoint").within(SAVEPOINT_TIMEOUT);
-        self.parse(&self.send(request).await?)
+        let request = || self.request("POST", "/v1/savepoint").within(SAVEPOINT_TIMEOUT);
+        self.parse(&self.send(Access::Change, request).await?)
     }
 
     fn request(&self, method: &str, path: &str) -> Request {
-        Request::new(method, &self.address, path).token(&self.token)
+        Request::new(method, &self.address, path)
     }
 
-    async fn send(&self, request: Request) -> Result<Answer, AskError> {
-        let response = request.send().await.map_err(|error| self.no_response(error))?;
+    async fn send(&self, access: Access, request: impl Fn() -> Request) -> Result<Answer, AskError> {
+        let response = worker_connection::send(&self.address, &self.token, access, request).await;
+        let response = response.map_err(|error| self.no_response(error))?;
         match response.status.is_success() {
             true => Ok(response),
             false => Err(rejection_error(&response)),

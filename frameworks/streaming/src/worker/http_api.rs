@@ -16,10 +16,10 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use proffer_http::HttpError;
 use serde::Serialize;
 use serde_json::json;
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use super::encryption::Duplex;
 use super::event_loop::Input;
 use crate::assignment::Savepoint;
 use crate::report::{Stop, StopRequest};
@@ -30,6 +30,9 @@ const HEADERS_TIMEOUT: Duration = Duration::from_secs(15);
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const BODY_BYTES_MAX: usize = 4_096;
 const BUFFER_BYTES_MAX: usize = 16_384;
+
+const TLS_REQUIRED: &str = "this port requires TLS for a token from another host: use `proffer stream` and a scheduler \
+    of this version, or start the scheduler with --allow-plaintext all and restart the job";
 
 /// A request to the event loop.
 #[derive(Debug)]
@@ -48,6 +51,8 @@ pub(super) fn conflict(message: impl Into<String>) -> HttpError {
 #[derive(Debug, Clone)]
 pub(super) struct HttpApi {
     pub(super) token: String,
+    /// True if a token from another host must arrive over TLS. Schedulers of older releases have none.
+    pub(super) requires_tls: bool,
     /// The channel to the worker's event loop.
     pub(super) input_tx: mpsc::UnboundedSender<Input>,
 }
@@ -55,10 +60,13 @@ pub(super) struct HttpApi {
 type HttpResponse = Response<Full<Bytes>>;
 
 impl HttpApi {
-    /// Serves a connection until it is closed.
-    pub(super) async fn serve(&self, stream: TcpStream) {
-        let service = service_fn(|request| async move {
-            let answer = self.handle(request).await;
+    /// Serves a connection until it is closed. `is_exposed` is true for plaintext from another host.
+    pub(super) async fn serve(&self, stream: Box<dyn Duplex>, is_exposed: bool) {
+        let service = service_fn(|request: Request<Incoming>| async move {
+            let answer = match is_exposed && self.requires_tls && request.headers().contains_key(AUTHORIZATION) {
+                true => Err(HttpError::new(StatusCode::FORBIDDEN, TLS_REQUIRED)),
+                false => self.handle(request).await,
+            };
             Ok::<_, Infallible>(answer.unwrap_or_else(|error| {
                 let mut response = json_response(error.status, &json!({ "error": error.text }));
                 if error.status == StatusCode::METHOD_NOT_ALLOWED {

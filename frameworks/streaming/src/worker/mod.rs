@@ -246,6 +246,7 @@ async fn start(
     let (incoming_tx, mut incoming) = mpsc::unbounded_channel();
     let http_api = HttpApi {
         token: assignment.token.clone(),
+        requires_tls: std::env::var_os(crate::assignment::REQUIRE_TLS_VARIABLE).is_some_and(|value| value == "true"),
         input_tx: input_tx.clone(),
     };
     tokio::spawn(Acceptor::new(identity.clone(), incoming_tx, http_api).serve(listener));

@@ -1,6 +1,8 @@
-//! The worker's only port, shared by peer connections and HTTP. The first byte distinguishes them.
+//! The worker's only port, shared by peer connections, HTTP and HTTPS. The first byte distinguishes them.
 //!
 //! A connection is *pending* until it has identified itself. Pending connections are limited in number, and time out.
+//! Plain HTTP connections have a limit of their own. At either limit, the oldest connection of the address with the most
+//! is closed. HTTPS needs the attempt's token, so only the job's scheduler can use it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,16 +11,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proffer_identity::random;
+use proffer_http::first_byte;
+use proffer_http::local_host::is_local;
+use proffer_http::pending_connections::PendingConnections;
+use proffer_identity::{SharedKey, random};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connections::{LocalWorker, PeerConnection};
-use super::encryption::{Connection, Side, is_same_host};
+use super::encryption::{Connection, Duplex, Side, is_same_host};
 use super::handshake::{Channel, FIRST_BYTE, HEAD_BYTES, Hello, HelloResponse, Verdict};
 use super::http_api::HttpApi;
+use crate::assignment::control_key;
 
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,7 +72,8 @@ pub(super) struct Acceptor {
     incoming: mpsc::UnboundedSender<PeerConnection>,
     connected_peers: Mutex<BTreeSet<(usize, Channel)>>,
     http_api: HttpApi,
-    http_permits: Semaphore,
+    control_key: SharedKey,
+    http_connections: PendingConnections,
 }
 
 impl Acceptor {
@@ -79,19 +86,19 @@ impl Acceptor {
             identity,
             incoming,
             connected_peers: Mutex::default(),
+            control_key: control_key(&http_api.token),
             http_api,
-            http_permits: Semaphore::new(HTTP_CONNECTIONS_MAX),
+            http_connections: PendingConnections::with_limit(HTTP_CONNECTIONS_MAX),
         }
     }
 
     /// Serves until the process exits.
     pub(super) async fn serve(self, listener: TcpListener) {
         let acceptor = Arc::new(self);
-        let pending = Arc::new(Semaphore::new(PENDING_MAX));
+        let pending = PendingConnections::with_limit(PENDING_MAX);
         loop {
-            let permit = Arc::clone(&pending).acquire_owned().await;
-            let stream = match listener.accept().await {
-                Ok((stream, _)) => stream,
+            let (stream, peer) = match listener.accept().await {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     // Usually too many open files, so an immediate retry would spin.
                     tracing::warn!(%error, "failed to accept a connection");
@@ -99,26 +106,49 @@ impl Acceptor {
                     continue;
                 }
             };
-            let acceptor = Arc::clone(&acceptor);
+            let (acceptor, mut slot) = (Arc::clone(&acceptor), pending.enter(peer.ip()));
             tokio::spawn(async move {
-                let mut first = [0];
-                let peeked = timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await;
-                if !matches!(peeked, Ok(Ok(1))) {
-                    return;
-                }
-                if first[0] == FIRST_BYTE {
-                    match timeout(HELLO_TIMEOUT, acceptor.accept_handshake(stream)).await {
-                        Ok(Ok(())) => {}
-                        Ok(Err(error)) => tracing::warn!(%error, "closed a connection after an invalid handshake"),
-                        Err(_) => tracing::warn!("closed a connection after a handshake timeout"),
-                    }
-                    return;
-                }
-                drop(permit);
-                if let Ok(_permit) = acceptor.http_permits.try_acquire() {
-                    acceptor.http_api.serve(stream).await;
+                let opened = tokio::select! {
+                    opened = acceptor.open(stream) => opened,
+                    () = slot.lost() => return,
+                };
+                drop(slot);
+                match opened {
+                    Some(Connection::Plain(stream)) => acceptor.serve_plaintext(Box::new(stream), peer).await,
+                    Some(encrypted) => acceptor.http_api.serve(encrypted.into_control(), false).await,
+                    None => {}
                 }
             });
+            // Lets the new connection identify itself before a burst evicts it.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Identifies a connection, and returns it if it is for HTTP.
+    async fn open(&self, stream: TcpStream) -> Option<Connection> {
+        let mut first = [0];
+        let peeked = timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await;
+        if !matches!(peeked, Ok(Ok(1))) {
+            return None;
+        }
+        if first[0] == FIRST_BYTE {
+            match timeout(HELLO_TIMEOUT, self.accept_handshake(stream)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => tracing::warn!(%error, "closed a connection after an invalid handshake"),
+                Err(_) => tracing::warn!("closed a connection after a handshake timeout"),
+            }
+            return None;
+        }
+        let is_tls = first[0] == first_byte::HANDSHAKE;
+        let opening = Connection::establish(stream, is_tls, Side::Server, &self.control_key);
+        timeout(HELLO_TIMEOUT, opening).await.ok()?.ok()
+    }
+
+    async fn serve_plaintext(&self, stream: Box<dyn Duplex>, peer: SocketAddr) {
+        let mut slot = self.http_connections.enter(peer.ip());
+        tokio::select! {
+            () = self.http_api.serve(stream, !is_local(peer.ip())) => {}
+            () = slot.lost() => {}
         }
     }
 

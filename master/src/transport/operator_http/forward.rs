@@ -15,6 +15,7 @@ use proffer_http::{HttpError, guard};
 use proffer_proto::metadata::CLUSTER;
 
 use super::Context;
+use crate::access::credentials::CallerIdentity;
 use crate::peers::Dial;
 use crate::transport::client_certificate::Peer;
 use crate::transport::error_responses;
@@ -80,7 +81,13 @@ pub(super) async fn to_leader(State(forwarding): State<Forwarding>, request: Req
 impl Forwarding {
     /// Forwards a request to the leader.
     pub(in crate::transport) async fn forward(&self, leader: &str, request: Request) -> Result<Response, String> {
-        let opening = tokio::time::timeout(CONNECT_TIMEOUT, self.dial.open(leader)).await;
+        // The request includes its caller's token or session cookie.
+        let owner = request.extensions().get::<CallerIdentity>();
+        let dial = match owner.is_none_or(|owner| owner.caller.is_unknown()) {
+            true => self.dial.clone(),
+            false => self.dial.without_fallback(),
+        };
+        let opening = tokio::time::timeout(CONNECT_TIMEOUT, dial.open(leader)).await;
         let connection = opening.map_err(|_| "the connection to the leader timed out".to_owned())??;
         let response = send_once(connection, self.rewrite_request(leader, request)?);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;

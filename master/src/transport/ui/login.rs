@@ -107,7 +107,7 @@ async fn page(State(login): State<Login>, request: Request) -> Response {
     let to = Some(back).filter(|back| is_ui_path(back)).unwrap_or("/ui/");
     let user = login.codes.redeem(code, Instant::now());
     match user.and_then(|user| login.start_session(user, SystemTime::now())) {
-        Some(cookie) => cookie.set_and_redirect(to, request.extensions()),
+        Some(cookie) => cookie.set_and_redirect(to, uses_tls(request.extensions(), headers)),
         // The browser may have prefetched the link and be logged in already. If authentication is optional, no login is
         // needed.
         None if !authentication::caller(request.extensions()).is_unknown() || !login.handle.access().is_closed() => {
@@ -137,7 +137,7 @@ async fn log_in(State(login): State<Login>, request: Request) -> Response {
     let form = Query::read(LOG_IN, &String::from_utf8_lossy(&form));
     let back = form.get("back").filter(|back| is_ui_path(back)).unwrap_or("/ui/");
     match login.log_in_with_token(form.get("token").unwrap_or_default(), SystemTime::now()) {
-        Ok(cookie) => cookie.set_and_redirect(back, &head.extensions),
+        Ok(cookie) => cookie.set_and_redirect(back, uses_tls(&head.extensions, &head.headers)),
         Err(rejection) => login_failed(&head.headers, back, &rejection),
     }
 }
@@ -151,7 +151,7 @@ async fn log_out(State(login): State<Login>, request: Request) -> Response {
         value: String::new(),
         lifetime: Duration::ZERO,
     };
-    expired.set_and_redirect(PAGE, request.extensions())
+    expired.set_and_redirect(PAGE, uses_tls(request.extensions(), request.headers()))
 }
 
 /// Returns true for a URL of this UI, which prevents open redirects after login.
@@ -161,10 +161,22 @@ fn is_ui_path(back: &str) -> bool {
         && back.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\')
 }
 
+/// Returns true if the browser uses TLS, to this master or to a proxy in front of it. Its cookie must then be `Secure`,
+/// or the browser would send it in clear to other ports of that host name.
+fn uses_tls(extensions: &Extensions, headers: &HeaderMap) -> bool {
+    let is_https = |name| {
+        headers
+            .get(name)
+            .is_some_and(|value| value.as_bytes().starts_with(b"https"))
+    };
+    extensions.get::<Peer>().is_some_and(|peer| peer.is_encrypted)
+        || is_https("origin")
+        || is_https("x-forwarded-proto")
+}
+
 impl Cookie {
     /// Sets the cookie and redirects to `page`.
-    fn set_and_redirect(self, page: &str, extensions: &Extensions) -> Response {
-        let is_encrypted = extensions.get::<Peer>().is_some_and(|peer| peer.is_encrypted);
+    fn set_and_redirect(self, page: &str, is_encrypted: bool) -> Response {
         let secure = if is_encrypted { "; Secure" } else { "" };
         let Self { name, value, lifetime } = self;
         let age = lifetime.as_secs();
@@ -206,6 +218,18 @@ impl Login {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cookie_is_secure_behind_a_proxy_with_tls() {
+        for (name, value, expected) in [
+            ("origin", "https://proffer.example", true),
+            ("x-forwarded-proto", "https", true),
+            ("origin", "http://localhost:5050", false),
+        ] {
+            let headers = HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_static(value))]);
+            assert_eq!(uses_tls(&Extensions::new(), &headers), expected, "{value}");
+        }
+    }
 
     #[test]
     fn nobody_is_sent_to_another_site() {

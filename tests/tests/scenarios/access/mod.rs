@@ -4,6 +4,7 @@ mod agent_identity;
 mod agents;
 mod certificate_scope;
 mod clients;
+mod control_tls;
 mod joining;
 mod leaderless;
 mod masters;
