@@ -325,7 +325,7 @@ mod tests {
          service restart, service replace, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream reload, stream drain, stream stop, stream cancel, package install, package upgrade, package remove, config check, job wait, \
          job cancel, job retry, job download, job clean, job pause, job resume, job rm, job take-over, \
-         service move",
+         service move, service link, service claims grant, service claims revoke, service claims release",
         // The output of a program or script, or a screen.
         "run, exec, attach, service exec, stream try, top",
         // One token, address, or text in a format of its own.
