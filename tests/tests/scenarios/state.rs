@@ -118,9 +118,10 @@ async fn what_is_too_much_is_refused_and_what_was_there_stays() -> anyhow::Resul
     let mut cluster = Cluster::builder("limits")
         .masters(3)
         .agents(0)
-        .master_arg("--state-bytes-max=4MiB")
+        .master_arg("--state-bytes-max=8MiB")
         .start()
         .await?;
+    // The share of one team is 3.5 MiB.
     let state = State::of(cluster.masters(), "limits").timeout(CALL_TIMEOUT);
     let mib = vec![7; 1 << 20];
     state.put("a", mib.clone()).await?;

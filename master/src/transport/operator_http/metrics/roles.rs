@@ -77,6 +77,9 @@ pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visi
         "proffer_master_team_shares_reached",
         "Number of shared limits at which a team was refused in the last five minutes",
     );
+    if by_team.is_empty() {
+        shares.by([("team", "")], 0u64);
+    }
     for (team, count) in by_team {
         shares.by([("team", team.as_str())], count);
     }
