@@ -31,28 +31,33 @@ const PORTS: [u16; 2] = [31_040, 31_041];
 
 /// A TCP and UDP echo server on the port `$2`. It creates a file `$1-TEXT` for each text that it receives.
 const SERVER: &str = r#"
-import socket, sys, threading
+import functools, select, socket, sys
 def listen(kind):
     server = socket.socket(socket.AF_INET6, kind)
     server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     server.bind(("::", int(sys.argv[2])))
     return server
+@functools.cache
 def seen(text):
     if text:
         open(sys.argv[1] + "-" + text.decode(), "w").close()
     return text
-def echo_datagrams(server):
-    while True:
-        text, peer = server.recvfrom(99)
-        server.sendto(seen(text), peer)
-def echo(connection):
-    with connection:
-        connection.send(seen(connection.recv(99)))
-threading.Thread(target=echo_datagrams, args=[listen(socket.SOCK_DGRAM)]).start()
-server = listen(socket.SOCK_STREAM)
-server.listen()
+datagrams, server, connections = listen(socket.SOCK_DGRAM), listen(socket.SOCK_STREAM), []
+server.listen(1000)
 while True:
-    threading.Thread(target=echo, args=[server.accept()[0]]).start()
+    for ready in select.select([datagrams, server, *connections], [], [])[0]:
+        try:
+            if ready is server:
+                connections.append(server.accept()[0])
+            elif ready is datagrams:
+                text, peer = ready.recvfrom(99)
+                ready.sendto(seen(text), peer)
+            else:
+                connections.remove(ready)
+                with ready:
+                    ready.send(seen(ready.recv(99)))
+        except OSError:
+            pass
 "#;
 
 /// A client that sends its name `$2` to the targets in the file `$1.request`, and writes the outcomes to `$1.response`.
@@ -79,12 +84,15 @@ while True:
         targets = open(sys.argv[1] + ".request").read().split()
         os.remove(sys.argv[1] + ".request")
         with open(sys.argv[1] + ".new", "w") as file:
-            file.write(" ".join(send(target, kind, 0.4) for target in targets for kind in KINDS))
+            for outcome in (send(target, kind, 1) for target in targets for kind in KINDS):
+                print(outcome, file=file)
+                if outcome == "silent":
+                    break
         os.rename(sys.argv[1] + ".new", sys.argv[1] + ".response")
     for target in sys.argv[3:]:
         for kind in KINDS:
             send(target, kind, 0.002)
-    time.sleep(0.02)
+    time.sleep(0.05)
 "#;
 
 /// A running [`CLIENT`].
@@ -97,7 +105,7 @@ struct Client {
 }
 
 impl Client {
-    /// Returns the outcome for each target, over TCP and over UDP.
+    /// Returns the outcome for each target, over TCP and over UDP, up to the first that is silent.
     async fn probe(&self, site: &Site) -> anyhow::Result<String> {
         let file = |suffix: &str| site.data.join("clients").join(format!("{}.{suffix}", self.name));
         fs::write(file("draft"), self.targets.join(" "))?;
@@ -112,7 +120,7 @@ impl Client {
         let mut last = String::new();
         let waited = until(outcome, async || {
             last = self.probe(site).await?;
-            Ok(last.split(' ').all(|other| other == outcome))
+            Ok(last.lines().all(|other| other == outcome))
         });
         let waited = waited.await;
         waited.with_context(|| format!("{} got `{last}` from {:?}", self.name, self.targets))

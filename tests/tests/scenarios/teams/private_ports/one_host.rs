@@ -55,7 +55,7 @@ async fn agents_of_one_host_keep_a_pod_private_and_grant_networks() -> anyhow::R
         let is_explained = refused.stderr.contains("which does not allow the role b");
         ensure!(refused.code == 1 && is_explained, "{refused:?}");
     }
-    let url = format!("http://{host}:{port}/stdout");
+    let url = format!("http://{host}:{port}/secret");
     let fetched = b.run(&["run", "--fetch", &url, "--", "true"]).await?;
     ensure!(fetched.text().contains("is a private port"), "{fetched:?}");
 
