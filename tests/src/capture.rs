@@ -20,7 +20,7 @@ const SIGNS: [&str; 10] = [
     "pfr_pass",
     "pfr_principal",
     "pfr_task",
-    "authorization:",
+    "\nauthorization:",
     "bearer ",
     "cookie:",
     "pri * http/2.0",

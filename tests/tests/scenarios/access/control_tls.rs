@@ -216,10 +216,19 @@ async fn an_upgraded_scheduler_accepts_plaintext_until_it_is_turned_off(site: &m
 
 async fn certificates_follow_a_new_key(site: &Site) -> anyhow::Result<()> {
     let capture = Capture::start(&site.hosts, &HOSTS)?;
-    site.admin.succeed(&["access", "rotate-key"]).await?;
+    // Unlike a principal's token, a copy of the administrator's does not follow the rotation.
+    let operator = site.admin.add("operator", &["--grant", "admin"]).await?;
+    operator.succeed(&["access", "rotate-key"]).await?;
+    let file = format!("@{}/m1/work/admin", site.directory.display());
+    let reload = || Caller::new("admin", &site.masters, Some(&file));
+    until("a new token", async || {
+        Ok(reload().is_ok_and(|new| new.token() != site.admin.token()))
+    })
+    .await?;
+    let admin = reload()?;
     for (command, scheduler, port) in [("service", "s2", SERVICES_PORT), ("job", "b1", JOBS_PORT)] {
         let control = site.address(scheduler, port);
-        site.admin.retry(&[command, "ls", "--control", &control]).await?;
+        admin.retry(&[command, "ls", "--control", &control]).await?;
     }
     let captured = capture.finish();
     ensure!(captured.credentials.is_empty(), "{captured:?}");
