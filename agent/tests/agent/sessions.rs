@@ -486,7 +486,7 @@ echo end"#,
 }
 
 #[tokio::test]
-async fn no_more_than_256_sessions_run_and_the_last_256_are_remembered() -> anyhow::Result<()> {
+async fn the_agents_token_may_exceed_a_teams_sessions_and_the_last_256_are_remembered() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());
     }
@@ -501,19 +501,11 @@ async fn no_more_than_256_sessions_run_and_the_last_256_are_remembered() -> anyh
     let (oldest, call) = session(&parent, "oldest", "true");
     all_of(operator.output(call).await?).await?;
 
-    // Concurrently, so that starting sessions count too.
-    let asked = (0..300).map(async |number| {
+    let asked = (0..260).map(async |number| {
         let (id, call) = session(&parent, &format!("s{number}"), "exec sleep 1000");
-        anyhow::Ok((id, Operator::new(&agent).await?.output(call).await))
+        anyhow::Ok((id, Operator::new(&agent).await?.output(call).await?))
     });
-    let mut started = Vec::new();
-    for (id, answer) in futures_util::future::try_join_all(asked).await? {
-        match answer {
-            Ok(output) => started.push((id, output)),
-            Err(refused) => assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}"),
-        }
-    }
-    assert_eq!(started.len(), 256);
+    let started = futures_util::future::try_join_all(asked).await?;
 
     master.kill("task", Duration::ZERO).await?;
     let mut ended = Vec::new();
@@ -523,5 +515,10 @@ async fn no_more_than_256_sessions_run_and_the_last_256_are_remembered() -> anyh
     }
     let forgotten = operator.exit_status(&oldest).await.expect_err("256 have ended since");
     assert!(forgotten.to_string().contains("no container is named"), "{forgotten}");
-    operator.exit_status(&ended[0]).await.map(drop)
+    let mut remembered = 0;
+    for id in &ended {
+        remembered += usize::from(operator.exit_status(id).await.is_ok());
+    }
+    assert_eq!(remembered, 256);
+    Ok(())
 }
