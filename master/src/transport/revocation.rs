@@ -5,12 +5,15 @@
 //!
 //! The administrator's token is exempt. It is replaced daily, and its holder could issue a permanent token anyway.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
+use futures_util::StreamExt as _;
 use http::{StatusCode, Uri};
 use parking_lot::Mutex;
 use proffer_http::guard::is_grpc;
@@ -76,6 +79,7 @@ impl OpenRequest {
     /// Handles the request for as long as it is authorized.
     pub(super) async fn run(self, mut request: Request, next: Next) -> Response {
         let (is_grpc, has_token) = (is_grpc(request.headers()), self.owner.token_id.is_some());
+        let is_live_page = self.uri.path() == "/ui/live";
         // These calls are read even while the client reads no responses.
         if self.uri.path().ends_with("/SubmitMany") {
             request = request.map(|body| revocation::request_body(body, self.clone().revoked()));
@@ -84,6 +88,10 @@ impl OpenRequest {
             // A new leader may apply a principal's removal after this request was authenticated.
             Ok(response) if has_token && lacks_credential(&response) => {
                 Status::unauthenticated(CredentialError::Unknown.to_string()).into_http()
+            }
+            // A live page has no end that a truncation could pass for, and its browser reconnects.
+            Ok(response) if is_live_page => {
+                response.map(|body| Body::from_stream(body.into_data_stream().take_while(|chunk| ready(chunk.is_ok()))))
             }
             Ok(response) => response,
             Err(refusal) if is_grpc => refusal.into_http(),

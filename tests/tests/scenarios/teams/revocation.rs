@@ -38,6 +38,8 @@ enum Cause {
 }
 
 const ALL: &[Cause] = &[Expiry, Removal, RoleLoss, Grant];
+/// For a connection that a slow run would see closed by its time limit.
+const REVOKED: &[Cause] = &[Expiry, Removal, RoleLoss];
 /// For a command whose connection has a row of its own.
 const COMMAND: &[Cause] = &[Expiry, RoleLoss];
 
@@ -52,17 +54,6 @@ enum Kind {
 
 #[rustfmt::skip]
 const CONNECTIONS: &[(&str, &[Cause], Kind)] = &[
-    // Nothing shows that these three are open, so they come first.
-    ("a forwarded long poll", ALL, Call(|world, caller| long_poll(world, caller).boxed_local())),
-    ("an upload at a control port", ALL, Call(|world, caller| control_upload(world, caller).boxed_local())),
-    ("a volume import", ALL, Call(|world, caller| volume_import(world, caller).boxed_local())),
-    ("a scheduler over gRPC", ALL, Call(|_, caller| grpc_scheduler(caller).boxed_local())),
-    ("a scheduler over HTTP", ALL, Call(|world, caller| http_scheduler(world, caller).boxed_local())),
-    ("SUBSCRIBE over gRPC", ALL, Call(|world, caller| grpc_events(world, caller).boxed_local())),
-    ("SUBSCRIBE over HTTP", ALL, Call(|world, caller| http_events(world, caller).boxed_local())),
-    ("SubmitMany", &[Expiry, Removal, Grant], Call(|world, caller| state_calls(world, caller).boxed_local())),
-    ("a task token", ALL, Call(|_, caller| task_token(caller).boxed_local())),
-    ("a live page", ALL, Call(|world, caller| live_page(world, caller).boxed_local())),
     ("state watch", ALL, Command(&["state", "watch", "services/NAME", "key"], "key")),
     ("events", &[Expiry], Command(&["events", "-f"], "TIME")),
     ("--watch", &[Expiry], Command(&["tasks", "--watch=1"], "web")),
@@ -75,9 +66,19 @@ const CONNECTIONS: &[(&str, &[Cause], Kind)] = &[
     ("attach", COMMAND, Command(&["attach", "web", "--no-stdin"], "tick")),
     ("run", COMMAND, Command(&["run", "--cpus=0.1", "--mem=32", "--", "sh", "-c", LOOP], "tick")),
     ("pool", COMMAND, Command(&["pool", "--name=NAME"], "ready")),
-    // The scoped tokens of these two must not expire by themselves, so they come last.
+    ("a scheduler over gRPC", ALL, Call(|_, caller| grpc_scheduler(caller).boxed_local())),
+    ("a scheduler over HTTP", ALL, Call(|world, caller| http_scheduler(world, caller).boxed_local())),
+    ("SUBSCRIBE over gRPC", ALL, Call(|world, caller| grpc_events(world, caller).boxed_local())),
+    ("SUBSCRIBE over HTTP", ALL, Call(|world, caller| http_events(world, caller).boxed_local())),
+    ("SubmitMany", &[Expiry, Removal, Grant], Call(|world, caller| state_calls(world, caller).boxed_local())),
+    ("a task token", ALL, Call(|_, caller| task_token(caller).boxed_local())),
+    // Polls, scoped tokens and uploads have time limits of their own, so they come last.
+    ("a forwarded long poll", ALL, Call(|world, caller| long_poll(world, caller).boxed_local())),
+    ("a live page", ALL, Call(|world, caller| live_page(world, caller).boxed_local())),
     ("a followed file", ALL, Call(|world, caller| followed_file(world, caller).boxed_local())),
-    ("a scoped token", ALL, Call(|world, caller| scoped_token(world, caller).boxed_local())),
+    ("a scoped token", REVOKED, Call(|world, caller| scoped_token(world, caller).boxed_local())),
+    ("a volume import", REVOKED, Call(|world, caller| volume_import(world, caller).boxed_local())),
+    ("an upload at a control port", REVOKED, Call(|world, caller| control_upload(world, caller).boxed_local())),
 ];
 
 struct World {
