@@ -31,7 +31,9 @@ impl Service {
         if !context.is_leader() {
             return Err(status::not_leader(context.handle.leader()));
         }
-        let permitted = context.permit(call.r#type());
+        let permitted = context
+            .permit(call.r#type())
+            .inspect_err(|_| driver::audit_events::record_call(&call));
         permitted.map_err(|rejection| status::from_http_error(&rejection))?;
         if let Some(answer) = local_calls::answer(&context, &call).await {
             let answer = answer.map_err(|rejection| status::from_http_error(&rejection))?;

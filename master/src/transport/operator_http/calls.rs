@@ -14,6 +14,7 @@ use proffer_proto::v1::master::call::Type;
 use prost::Message as _;
 
 use super::{Context, core_requests, events, local_calls, responses};
+use crate::driver::audit_events;
 use crate::transport::{CALL_BYTES_MAX, error_responses};
 use crate::view::{is_streamed, reader_permit};
 
@@ -28,7 +29,7 @@ async fn dispatch(context: &Context, request: Request) -> Result<Response, HttpE
     let response_encoding = Encoding::from_accept(&head.headers)?;
     let call: Call = request_encoding.decode(body::read(body, CALL_BYTES_MAX).await?)?;
     let kind = call.r#type();
-    context.permit(kind)?;
+    context.permit(kind).inspect_err(|_| audit_events::record_call(&call))?;
     if kind == Type::Subscribe {
         return events::stream(context, &head, response_encoding).await;
     }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
+use std::time::Duration;
 
 use proffer_tests::until;
 use serde_json::Value;
@@ -10,6 +11,8 @@ use serde_json::Value;
 use super::table::{Port, Row, Transport, first_word};
 use super::world::NAME;
 
+/// A response waits for its line, so this is short.
+const LINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The words of commands that change something.
 const CHANGING_VERBS: [&str; 22] = [
     "run",
@@ -67,7 +70,7 @@ impl AuditLog {
             lines.extend(self.read()?);
             Ok(lines.iter().any(is_expected))
         });
-        let is_found = found.await.is_ok();
+        let is_found = matches!(tokio::time::timeout(LINE_TIMEOUT, found).await, Ok(Ok(())));
         let is_unnamed = |line: &Value| {
             let name = line["object"]["name"].as_str().unwrap_or_default();
             let is_upload = name.len() == 64;
