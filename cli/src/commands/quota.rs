@@ -1,5 +1,6 @@
 //! `proffer quota`: lists, sets and removes quotas and task bounds.
 
+mod running_tasks;
 mod task_bounds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,7 @@ use proffer_proto::v1::master::response::update_quota::Violation;
 use proffer_proto::v1::quota::{QuotaConfig, QuotaStatus};
 use proffer_proto::v1::value;
 use proffer_sdk::operator::{OperatorClient, TaskBounds};
+use proffer_task_spec::bounds::Bounds;
 use serde::{Deserialize, Serialize};
 
 use self::task_bounds::{BoundArgs, BoundsChange, BoundsFields, Requested};
@@ -279,12 +281,12 @@ fn read(file: &Path) -> Result<Vec<Request>, Failure> {
     Ok(entries.into_iter().map(request).collect())
 }
 
-/// Merges the requests into the current quotas and task bounds.
+/// Merges the requests into the current quotas and task bounds. Also returns the resulting bounds of all roles.
 async fn plan(
     cluster: &ClusterArgs,
     operator: &mut OperatorClient,
     requests: Vec<Request>,
-) -> Result<(Vec<QuotaConfig>, task_bounds::Plan), Failure> {
+) -> Result<(Vec<QuotaConfig>, task_bounds::Plan, Bounds), Failure> {
     let status = operator.get_quota().await.or_fail(cluster)?;
     let current = operator.get_task_bounds().await.or_fail(cluster)?;
     let (mut configs, mut changes) = (Vec::new(), Vec::new());
@@ -312,19 +314,21 @@ async fn plan(
     }
     let read_only_reason = current.read_only_reason.as_deref();
     let plan = task_bounds::plan(&current.by_role, changes, read_only_reason, has_older_agents);
-    Ok((configs, plan))
+    let mut all = current.by_role;
+    all.extend(plan.changed.clone());
+    Ok((configs, plan, Bounds(all)))
 }
 
 async fn update(cluster: &ClusterArgs, change: &ChangeArgs, requests: Vec<Request>) -> Result<(), Failure> {
     let mut operator = cluster.operator();
-    let (configs, bounds) = plan(cluster, &mut operator, requests).await?;
+    let (configs, bounds, all_bounds) = plan(cluster, &mut operator, requests).await?;
     let updated = if !bounds.changed.is_empty() {
         let quotas = UpdateQuota {
             force: Some(change.force),
             quota_configs: configs,
             dry_run: Some(change.dry_run),
         };
-        operator.update_task_bounds(bounds.changed, quotas).await
+        operator.update_task_bounds(bounds.changed.clone(), quotas).await
     } else if change.dry_run {
         operator.check_quota(configs).await
     } else {
@@ -334,6 +338,7 @@ async fn update(cluster: &ClusterArgs, change: &ChangeArgs, requests: Vec<Reques
     for note in bounds.notes {
         eprintln!("{note}");
     }
+    running_tasks::warn(&mut operator, &bounds.changed, &all_bounds).await;
     if !change.dry_run {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use proffer_proto::v1::scheduler::{Call, event};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskState, TaskStatus};
 use proffer_sdk::clock::Clock;
 use proffer_sdk::state::State;
-use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
+use proffer_sdk::{Context, KnownTask, Masters, Offers, Roles, Scheduler};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -57,6 +57,7 @@ mod stalls;
 mod state_repair;
 mod stop_reason;
 mod task;
+mod task_bounds;
 mod task_commands;
 mod task_updates;
 mod version_counters;
@@ -115,6 +116,7 @@ pub struct Services {
     roles: Roles,
     /// The client for the secrets that the masters store. Only their versions are used, not their values.
     secrets: State,
+    task_bounds: task_bounds::KnownBounds,
     /// The subscribed roles that have demand.
     active_roles: BTreeSet<String>,
     check_outputs: CheckOutputs,
@@ -142,7 +144,7 @@ impl Services {
         recovered: Recovered,
         catalogue: watch::Sender<Catalogue>,
         roles: Roles,
-        secrets: State,
+        masters: Masters,
         serves_dns: bool,
         seed: u64,
     ) -> (Self, Vec<KnownTask>) {
@@ -213,7 +215,8 @@ impl Services {
             unsaved_volume_sets: BTreeSet::new(),
             inverse_offers: InverseOffers::new(),
             roles,
-            secrets,
+            secrets: secrets_client(masters.clone()),
+            task_bounds: task_bounds::KnownBounds::new(masters),
             active_roles: BTreeSet::new(),
             check_outputs: CheckOutputs::default(),
             autoscalers: HashMap::new(),
@@ -547,6 +550,7 @@ impl Scheduler for Services {
                     self.publish_and_arm_timer(context);
                 }
                 self.poll_volume_sizes(context);
+                self.refresh_bounds().await;
                 self.check_addresses(context);
                 self.expire_placement_state();
                 self.retry_volume_set(context);

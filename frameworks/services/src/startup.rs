@@ -8,6 +8,7 @@ use axum::serve::ListenerExt as _;
 use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::state::State;
 use proffer_sdk::{Driver, Options, Roles};
+use proffer_task_spec::bounds;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -156,10 +157,9 @@ impl Program for ServicesProgram {
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;
         let masters = term.masters().clone();
         let roles = Roles::new(role.clone(), term.framework(), masters.clone());
-        let secrets = scheduler::secrets_client(masters.clone());
         let serves_dns = self.dns.is_some();
         let (mut services, known_tasks) =
-            Services::new(store, recovered, catalogue_tx, roles, secrets, serves_dns, seed);
+            Services::new(store, recovered, catalogue_tx, roles, masters.clone(), serves_dns, seed);
         let options = Options::new(masters.clone(), services.framework_for_subscribe())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
@@ -198,11 +198,14 @@ impl Program for ServicesProgram {
         for spec in mem::take(&mut self.specs) {
             let service = spec.id.clone();
             match remote.put(spec).await {
-                // A revoked role or a lost claim must not stop the services of the others.
+                // A revoked role, a lost claim or a task bound must not stop the services of the others.
                 Err(RequestError::Change(
                     ChangeError::Forbidden(reason) | ChangeError::Claimed { message: reason, .. },
                 )) => {
                     tracing::error!(service, reason, "failed to apply a --service file");
+                }
+                Err(RequestError::Change(ChangeError::Rejected(reason))) if bounds::is_exceeded(&reason) => {
+                    tracing::error!(service, %reason, "failed to apply a --service file");
                 }
                 result => _ = result?,
             }

@@ -5,6 +5,7 @@
 
 pub mod agent_metadata;
 pub mod artifacts;
+pub mod bounds;
 pub mod constraints;
 pub mod document;
 pub mod env;

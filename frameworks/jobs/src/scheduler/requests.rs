@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use proffer_proto::access::Right;
 use proffer_sdk::{Caller, Context, Roles};
+use proffer_task_spec::bounds::Bounds;
 use serde_json::{Value, json};
 
 use super::owners::is_administrator;
@@ -303,6 +304,7 @@ impl Jobs {
         }
         self.check_credential(spec).await?;
         self.queue.check(spec)?;
+        self.check_bounds(spec).await?;
         self.queue.check_growth(spec, is_administrator(caller))?;
         Ok(if previous.is_some() {
             owner
@@ -328,6 +330,19 @@ impl Jobs {
         }
         self.check_credential(spec).await?;
         self.check_upload(spec)
+    }
+
+    /// Rejects a job with a task that the masters would refuse for its role's task bounds.
+    async fn check_bounds(&mut self, spec: &JobSpec) -> Result<(), RequestError> {
+        let bounds = Bounds::fetch(self.cluster.operator()).await;
+        for (index, step) in spec.steps.iter().enumerate() {
+            let checked = bounds.check(spec.role(), &step.task.resources);
+            checked.map_err(|rejection| match spec.steps.len() {
+                1 => rejection,
+                _ => rejection.at(index).within("steps"),
+            })?;
+        }
+        Ok(())
     }
 
     async fn check_credential(&mut self, spec: &JobSpec) -> Result<(), RequestError> {

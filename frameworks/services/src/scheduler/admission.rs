@@ -43,9 +43,22 @@ impl Services {
         Ok(caller.require(Right::Run, role)?)
     }
 
+    /// Authorizes a change as [`Self::authorize`] does, and checks that its instances can start.
+    pub(super) async fn admit(
+        &mut self,
+        context: &mut Context<Message>,
+        caller: &Caller,
+        id: &str,
+        change: Change,
+    ) -> Result<(Change, Option<Versions>), ChangeError> {
+        let (change, stored) = self.authorize(context, caller, id, change).await?;
+        self.check_bounds(context, &change, stored.as_ref()).await?;
+        Ok((change, stored))
+    }
+
     /// Authorizes a change. Returns the change with its defaults filled in, and the service's stored versions, if it
     /// exists.
-    pub(super) async fn admit(
+    pub(super) async fn authorize(
         &mut self,
         context: &mut Context<Message>,
         caller: &Caller,

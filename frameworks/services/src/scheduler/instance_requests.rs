@@ -24,7 +24,10 @@ impl Services {
             caller,
         } = request;
         let id = instance.service.clone();
-        self.admit(context, &caller, &id, Change::Restart).await?;
+        match change {
+            InstanceChange::CancelReplace => self.authorize(context, &caller, &id, Change::Restart).await?,
+            _ => self.admit(context, &caller, &id, Change::Restart).await?,
+        };
         let (Some(stored), Some(service)) = (self.versions.get(&id), self.plan.services().get(&id)) else {
             return Err(ChangeError::Unknown(id));
         };

@@ -35,7 +35,8 @@ impl Services {
                 ("move-requested", self.begin_move(&instance, agent)?)
             }
             MoveAction::Commit(id) => {
-                self.admit(context, &caller, &instance.service, Change::Restart).await?;
+                self.authorize(context, &caller, &instance.service, Change::Restart)
+                    .await?;
                 ("moved", self.commit_move(&instance, &id)?)
             }
             MoveAction::Cancel { is_confirmed } => {

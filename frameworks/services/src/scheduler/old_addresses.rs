@@ -41,7 +41,8 @@ impl Services {
             let mut task_ids = BTreeSet::new();
             for (source, used) in sources.filter(|_| policy != OnAddressChange::Ignore) {
                 for (task_id, old) in self.old_addresses_of(service, source, *used, &mut unrecorded) {
-                    if old.is_settled && !old.is_cyclic && policy == OnAddressChange::Restart {
+                    let is_due = old.is_settled && !old.is_cyclic && policy == OnAddressChange::Restart;
+                    if is_due && self.check_known_bounds(&service.spec).is_ok() {
                         task_ids.insert(task_id.clone());
                     }
                     found.insert(task_id, old);
@@ -175,7 +176,10 @@ impl Services {
                     "a restart would change its own address and outdate others in turn; give it a stable identity with \
                      {{{{members}}}} or a volume, or run `proffer service update {id} --set on_address_change=ignore`"
                 ),
-                OnAddressChange::Restart => "a rolling update replaces it".to_owned(),
+                OnAddressChange::Restart => match self.check_known_bounds(&status.spec) {
+                    Ok(()) => "a rolling update replaces it".to_owned(),
+                    Err(rejection) => format!("it is not replaced, because {rejection}"),
+                },
                 _ => format!("run `proffer service restart {id}`"),
             };
             let OldAddress { source, address, .. } = old;

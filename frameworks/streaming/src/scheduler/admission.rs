@@ -1,6 +1,6 @@
-//! Each team's share of the stored jobs, and of the scheduler's roles.
+//! Each team's share of the stored jobs and of the scheduler's roles, and its task bounds.
 //!
-//! Only a new job, a larger specification and a new role can be refused. Any other change of a team at its share drops
+//! A share refuses only a new job, a larger specification and a new role. Any other change of a team at its share drops
 //! the job's oldest versions instead.
 
 use std::collections::BTreeSet;
@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use proffer_sdk::Context;
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::internal::shares::{ShareExceeded, TASK_STATE_BYTES_MAX, Tenant, Usage, limit_for_share};
+use proffer_task_spec::bounds::Bounds;
 
 use super::event_loop::{Message, Streaming};
 use super::lineage::Lineage;
@@ -77,6 +78,21 @@ impl Streaming {
             }
             record.versions.history.remove(0);
         }
+    }
+
+    /// Rejects workers that the masters would refuse for their role's task bounds.
+    pub(super) async fn check_bounds(
+        &mut self,
+        context: &mut Context<Message>,
+        record: &Record,
+        options: &WorkerOptions,
+    ) -> Result<(), Rejection> {
+        if !context.is_connected() {
+            return Ok(());
+        }
+        let mut operator = Bounds::client(self.config.masters.clone());
+        let bounds = Bounds::fetch(&mut operator).await;
+        bounds.check(self.role_of(record), &options.resources(record.spec()))
     }
 
     fn role_of<'a>(&'a self, record: &'a Record) -> &'a str {

@@ -112,6 +112,7 @@ impl Streaming {
                     let mut record = Record::new(*spec, version, now);
                     record.begin_without_state(planner_version);
                     script::check_emits(&record.versions)?;
+                    self.check_bounds(context, &record, &options).await?;
                     self.admit(context, &mut record, &options, &Lineage::default())?;
                     self.store.create(&record, &options).await?;
                     tracing::info!(job = name, version, "job created");
@@ -131,6 +132,7 @@ impl Streaming {
         };
         let mut lineage = self.jobs[name].lineage().clone();
         let keeps_state = matches!(change, Change::Update(_) | Change::Restart(_));
+        let starts_workers = !matches!(change, Change::Drain | Change::Stop);
         let savepoint = if let Change::Restart(epoch) = change {
             epoch
         } else {
@@ -210,6 +212,9 @@ impl Streaming {
             }
             Change::Drain => record.wish = DesiredState::Drain,
             Change::Stop => record.wish = DesiredState::Stop,
+        }
+        if starts_workers {
+            self.check_bounds(context, &record, &options).await?;
         }
         self.admit(context, &mut record, &options, &lineage)?;
         let review = match keeps_state {

@@ -17,9 +17,53 @@ async fn follow_remedy(admin: &Caller, message: &str) -> anyhow::Result<()> {
     admin.succeed(&Vec::from_iter(command.split(' '))).await.map(drop)
 }
 
-async fn until_shown(caller: &Caller, args: &[&str], text: &str) -> anyhow::Result<()> {
-    let is_shown = async || Ok(caller.run(args).await?.text().contains(text));
-    until(&format!("{text:?} in {args:?}"), is_shown).await
+async fn refused(caller: &Caller, args: &[&str], reason: &str) -> anyhow::Result<String> {
+    let output = caller.run(args).await?;
+    ensure!(
+        output.code != 0 && output.text().contains(reason),
+        "{args:?}: {}",
+        output.text()
+    );
+    Ok(output.text())
+}
+
+/// Lowers a bound of the team `a` below its running service and streaming job.
+async fn running_work_is_not_stopped_for_refused_tasks(teams: &Teams) -> anyhow::Result<()> {
+    let (admin, a) = (&teams.admin, &teams.a);
+    let fields = "cpus: 0.1\nmem: 32\ndisk: 30\n";
+    let service = format!("id: shop\n{fields}command: sleep 1000\n");
+    let file = teams.file("shop.yaml", &service)?;
+    a.succeed(&["service", "run", &file]).await?;
+    let stream = teams.file(
+        "clicks.yaml",
+        &format!("name: clicks\n{fields}program: [sleep, '1000']"),
+    )?;
+    a.succeed(&["stream", "run", &stream, "--detach"]).await?;
+
+    let (set, reason) = (["quota", "set", "a", "--disk-max=20", "--dry-run"], "has disk_max 20");
+    let warns = async |args: &[&str]| anyhow::Ok(admin.run(args).await?.stderr.contains("\"shop\" in a (1 running)"));
+    until("the warning of a dry run", async || warns(&set).await).await?;
+    ensure!(warns(&set[..4]).await?);
+
+    let changed = teams.file("changed.yaml", &format!("{service}env: {{A: b}}"))?;
+    let job = teams.file("big.yaml", &format!("name: big\n{fields}command: 'true'"))?;
+    for args in [
+        &["service", "plan", &changed][..],
+        &["service", "run", &changed],
+        &["service", "restart", "shop"],
+        &["service", "scale", "shop", "2"],
+        &["job", "plan", &job],
+        &["stream", "update", &stream],
+        &["stream", "restart", "clicks"],
+    ] {
+        refused(a, args, reason).await?;
+    }
+    a.succeed(&["stream", "cancel", "clicks"]).await?;
+    a.succeed(&["service", "run", &file]).await?;
+    a.succeed(&["service", "scale", "shop", "0"]).await?;
+    follow_remedy(admin, &refused(a, &["service", "run", &changed], reason).await?).await?;
+    a.succeed(&["service", "run", &changed]).await?;
+    admin.succeed(&["quota", "rm", "a"]).await.map(drop)
 }
 
 #[tokio::test]
@@ -28,6 +72,8 @@ async fn a_limit_bounds_each_task_and_refusals_name_their_remedy() -> anyhow::Re
     let mut teams = Teams::start(Cluster::builder("teams_task_bounds")).await?;
     teams.start_services().await?;
     teams.start_jobs().await?;
+    teams.start_streaming().await?;
+    running_work_is_not_stopped_for_refused_tasks(&teams).await?;
     let (admin, b) = (&teams.admin, &teams.b);
     let set = admin.run(&["quota", "set", "b", "--limit=mem:512;disk:10"]).await?;
     ensure!(
@@ -58,12 +104,10 @@ async fn a_limit_bounds_each_task_and_refusals_name_their_remedy() -> anyhow::Re
     let fields = "cpus: 0.1\nmem: 32\ndisk: 10\nlimits: {mem: 65}\n";
     let reason = "the role b has mem_limit_max 64";
     let file = teams.file("web.yaml", &format!("id: web\n{fields}command: sleep 1000"))?;
-    b.succeed(&["service", "run", &file]).await?;
-    until_shown(b, &["service", "show", "web"], reason).await?;
+    refused(b, &["service", "run", &file], reason).await?;
     for (name, more) in [("single", ""), ("gang", "gang: 2\n")] {
         let file = teams.file("job.yaml", &format!("name: {name}\n{fields}{more}command: 'true'"))?;
-        b.succeed(&["job", "run", &file]).await?;
-        until_shown(b, &["job", "show", name], reason).await?;
+        refused(b, &["job", "run", &file], reason).await?;
     }
 
     for flag in ["--mem-limit=32", "--disk=21", "--mem-limit=65", "--cpus-limit=2"] {
