@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use proffer_jobs::Indices;
 use proffer_jobs::selection::Selection;
 use proffer_jobs::status::{JobStatus, RunState};
+use proffer_proto::roles;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -324,8 +325,29 @@ async fn submit(scheduler: &JobScheduler, LocalJob { spec, archive }: LocalJob, 
         let plan: JobStatus = scheduler.request("POST", "/v1/plan", Some(spec.clone())).await?;
         upload::send(scheduler, plan.role, &archive).await?;
     }
-    let status: JobStatus = scheduler.request("POST", "/v1/jobs", Some(spec)).await?;
+    let client = SchedulerClient::find(&scheduler.args()).await?;
+    let previous = find_previous(&client, &spec).await;
+    let status: JobStatus = decode(client.request("POST", "/v1/jobs", Some(spec)).await?)?;
+    let previous = previous.filter(|previous| previous.role == status.role);
+    if let Some(replaced) = previous.and_then(|previous| previous.schedule) {
+        let team = match roles::team(&status.role) {
+            roles::ANY => String::new(),
+            team => format!(" of the team {team}"),
+        };
+        let cron = output::printable(&replaced.cron);
+        eprintln!("replaced the schedule {}{team}, which was `{cron}`", status.name);
+    }
     started(scheduler, &status, wait).await
+}
+
+/// The job whose schedule a submission may replace. A failure is left for the submission to report.
+async fn find_previous(client: &SchedulerClient, spec: &Value) -> Option<JobStatus> {
+    let name = spec.get("schedule").and(spec["name"].as_str())?;
+    let id = match spec["role"].as_str() {
+        Some(role) => format!("{role}/{name}"),
+        None => name.to_owned(),
+    };
+    decode(client.request("GET", &path(&id), None).await.ok()?).ok()
 }
 
 /// Prints the id of a new run or schedule.

@@ -6,7 +6,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use proffer_jobs::spec::{BYTES_MAX, JobSpec, file, overrides};
-use proffer_proto::Rejection;
+use proffer_proto::permissions::shell_word;
+use proffer_proto::{Rejection, roles};
 use proffer_task_spec::volumes::VolumeSpec;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -172,7 +173,7 @@ impl SpecArgs {
             }
         }
         file::inline(&mut job, &mut |name| read_bounded(Path::new(name))).map_err(rejected)?;
-        JobSpec::from_value(job.clone().into()).map_err(rejected)?;
+        validate(&job).map_err(rejected)?;
         LocalJob::new(job, self.task.upload.as_deref().or(upload.as_deref()))
     }
 
@@ -200,7 +201,7 @@ impl TaskFlags {
     pub(super) fn to_job(&self, fields: [Value; 2]) -> Result<LocalJob, Failure> {
         let mut job = unnamed_job();
         job.extend(self.with(fields));
-        JobSpec::from_value(job.clone().into()).map_err(Failure::rejected)?;
+        validate(&job).map_err(Failure::rejected)?;
         LocalJob::new(job, self.upload.as_deref())
     }
 
@@ -260,6 +261,22 @@ pub(super) fn read_file(path: &Path, arguments: &[String]) -> Result<(Map<String
     Ok((job, upload.map(|upload| directory.join(upload))))
 }
 
+/// Validates a job. Other commands take `TEAM/NAME`, so the rejection of such a name gives the equivalent flags.
+fn validate(job: &Map<String, Value>) -> Result<(), Rejection> {
+    let name = job.get("name").and_then(Value::as_str).unwrap_or_default();
+    if let Some((team, plain)) = name.rsplit_once('/')
+        && !plain.is_empty()
+        && roles::check(team, "name").is_ok()
+    {
+        let role = job.get("role").and_then(Value::as_str);
+        let role = role.filter(|role| roles::is_within(role, team)).unwrap_or(team);
+        let (plain, role) = (shell_word(plain), shell_word(role));
+        let accepted = format!("a name without a team; pass `--name {plain} --role {role}`");
+        return Err(Rejection::new("name", format!("is {name:?}"), accepted));
+    }
+    JobSpec::from_value(job.clone().into()).map(drop)
+}
+
 fn rejected(file: Option<&Path>, rejection: Rejection) -> Failure {
     match file {
         Some(path) if rejection.field.is_empty() => {
@@ -315,6 +332,16 @@ mod tests {
         let words = ["run"].iter().chain(flags).map(|word| word.replace("DIR", &path));
         let job = Command::parse_from(words).spec.read();
         job.map(|job| job.spec).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn a_name_with_a_team_is_rejected_with_the_flags_to_pass() {
+        let refusal = read("", &["--name=data/c2", "--", "x"]).unwrap_err();
+        assert!(refusal.ends_with("`--name c2 --role data`"), "{refusal}");
+        let file = "{name: data/c2, role: data/etl, command: x}";
+        let refusal = read(file, &["DIR/file"]).unwrap_err();
+        assert!(refusal.ends_with("`--name c2 --role data/etl`"), "{refusal}");
+        assert!(read(file, &["DIR/file", "--name", "c2", "--role", "data/etl"]).is_ok());
     }
 
     #[test]

@@ -96,8 +96,22 @@ async fn a_schedule_stops_when_its_owner_may_no_longer_run_it() -> anyhow::Resul
     let job = "{name: often, cpus: 512, command: 'true', schedule: {cron: '* * * * * *', overlap: replace}}";
     let (file, show) = (teams.file("often.yaml", job)?, ["job", "show", "often"]);
     let latest_run = async || anyhow::Ok(admin.json(&show).await?["run"].as_u64());
-    a.succeed(&["job", "run", &file]).await?;
-    admin.succeed(&["job", "run", &file]).await?;
+    let created = a.run(&["job", "run", &file]).await?;
+    ensure!(created.code == 0 && !created.stderr.contains("replaced"), "{created:?}");
+    refused(
+        admin,
+        &["job", "run", &file, "--name=a/often"],
+        "`--name often --role a`",
+    )
+    .await?;
+    for flags in [&[][..], &["--name", "often", "--role", "a"]] {
+        let replaced = admin.run(&[&["job", "run", &file], flags].concat()).await?;
+        let notice = "replaced the schedule often of the team a, which was `* * * * * *`";
+        ensure!(
+            replaced.stdout == "often\n" && replaced.stderr.contains(notice),
+            "{replaced:?}"
+        );
+    }
     for verb in ["pause", "start", "resume"] {
         admin.succeed(&["job", verb, "often"]).await?;
     }
