@@ -207,6 +207,11 @@ fn network_role(text: &str) -> Result<String, String> {
     if network == "host" {
         return Err("the host's network cannot be restricted".to_owned());
     }
+    if role == proffer_proto::permissions::ALL {
+        return Err(format!(
+            "`all` means every role only in permissions; list each role, or omit `{network}` to open it to every role"
+        ));
+    }
     proffer_proto::roles::check(role, "role").map_err(|rejection| rejection.to_string())?;
     Ok(format!("{network}={role}"))
 }
@@ -218,4 +223,15 @@ fn dns_server(text: &str) -> Result<SocketAddrV4, String> {
         .map(|address| SocketAddrV4::new(address, DNS_PORT));
     let dns_server = with_default_port.or_else(|_| text.parse::<SocketAddrV4>());
     dns_server.map_err(|_| "IPv4 addresses, such as 10.0.0.2 or 127.0.0.1:8053, are accepted".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_is_granted_to_roles_by_name() {
+        assert_eq!(network_role("office=data/all").unwrap(), "office=data/all");
+        assert!(network_role("office=all").unwrap_err().contains("omit `office`"));
+    }
 }

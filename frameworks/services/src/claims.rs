@@ -52,9 +52,9 @@ pub struct Claims {
     pub(crate) index: Arc<ClaimIndex>,
 }
 
-/// One entry of `GET /v1/claims`.
+/// One entry of `GET /v1/claims`, or a claim that a change of the grants has affected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct ListedClaim {
+pub struct ListedClaim {
     kind: &'static str,
     value: String,
     state: &'static str,
@@ -159,16 +159,57 @@ impl TryFrom<String> for Claim {
     }
 }
 
-impl Claims {
-    /// Lists the grants, the routes in use and the kept claims of the roles that `is_listed` accepts.
-    pub(crate) fn list(&self, is_listed: impl Fn(&str) -> bool) -> Vec<ListedClaim> {
-        let row = |claim: &Claim, state, role: &str, service: Option<&String>| ListedClaim {
+impl ListedClaim {
+    fn new(claim: &Claim, state: &'static str, role: &str, service: Option<&String>) -> Self {
+        Self {
             kind: claim.kind(),
             value: claim.value(),
             state,
             role: role.to_owned(),
             service: service.cloned(),
-        };
+        }
+    }
+}
+
+impl fmt::Display for ListedClaim {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, value, role, .. } = self;
+        let service = self.service.as_deref().unwrap_or_default();
+        write!(formatter, "{kind} {value} of the service `{service}` (role {role})")
+    }
+}
+
+impl Claims {
+    /// Resolves the same services against another ledger.
+    pub(crate) fn with_ledger(&self, ledger: Ledger) -> Self {
+        Self {
+            index: Arc::new(ClaimIndex::build(self.index.services.clone(), &ledger)),
+            ledger: Arc::new(ledger),
+        }
+    }
+
+    /// The routes that services lose in `next`, which must come from [`Self::with_ledger`].
+    pub(crate) fn displaced_in(&self, next: &Self) -> Vec<ListedClaim> {
+        let routes = self.index.routes().zip(next.index.routes());
+        let displaced = routes.filter_map(|((claim, holder, was_ignored), (_, _, is_ignored))| {
+            // The loser of a stored conflict may still be served by a proxy of its own, until a grant excludes it.
+            let is_excluded = self.ledger.permits(claim, &holder.role) && !next.ledger.permits(claim, &holder.role);
+            let row = || ListedClaim::new(claim, "ignored", &holder.role, Some(&holder.service));
+            (is_excluded || is_ignored && !was_ignored).then(row)
+        });
+        displaced.collect()
+    }
+
+    /// The unused claims that their roles would no longer keep under the grants of `next`.
+    pub(crate) fn released_in(&self, next: &Self) -> Vec<ListedClaim> {
+        let is_released = |kept: &&Kept| !next.ledger.permits(&kept.claim, &kept.role) && !self.index.is_used(kept);
+        let row = |kept: &Kept| ListedClaim::new(&kept.claim, "released", &kept.role, Some(&kept.service));
+        self.ledger.kept.iter().filter(is_released).map(row).collect()
+    }
+
+    /// Lists the grants, the routes in use and the kept claims of the roles that `is_listed` accepts.
+    pub(crate) fn list(&self, is_listed: impl Fn(&str) -> bool) -> Vec<ListedClaim> {
+        let row = ListedClaim::new;
         let granted = self
             .ledger
             .grants()

@@ -21,7 +21,7 @@
 //! PUT    /v1/services/{id}/links/{target}    lets it resolve the address of a service of another role
 //! GET    /v1/claims                    the grants, and the claims that services use or roles keep
 //! DELETE /v1/claims/{kind}/{value}     releases a kept claim
-//! PUT    /v1/grants/{kind}/{value}     with ?role=ROLE; DELETE revokes
+//! PUT    /v1/grants/{kind}/{value}     with ?role=ROLE, and &force=true to displace routes; DELETE revokes
 //! GET    /v1/discovery                 ready instances and a change index; supports long polling
 //! GET    /v1/endpoints                 the ports of ready instances; ?service=<id> for one service
 //! GET    /v1/catalogue                 a snapshot of all services and their instances

@@ -349,7 +349,12 @@ impl Remote {
         claims.list(|role| self.caller.lists_in(role))
     }
 
-    pub(crate) async fn change_claim(&self, claim: Claim, change: ClaimChange) -> Result<(), RequestError> {
+    /// Returns the routes that the change has displaced, and the kept claims that a grant has overridden.
+    pub(crate) async fn change_claim(
+        &self,
+        claim: Claim,
+        change: ClaimChange,
+    ) -> Result<Vec<ListedClaim>, RequestError> {
         let message = |reply| Message::ChangeClaim(self.caller.clone(), claim, change, reply);
         Ok(self.call(message).await??)
     }

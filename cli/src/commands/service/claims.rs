@@ -44,6 +44,9 @@ pub(crate) struct GrantArgs {
     /// Role that may make the claim, with the roles below it.
     #[arg(long, value_name = "ROLE")]
     role: String,
+    /// Proceed even if services lose routes that they use, and list these.
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -72,20 +75,29 @@ columns!(row: ClaimRow {
 });
 
 pub(super) async fn run(command: ClaimsCommand) -> Result<(), Failure> {
-    let (method, collection, claim, role) = match command {
+    let (method, collection, claim, grant) = match command {
         ClaimsCommand::Ls { scheduler, output } => {
             let listed = scheduler.request("GET", "/v1/claims", None).await?;
             let rows: Vec<ClaimRow> = serde_json::from_value(listed).map_err(anyhow::Error::from)?;
             return Ok(output::print(output.output, &rows)?);
         }
-        ClaimsCommand::Grant(GrantArgs { claim, role }) => ("PUT", "grants", claim, Some(role)),
-        ClaimsCommand::Revoke(GrantArgs { claim, role }) => ("DELETE", "grants", claim, Some(role)),
+        ClaimsCommand::Grant(GrantArgs { claim, role, force }) => ("PUT", "grants", claim, Some((role, force))),
+        ClaimsCommand::Revoke(GrantArgs { claim, role, force }) => ("DELETE", "grants", claim, Some((role, force))),
         ClaimsCommand::Release(claim) => ("DELETE", "claims", claim, None),
     };
-    let query = role.map(|role| format!("?role={}", percent_encoded(&role)));
+    let query = grant.map(|(role, force)| format!("?role={}&force={force}", percent_encoded(&role)));
     let (value, query) = (percent_encoded(&claim.value), query.unwrap_or_default());
     let path = format!("/v1/{collection}/{}/{value}{query}", claim.kind);
-    claim.scheduler.request(method, &path, None).await.map(drop)
+    let response = claim.scheduler.request(method, &path, None).await?;
+    let affected = Option::<Vec<ClaimRow>>::deserialize(&response["affected"]).map_err(anyhow::Error::from)?;
+    for row in affected.unwrap_or_default() {
+        let ClaimRow { kind, value, role, .. } = &row;
+        match row.service.as_ref().filter(|_| row.state == "ignored") {
+            Some(service) => eprintln!("the service {service} (role {role}) has lost the route {kind} {value}"),
+            None => eprintln!("the role {role} no longer keeps {kind} {value}"),
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn link(scheduler: &SchedulerArgs, LinkArgs { id, target }: &LinkArgs) -> Result<(), Failure> {

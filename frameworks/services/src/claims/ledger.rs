@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::internal::shares::{Tenant, Usage};
+use proffer_proto::permissions::ALL;
 use proffer_proto::{Rejection, roles};
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +68,14 @@ impl Ledger {
     pub(crate) fn grant(&mut self, claim: Claim, role: &str) -> Result<(), Rejection> {
         roles::check(role, "role")?;
         match claim {
+            _ if role == ALL => {
+                let accepted = "one role; grant the claim to each role, or leave it without a grant to open it to all";
+                Err(Rejection::new(
+                    "role",
+                    "is \"all\", which means every role only in permissions",
+                    accepted,
+                ))
+            }
             Claim::Port(_) => {
                 let accepted = "host, listen or name; `proffer reserve` gives a host port to a role";
                 Err(Rejection::new("kind", "is \"port\"", accepted))
@@ -80,6 +89,7 @@ impl Ledger {
             }
             _ => {
                 self.grants.entry(claim).or_default().insert(role.to_owned());
+                self.release_excluded();
                 Ok(())
             }
         }
@@ -89,7 +99,16 @@ impl Ledger {
     pub(crate) fn revoke(&mut self, claim: &Claim, role: &str) -> bool {
         let existed = self.grants.get_mut(claim).is_some_and(|roles| roles.remove(role));
         self.grants.retain(|_, roles| !roles.is_empty());
+        self.release_excluded();
         existed
+    }
+
+    /// Releases the kept claims that the grants override. They would otherwise win against the granted role's services
+    /// once the grant is revoked.
+    fn release_excluded(&mut self) {
+        let mut kept = std::mem::take(&mut self.kept);
+        kept.retain(|kept| self.permits(&kept.claim, &kept.role));
+        self.kept = kept;
     }
 
     /// Returns false if the claim is granted only to other roles. The grant of the longest domain decides.

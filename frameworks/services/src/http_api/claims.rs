@@ -18,6 +18,8 @@ type ClaimPath = Path<(String, String)>;
 #[derive(Deserialize)]
 pub(super) struct GrantQuery {
     role: String,
+    #[serde(default)]
+    force: bool,
 }
 
 pub(super) async fn list(Authorized(remote): Authorized) -> Response {
@@ -31,23 +33,23 @@ pub(super) async fn release(Authorized(remote): Authorized, path: ClaimPath) -> 
 pub(super) async fn grant(
     Authorized(remote): Authorized,
     path: ClaimPath,
-    Query(query): Query<GrantQuery>,
+    Query(GrantQuery { role, force }): Query<GrantQuery>,
 ) -> Response {
-    change(&remote, path, ClaimChange::Grant(query.role)).await
+    change(&remote, path, ClaimChange::Grant { role, force }).await
 }
 
 pub(super) async fn revoke(
     Authorized(remote): Authorized,
     path: ClaimPath,
-    Query(query): Query<GrantQuery>,
+    Query(GrantQuery { role, force }): Query<GrantQuery>,
 ) -> Response {
-    change(&remote, path, ClaimChange::Revoke(query.role)).await
+    change(&remote, path, ClaimChange::Revoke { role, force }).await
 }
 
 async fn change(remote: &Remote, Path((kind, value)): ClaimPath, change: ClaimChange) -> Response {
     match Claim::parse(&kind, &value) {
         Ok(claim) => match remote.change_claim(claim, change).await {
-            Ok(()) => Json(json!({})).into_response(),
+            Ok(affected) => Json(json!({ "affected": affected })).into_response(),
             Err(error) => failure_response(error),
         },
         Err(rejection) => rejected(&rejection),

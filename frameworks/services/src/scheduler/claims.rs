@@ -12,9 +12,12 @@ use proffer_sdk::{Caller, Context};
 
 use super::message::ClaimChange;
 use super::{ChangeError, Message, Services};
-use crate::claims::{Claim, ClaimIndex, Holder, Kept, Ledger, ServiceClaims, fixed_ports};
+use crate::claims::{Claim, ClaimIndex, Holder, Kept, Ledger, ListedClaim, ServiceClaims, fixed_ports};
 use crate::placement::reservation;
 use crate::spec::ServiceSpec;
+
+/// The number of routes that the refusal of a grant or a revocation names.
+const NAMED_ROUTES_MAX: usize = 10;
 
 /// A service's request for claims that it does not have in its role yet.
 struct Claimant<'a> {
@@ -205,37 +208,37 @@ impl Services {
         )
     }
 
-    /// Grants, revokes or releases a claim.
+    /// Grants, revokes or releases a claim. Returns the displaced routes, and the kept claims that a grant overrides.
     pub(super) async fn change_claim(
         &mut self,
         context: &mut Context<Message>,
         caller: &Caller,
         claim: Claim,
         change: ClaimChange,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<Vec<ListedClaim>, ChangeError> {
         let mut ledger = Ledger::clone(&self.claims.ledger);
         let reject = |problem: &str, accepted: &str| {
             Rejection::new("value", format!("is {:?}, {problem}", claim.value()), accepted)
         };
         let mut kept = ledger.kept.iter().filter(|kept| kept.claim == claim);
         let role = match &change {
-            ClaimChange::Grant(role) | ClaimChange::Revoke(role) => Some(role),
+            ClaimChange::Grant { role, .. } | ClaimChange::Revoke { role, .. } => Some(role),
             ClaimChange::Release => kept.find(|kept| caller.lists_in(&kept.role)).map(|kept| &kept.role),
         };
         caller.record_change(&claim.to_string(), role.map_or("", String::as_str));
-        match change {
-            ClaimChange::Grant(role) => {
-                caller.require(Right::Run, ALL)?;
-                ledger.grant(claim.clone(), &role)?;
+        match &change {
+            ClaimChange::Grant { role, .. } => {
+                require_administrator(caller, "grant", &claim, role)?;
+                ledger.grant(claim.clone(), role)?;
                 if let Claim::Name(id) = &claim
                     && let Some(owner) = self.owner(id).filter(|owner| !ledger.permits(&claim, owner))
                 {
                     return Err(reject(&format!("which the role {owner} uses"), "a free name").into());
                 }
             }
-            ClaimChange::Revoke(role) => {
-                caller.require(Right::Run, ALL)?;
-                if !ledger.revoke(&claim, &role) {
+            ClaimChange::Revoke { role, .. } => {
+                require_administrator(caller, "revoke", &claim, role)?;
+                if !ledger.revoke(&claim, role) {
                     let accepted = "a grant that `proffer service claims ls` lists";
                     return Err(reject(&format!("which is not granted to {role}"), accepted).into());
                 }
@@ -255,17 +258,22 @@ impl Services {
                 ledger.kept.retain(|kept| !is_released(kept));
             }
         }
-        if let Err(error) = self.store.save_claims(&ledger).await {
+        let next = self.claims.with_ledger(ledger);
+        let mut affected = self.claims.displaced_in(&next);
+        if let ClaimChange::Grant { force: false, .. } | ClaimChange::Revoke { force: false, .. } = change {
+            refuse_displacement(&affected)?;
+        }
+        affected.extend(self.claims.released_in(&next));
+        if let Err(error) = self.store.save_claims(&next.ledger).await {
             self.step_down_if_fenced(context, &error);
             // The write may have been applied nevertheless.
             self.has_unsaved_claims = true;
             return Err(error.into());
         }
-        self.claims.index = Arc::new(ClaimIndex::build(self.claims.index.services.clone(), &ledger));
-        (self.claims.ledger, self.has_unsaved_claims) = (Arc::new(ledger), false);
-        tracing::info!(%claim, "claim changed");
+        (self.claims, self.has_unsaved_claims) = (next, false);
+        tracing::info!(%claim, affected = affected.len(), "claim changed");
         self.request_offers(context);
-        Ok(())
+        Ok(affected)
     }
 
     fn edit_ledger(&mut self, edit: impl FnOnce(&mut Ledger)) {
@@ -293,4 +301,30 @@ impl Services {
             }
         }
     }
+}
+
+/// The usual refusal would suggest `run` for all roles, which is far more than the caller needs.
+fn require_administrator(caller: &Caller, verb: &str, claim: &Claim, role: &str) -> Result<(), ChangeError> {
+    if caller.runs_in(ALL) {
+        return Ok(());
+    }
+    let (kind, value, role) = (claim.kind(), shell_word(&claim.value()), shell_word(role));
+    Err(ChangeError::Forbidden(format!(
+        "only an administrator may {verb} a claim; ask one to run `proffer service claims {verb} {kind} {value} --role {role}`"
+    )))
+}
+
+fn refuse_displacement(displaced: &[ListedClaim]) -> Result<(), ChangeError> {
+    if displaced.is_empty() {
+        return Ok(());
+    }
+    let named = displaced.iter().take(NAMED_ROUTES_MAX);
+    let mut routes = Vec::from_iter(named.map(ListedClaim::to_string)).join(", ");
+    if displaced.len() > NAMED_ROUTES_MAX {
+        routes = format!("{routes} and {} more", displaced.len() - NAMED_ROUTES_MAX);
+    }
+    Err(ChangeError::Claimed {
+        field: "force",
+        message: format!("this would take away routes in use: {routes}. Check the role, or add --force to take them"),
+    })
 }

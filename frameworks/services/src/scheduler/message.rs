@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::agent_metadata::{AgentMetadata, AgentsById};
-use crate::claims::Claim;
+use crate::claims::{Claim, ListedClaim};
 use crate::inventory::Inventory;
 use crate::per_agent::AgentList;
 use crate::plan::InstanceId;
@@ -34,7 +34,12 @@ pub enum Message {
     Versions(String, oneshot::Sender<Option<Versions>>),
     /// Removes a service.
     Remove(Caller, String, oneshot::Sender<Result<(), ChangeError>>),
-    ChangeClaim(Caller, Claim, ClaimChange, oneshot::Sender<Result<(), ChangeError>>),
+    ChangeClaim(
+        Caller,
+        Claim,
+        ClaimChange,
+        oneshot::Sender<Result<Vec<ListedClaim>, ChangeError>>,
+    ),
     /// Links the references of the first service to the second one. The reply has the role of the second.
     Link(Caller, String, String, oneshot::Sender<Result<String, ChangeError>>),
     /// The drain period of an instance is over.
@@ -97,10 +102,10 @@ pub struct Request {
 /// A change of the role that holds a claim.
 #[derive(Debug)]
 pub enum ClaimChange {
-    /// Restrict it to this role.
-    Grant(String),
-    /// Remove the grant to this role.
-    Revoke(String),
+    /// Restrict it to this role. Only `force` lets it displace a route in use.
+    Grant { role: String, force: bool },
+    /// Remove the grant to this role. Only `force` lets it displace a route in use.
+    Revoke { role: String, force: bool },
     /// Forget that a role keeps it.
     Release,
 }

@@ -17,6 +17,7 @@ use crate::versions::{Versions, json_bytes};
 const INSTANCES: Limit = Limit {
     name: "the instances",
     field: "instances",
+    remedy: "scale down or stop some of its services",
     total: 500_000,
     per_team: 200_000,
 };
@@ -24,6 +25,7 @@ const INSTANCES: Limit = Limit {
 const ROLES: Limit = Limit {
     name: "the roles of services",
     field: "role",
+    remedy: "use a role that its services already have, or stop all services of one role and delete their volumes",
     total: 1_000,
     per_team: 100,
 };
@@ -31,6 +33,7 @@ const ROLES: Limit = Limit {
 const SERVICES: Limit = Limit {
     name: "the number of services",
     field: "id",
+    remedy: "stop one of its services",
     total: limit_for_share(10_000),
     per_team: u64::MAX,
 };
@@ -38,6 +41,7 @@ const SERVICES: Limit = Limit {
 const DISCOVERY: Limit = Limit {
     name: "the bytes of labels",
     field: "labels",
+    remedy: "remove labels from its services, or stop some of them",
     total: DISCOVERY_BYTES_MAX,
     per_team: u64::MAX,
 };
@@ -46,6 +50,7 @@ const DISCOVERY: Limit = Limit {
 const VERSIONS: Limit = Limit {
     name: "the stored services",
     field: "",
+    remedy: "stop some of its services, which deletes their versions",
     total: u64::MAX,
     per_team: 48 << 20,
 };
@@ -66,6 +71,8 @@ struct Limit {
     /// Completes "its share of".
     name: &'static str,
     field: &'static str,
+    /// The action by which a team lowers its usage.
+    remedy: &'static str,
     total: u64,
     per_team: u64,
 }
@@ -85,7 +92,11 @@ impl Limit {
         }
         let (name, used) = (self.name, usage.of(team));
         let problem = format!("exceeds the scheduler's limit on {name}: {team} uses {used}, and this adds {growth}");
-        let accepted = format!("up to {} for the team; stop or shrink its other services", used + room);
+        let remedy = match growth <= used + room {
+            true => self.remedy,
+            false => "an administrator can make room by stopping services of other teams",
+        };
+        let accepted = format!("up to {} for the team; {remedy}", used + room);
         Err(Rejection::new(self.field, problem, accepted))
     }
 }
@@ -209,6 +220,20 @@ fn minimum_bytes(spec: &ServiceSpec) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_team_is_not_told_to_free_more_than_it_uses() {
+        let mut usage = Usage::default();
+        usage.add(&Tenant::of_role("a"), ROLES.total);
+        let remedy = |team| {
+            ROLES
+                .check(&usage, &Tenant::of_role(team), false, 1)
+                .unwrap_err()
+                .accepted
+        };
+        assert!(remedy("a").ends_with(ROLES.remedy));
+        assert!(remedy("b").contains("an administrator"));
+    }
 
     #[test]
     fn no_number_of_teams_exhausts_a_limit_of_the_scheduler() {

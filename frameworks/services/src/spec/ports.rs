@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proffer_proto::Rejection;
 use proffer_proto::internal::private_ports::PortPolicy;
+use proffer_proto::permissions::ALL;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -88,6 +89,13 @@ pub(super) fn validate(ports: &[PortSpec]) -> Problems {
         if let Some(allow) = &port.allow {
             let checked = PortPolicy::new(port.port, &allow.roles, &allow.networks).map(drop);
             problems.push(checked.map_err(|rejection| rejection.within(format!("ports[{index}].allow"))));
+            if let Some(position) = allow.roles.iter().position(|role| role == ALL) {
+                problems.push(Rejection::new(
+                    format!("ports[{index}].allow.roles[{position}]"),
+                    "is \"all\", which means every role only in permissions",
+                    "one role; list each role, or remove `allow` to open the port to every client",
+                ));
+            }
         }
         if port.port != 0 && !numbers.insert(port.port) {
             let problem = format!("repeats {}", port.port);

@@ -94,6 +94,11 @@ fn every_rejection_names_its_field() {
         ("{id: a, command: x, ports: http}", "ports", "a list"),
         ("{id: a, command: x, ports: [{port: 1}]}", "ports[0].name", "a string"),
         (
+            "{id: a, command: x, ports: [{name: p, allow: {roles: [b, all]}}]}",
+            "ports[0].allow.roles[1]",
+            "remove `allow`",
+        ),
+        (
             "{id: a, command: x, ports: [{name: p, port: 70000}]}",
             "ports[0].port",
             "65535",

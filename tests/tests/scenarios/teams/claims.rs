@@ -58,16 +58,28 @@ async fn names_and_ports_stay_with_their_role_until_they_are_released() -> anyho
     );
 
     let grant = ["host", "example.org", "--role=a"];
-    admin
-        .succeed(&[&["service", "claims", "grant"], &grant[..]].concat())
-        .await?;
+    let command = [&["service", "claims", "grant"], &grant[..]].concat();
+    let refusal = anna.run(&command).await?.text();
+    ensure!(!refusal.contains("access grant"), "{refusal}");
+    let refused = admin.run(&command).await?;
+    ensure!(
+        refused.code == 5 && refused.stderr.contains("`other` (role b)"),
+        "{refused:?}"
+    );
+    let forced = admin.run(&[&command[..], &["--force"]].concat()).await?;
+    ensure!(
+        forced.code == 0 && forced.stderr.contains("other (role b) has lost"),
+        "{forced:?}"
+    );
+    follow(&admin, &refusal).await?;
     for command in [&["status"][..], &["service", "show", "other"]] {
         prints(&bert, command, "it is granted to another role").await?;
     }
     prints(&bert, &["service", "claims", "ls"], "ignored").await?;
-    admin
-        .succeed(&[&["service", "claims", "revoke"], &grant[..]].concat())
+    let refusal = anna
+        .run(&[&["service", "claims", "revoke"], &grant[..]].concat())
         .await?;
+    follow(&admin, &refusal.text()).await?;
 
     // A per-agent service keeps its port on every agent, and any other service where it has run.
     ensure!(

@@ -97,7 +97,13 @@ async fn a_grant_takes_a_domain_from_the_role_that_had_it() {
         .await;
     let grant = "PUT /v1/grants/host/shop.org?role=a";
     assert_eq!(bench.ask(&anna(), grant, "").await.0, 403);
-    assert_eq!(bench.ask(&admin, grant, "").await.0, 200);
+    let (status, refusal) = bench.ask(&admin, grant, "").await;
+    let named = "host www.shop.org of the service `other` (role b). ";
+    assert!(status == 409 && refusal.to_string().contains(named), "{refusal}");
+    assert!(bench.status("other").ignored_labels.is_empty());
+    let (status, forced) = bench.ask(&admin, &format!("{grant}&force=true"), "").await;
+    let lost = json!({"kind": "host", "value": "www.shop.org", "state": "ignored", "role": "b", "service": "other"});
+    assert_eq!((status, &forced["affected"]), (200, &json!([lost])));
     bench.publishes(&bert(), "other", "own.org").await;
     assert!(bench.status("other").ignored_labels[0].ends_with("granted to another role"));
     assert_eq!(
@@ -115,6 +121,67 @@ async fn a_grant_takes_a_domain_from_the_role_that_had_it() {
         201
     );
     assert!(bench.status("shop").ignored_labels.is_empty());
+
+    // Without the grant, the earlier service wins again.
+    let revoke = "DELETE /v1/grants/host/shop.org?role=a";
+    let (status, refusal) = bench.ask(&admin, revoke, "").await;
+    assert!(
+        status == 409 && refusal.to_string().contains("`shop` (role a)"),
+        "{refusal}"
+    );
+    let (status, forced) = bench.ask(&admin, &format!("{revoke}&force=true"), "").await;
+    assert_eq!((status, &forced["affected"][0]["service"]), (200, &json!("shop")));
+    assert!(bench.status("other").ignored_labels.is_empty());
+}
+
+#[tokio::test]
+async fn a_kept_claim_that_a_grant_has_overridden_does_not_return() {
+    let (mut bench, admin) = (Bench::start().await, Caller::unrestricted());
+    bench
+        .put(&anna(), "old", &site("proxy.http.host: www.shop.org own.org"))
+        .await;
+    bench.stop(&anna(), "old").await;
+    let (status, granted) = bench.ask(&admin, "PUT /v1/grants/host/shop.org?role=b", "").await;
+    let released = json!({"kind": "host", "value": "www.shop.org", "state": "released", "role": "a", "service": "old"});
+    assert_eq!((status, &granted["affected"]), (200, &json!([released])));
+    let shop = site("proxy.http.host: www.shop.org");
+    assert_eq!(bench.put(&bert(), "new", &shop).await.0, 201);
+    bench.fail_over().await;
+
+    let revoked = bench.ask(&admin, "DELETE /v1/grants/host/shop.org?role=b", "").await;
+    assert_eq!(revoked, (200, json!({"affected": []})));
+    bench.publishes(&admin, "new", "www.shop.org").await;
+    assert!(bench.status("new").ignored_labels.is_empty());
+    assert_eq!(bench.put(&anna(), "old", &shop).await.0, 409);
+    assert_eq!(
+        bench.put(&bert(), "own", &site("proxy.http.host: own.org")).await.0,
+        409
+    );
+}
+
+#[tokio::test]
+async fn revoking_one_of_two_grants_does_not_silently_displace_a_listener() {
+    let (bench, admin) = (Bench::start().await, Caller::unrestricted());
+    let ask = async |method: &str, role: &str| {
+        let request = format!("{method} /v1/grants/listen/8080?role={role}");
+        bench.ask(&admin, &request, "").await.0
+    };
+    bench
+        .put(&anna(), "shop", &site("proxy.http.listen: '10.0.0.1:8080'"))
+        .await;
+    assert_eq!(ask("PUT", "all").await, 400);
+    assert_eq!(
+        [ask("PUT", "b").await, ask("PUT", "a").await, ask("PUT", "b").await],
+        [409, 200, 200]
+    );
+    assert_eq!(
+        [
+            ask("DELETE", "a").await,
+            ask("DELETE", "b").await,
+            ask("DELETE", "a").await
+        ],
+        [409, 200, 200]
+    );
 }
 
 #[tokio::test]
@@ -142,6 +209,10 @@ async fn the_loser_of_a_stored_conflict_keeps_only_the_route_at_its_own_proxy() 
     bench.publishes(&admin, "shop", "shop.org").await;
     bench.publishes(&admin, "other", "").await;
     bench.publishes(&bert(), "other", "shop.org").await;
+    assert_eq!(
+        bench.ask(&admin, "PUT /v1/grants/host/shop.org?role=a", "").await.0,
+        409
+    );
 }
 
 #[tokio::test]
