@@ -124,7 +124,10 @@ fn judge(world: &World, column: Column, cell: &Cell, request: &str, outcome: &Ou
     }
     // A response may repeat the names in its request, also after a percent-encoded character.
     let is_name = |word: &&str| word.contains(NAME) || world.is_framework_of_a(word);
-    let asked: Vec<&str> = words(request).filter(is_name).collect();
+    let asked: Vec<&str> = words(request)
+        .filter(is_name)
+        .map(|word| word.trim_start_matches("2F"))
+        .collect();
     let leaked = words(&outcome.text)
         .filter(is_name)
         .find(|word| !asked.iter().any(|name| word.ends_with(name)))?;

@@ -73,7 +73,7 @@ impl AuditLog {
         let is_found = matches!(tokio::time::timeout(LINE_TIMEOUT, found).await, Ok(Ok(())));
         let is_unnamed = |line: &Value| {
             let name = line["object"]["name"].as_str().unwrap_or_default();
-            let is_upload = name.len() == 64;
+            let is_upload = name.starts_with("sha256:");
             let is_named = (name.contains(NAME) || is_upload) && line["object"]["role"] == "a";
             line["call"] == "ASK" && line["answer"] == "ok" && !is_named
         };
