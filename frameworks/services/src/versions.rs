@@ -78,6 +78,9 @@ pub struct Versions {
     /// For each secret whose change restarts the service: the version of the secret that the instances use.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_versions: BTreeMap<String, u64>,
+    /// The nonces of those versions. A rotation of the cluster key gives a secret a new version, but keeps its nonce.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_nonces: BTreeMap<String, String>,
     /// The earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
@@ -121,6 +124,7 @@ impl Versions {
             autoscaled: None,
             generated: GeneratedValues::default(),
             secret_versions: BTreeMap::new(),
+            secret_nonces: BTreeMap::new(),
             history: Vec::new(),
         }
     }

@@ -49,6 +49,7 @@ impl Versions {
     pub(crate) fn visible_to(mut self, caller: &Caller, default_role: &str) -> Option<Self> {
         self.generated = GeneratedValues::default();
         self.secret_versions.clear();
+        self.secret_nonces.clear();
         self.history
             .retain(|past| caller.lists_in(past.spec.role_or(default_role)));
         for version in self.history.iter_mut().chain([&mut self.current]) {

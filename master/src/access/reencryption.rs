@@ -3,7 +3,7 @@
 //! The previous key stays in `cluster.key.old` until an operator removes it.
 //!
 //! Secrets are values in a reserved namespace of the masters' key-value store, encrypted ("sealed") with a key that is
-//! derived from the cluster key.
+//! derived from the cluster key. A value keeps its nonce, by which schedulers recognize that it has not changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +42,10 @@ pub(super) async fn reencrypt_once(previous: &Authority, authority: &Authority, 
     for Entry { key, value, version } in list_secrets(handle).await? {
         let value = value.unwrap_or_default();
         let sealed = value.strip_prefix(SEALED)?;
-        let Some(secret) = old.open(&key, sealed) else { continue };
-        let value = [SEALED, &new.seal(&key, &secret)].concat().into();
+        let Some(sealed) = new.reseal(&old, &key, sealed) else {
+            continue;
+        };
+        let value = [SEALED, &sealed].concat().into();
         let put = Put {
             key,
             value,

@@ -60,6 +60,12 @@ impl Key {
         provider::seal(&self.0, name.as_bytes(), text)
     }
 
+    /// Encrypts a value of the key `previous` with this one. Its first 12 bytes, the nonce, stay the same. Returns `None`
+    /// if `previous` cannot [open](Self::open) it.
+    pub fn reseal(&self, previous: &Key, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        provider::reseal(&previous.0, &self.0, name.as_bytes(), sealed)
+    }
+
     /// Decrypts a value. Returns `None` if the key or the name is wrong, or if the data was modified.
     pub fn open(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
         provider::open(&self.0, name.as_bytes(), sealed)

@@ -71,7 +71,16 @@ pub(crate) fn mac(key: &[u8; 32], message: &[u8]) -> [u8; 32] {
 
 /// Encrypts with AES-256-GCM; `name` is the associated data. The output is a random nonce followed by the ciphertext.
 pub(crate) fn seal(key: &[u8; 32], name: &[u8], text: &[u8]) -> Vec<u8> {
-    let nonce = random::<{ aead::NONCE_LEN }>();
+    seal_with_nonce(key, random(), name, text)
+}
+
+/// Encrypts a value again with `key`. It keeps its nonce, which so still belongs to only one plaintext.
+pub(crate) fn reseal(previous: &[u8; 32], key: &[u8; 32], name: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+    let text = open(previous, name, sealed)?;
+    Some(seal_with_nonce(key, *sealed.first_chunk()?, name, &text))
+}
+
+fn seal_with_nonce(key: &[u8; 32], nonce: [u8; aead::NONCE_LEN], name: &[u8], text: &[u8]) -> Vec<u8> {
     let mut sealed = text.to_vec();
     cipher(key)
         .seal_in_place_append_tag(

@@ -4,7 +4,7 @@
 //! instances use that version. So a new secret causes exactly one restart, even across a failover. The masters are
 //! polled, because only an administrator may subscribe to the namespace of secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -22,6 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The timeout of a request, which may block the event loop.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The length of the nonce with which an encrypted value begins.
+const NONCE_BYTES: usize = 12;
 
 /// Creates a client for the masters' secrets. It sees their versions, but cannot decrypt them.
 pub(crate) fn secrets_client(masters: Masters) -> State {
@@ -67,14 +70,21 @@ impl Services {
         let Versions {
             current,
             secret_versions,
+            secret_nonces,
             ..
         } = versions;
         let mut names = self.watched_secrets(&current.spec);
         let replaces_all = current.instance_version == current.version;
         secret_versions.retain(|name, _| !replaces_all && names.contains(&name.as_str()));
+        secret_nonces.retain(|name, _| secret_versions.contains_key(name));
         names.retain(|name| !secret_versions.contains_key(*name));
         match secret_versions_of(&self.secrets, names).await {
-            Ok(found) => secret_versions.extend(found),
+            Ok(found) => {
+                for SecretVersion { name, version, nonce } in found {
+                    secret_nonces.extend(nonce.map(|nonce| (name.clone(), nonce)));
+                    secret_versions.insert(name, version);
+                }
+            }
             // An automatic rollback must go ahead. Without a recorded version, the service restarts once more.
             Err(_) if current.rollback_reason.is_some() => {}
             Err(error) => return Err(error),
@@ -82,8 +92,31 @@ impl Services {
         Ok(())
     }
 
+    /// Records the newer versions that have an unchanged value. The next scheduler can repeat this, so it is not stored.
+    async fn accept_reencrypted_secrets(&mut self, latest: &BTreeMap<String, u64>) -> Result<(), ChangeError> {
+        let mut newer = BTreeSet::new();
+        for versions in self.versions.values() {
+            let names = versions.secret_nonces.keys();
+            let names = names.filter(|name| latest.get(*name) > versions.secret_versions.get(*name));
+            newer.extend(names.map(String::as_str));
+        }
+        let newer = newer.into_iter().collect();
+        for SecretVersion { name, version, nonce } in secret_versions_of(&self.secrets, newer).await? {
+            for versions in self.versions.values_mut() {
+                if nonce.is_some() && versions.secret_nonces.get(&name) == nonce.as_ref() {
+                    versions.secret_versions.insert(name.clone(), version);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Restarts the services that watch a secret with a newer version. After a failure, the next poll retries.
     pub(super) async fn restart_for_secrets(&mut self, context: &mut Context<Message>, latest: BTreeMap<String, u64>) {
+        if let Err(error) = self.accept_reencrypted_secrets(&latest).await {
+            let error = &error as &dyn std::error::Error;
+            return tracing::warn!(error, "failed to read the secrets that have changed; retrying");
+        }
         let restart = |(id, versions): (&String, &Versions)| {
             let is_newer = |name: &&str| latest.get(*name) > versions.secret_versions.get(*name);
             let name = self
@@ -116,8 +149,14 @@ impl Services {
     }
 }
 
-/// Fetches the versions of secrets. One that does not exist has the version 0.
-async fn secret_versions_of(client: &State, names: Vec<&str>) -> Result<Vec<(String, u64)>, ChangeError> {
+/// A secret that does not exist has the version 0, and no nonce.
+struct SecretVersion {
+    name: String,
+    version: u64,
+    nonce: Option<String>,
+}
+
+async fn secret_versions_of(client: &State, names: Vec<&str>) -> Result<Vec<SecretVersion>, ChangeError> {
     let mut requests = Vec::new();
     for name in names {
         requests.push(secret_version(client, name));
@@ -125,9 +164,19 @@ async fn secret_versions_of(client: &State, names: Vec<&str>) -> Result<Vec<(Str
     try_join_all(requests).await
 }
 
-async fn secret_version(client: &State, name: &str) -> Result<(String, u64), ChangeError> {
+async fn secret_version(client: &State, name: &str) -> Result<SecretVersion, ChangeError> {
     match client.get(name).await {
-        Ok(entry) => Ok((name.to_owned(), entry.map_or(0, |entry| entry.version))),
+        Ok(entry) => {
+            let sealed = entry
+                .as_ref()
+                .and_then(|entry| entry.value.strip_prefix(secrets::SEALED));
+            let nonce = sealed.and_then(|sealed| sealed.get(..NONCE_BYTES));
+            Ok(SecretVersion {
+                name: name.to_owned(),
+                version: entry.as_ref().map_or(0, |entry| entry.version),
+                nonce: nonce.map(|nonce| nonce.iter().map(|byte| format!("{byte:02x}")).collect()),
+            })
+        }
         Err(StateError::Rejected(reason) | StateError::Unsupported(reason)) => {
             let problem = format!("cannot apply to {name:?}, whose changes the scheduler may not see ({reason})");
             let accepted = "`ignore`, or secrets that `proffer secret ls` lists for the scheduler's credential";

@@ -17,6 +17,7 @@ use tonic::Code;
 use super::permissions::{add, administrator_file, with_token};
 use super::secrets::put;
 use super::{ExtraAgent, agent_token, authority, channel, wait_for_agents};
+use crate::services::Services;
 use crate::{proffer, proffer_as, shell, succeed, until};
 
 const AGENTS: usize = 20;
@@ -195,4 +196,55 @@ async fn a_streaming_job_goes_on_with_another_attempt() -> anyhow::Result<()> {
     let job = streams.until("bids", "its end", |job| job.outcome.is_some()).await?;
     ensure!(matches!(job.outcome, Some(Outcome::Finished)), "{job:?}");
     streams.end().stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_restarts_no_service_until_its_token_is_replaced() -> anyhow::Result<()> {
+    let builder = Cluster::builder("rotate-services").as_administrator();
+    let mut cluster = builder.start().await?;
+    let services = Services::start_with(&mut cluster, "services", &["--role", "edge"]).await?;
+    let masters = cluster.addresses();
+    let json = async |line: &str| -> anyhow::Result<Value> {
+        let args: Vec<&str> = line.split(' ').chain(["--output=json"]).collect();
+        Ok(serde_json::from_str(&succeed(&masters, &args).await?.0)?)
+    };
+    let (token, _) = succeed(&masters, &["access", "add", "proxy"]).await?;
+    put(&masters, "edge/certificate", "text").await?;
+    put(&masters, "edge/token", &token).await?;
+    let env = json!({"A": "{{secret.edge/certificate}}", "B": "{{secret.edge/token}}"});
+    let spec = json!({"id": "proxy", "command": "true", "instances": 0, "env": env, "on_secret_change": "restart"});
+    services
+        .ask("PUT", "/v1/services/proxy", &spec.to_string(), 201)
+        .await?;
+    let before = json("secret ls").await?;
+
+    let (said, _) = succeed(&masters, &["access", "rotate-key"]).await?;
+    ensure!(
+        said.contains("pipe the new one into `proffer secret put SECRET`"),
+        "{said}"
+    );
+    let is_reencrypted = async || {
+        Ok(json("secret ls")
+            .await
+            .is_ok_and(|now| now[0] != before[0] && now[1] != before[1]))
+    };
+    until("the re-encryption", is_reencrypted).await?;
+    let (token, _) = succeed(&masters, &["access", "renew", "proxy"]).await?;
+    put(&masters, "edge/token", &token).await?;
+
+    // A restart names the first changed secret.
+    let versions = async || {
+        json("service versions proxy")
+            .await
+            .map(|versions| versions.to_string())
+    };
+    let has_restarted = async || Ok(versions().await.is_ok_and(|text| text.contains("secret edge/")));
+    until("the restart", has_restarted).await?;
+    let text = versions().await?;
+    ensure!(
+        text.contains("secret edge/token") && !text.contains("secret edge/certificate"),
+        "{text}"
+    );
+    services.stop().await?;
+    cluster.stop().await
 }
