@@ -486,7 +486,7 @@ impl Driver {
                 tracing::error!(container_id = %container, %error, "failed to wait for the container");
                 Exit::lost()
             });
-            exit.refused_connections = launcher.private_ports.refused(&container);
+            exit.refused_connections = launcher.private_ports.refused(&container).map(Box::new);
             usage_sampler.record_exit(&container, &exit);
             if has_outputs && exit.code == Some(0) {
                 exit.outputs = launcher.commit_outputs(&container, &events).await;

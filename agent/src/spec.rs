@@ -507,7 +507,7 @@ pub struct Exit {
     /// Output that could not be stored, if any.
     pub output_lost_bytes: Option<u64>,
     pub refused_binds: Option<RefusedBinds>,
-    pub refused_connections: Option<RefusedConnections>,
+    pub refused_connections: Option<Box<RefusedConnections>>,
     /// The time of the exit, if the agent was down then.
     pub ended_at: Option<std::time::SystemTime>,
     /// The outcome of storing the task's declared outputs, if it has some and its program has succeeded.

@@ -102,9 +102,9 @@ pub(super) fn exited(
     stop::report_failure(task, &mut draft);
     let is_unhealthy = matches!(task.phase, Phase::Terminating(termination) if termination.cause == Cause::Unhealthy);
     refused_binds::explain(&mut draft, exit.refused_binds.as_ref(), is_unhealthy);
-    refused_binds::explain(&mut draft, exit.refused_connections.as_ref(), is_unhealthy);
+    refused_binds::explain(&mut draft, exit.refused_connections.as_deref(), is_unhealthy);
     task.phase = Phase::Terminated;
-    if let Some(refused) = &exit.refused_connections {
+    if let Some(refused) = exit.refused_connections.as_deref() {
         refused_connections::record(core, container, refused.clone());
     }
     if let Some(refused) = &exit.refused_binds {

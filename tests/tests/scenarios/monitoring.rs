@@ -164,6 +164,8 @@ async fn start_workloads(site: &Site) -> anyhow::Result<()> {
     site.user
         .succeed(&["job", "run", "--name=wrong", "--", "false"])
         .await?;
+    let yearly = ["job", "run", "--name=yearly", "--schedule=@yearly", "--", "true"];
+    site.user.succeed(&yearly).await?;
     site.user.succeed(&["stream", "run", "--detach", &script]).await?;
     Ok(())
 }

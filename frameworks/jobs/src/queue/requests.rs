@@ -21,7 +21,7 @@ use crate::spec::JobSpec;
 #[derive(Debug)]
 pub(crate) enum SubmissionUndo {
     Run(RunKey),
-    Schedule(JobId, Option<Schedule>),
+    Schedule(JobId, Option<Box<Schedule>>),
 }
 
 impl Queue {
@@ -97,7 +97,7 @@ impl Queue {
         };
         self.dirty.insert(Key::of_schedule(&schedule));
         let replaced = self.schedules.insert(job.clone(), schedule);
-        Ok(SubmissionUndo::Schedule(job, replaced))
+        Ok(SubmissionUndo::Schedule(job, replaced.map(Box::new)))
     }
 
     /// The schedule after a submission; `None` if the job has none.
@@ -137,7 +137,7 @@ impl Queue {
             SubmissionUndo::Schedule(job, replaced) => {
                 self.dirty
                     .extend(self.schedules.remove(&job).as_ref().map(Key::of_schedule));
-                self.schedules.extend(replaced.map(|schedule| (job, schedule)));
+                self.schedules.extend(replaced.map(|schedule| (job, *schedule)));
             }
         }
     }

@@ -300,7 +300,10 @@ impl ClaimIndex {
                 .filter(|(name, _)| keeps_routes && name.starts_with("proxy."));
             let filtered = FilteredLabels {
                 labels: labels.map(|(name, value)| (name.clone(), value.clone())).collect(),
-                claimed: keeps_routes.then(|| service.claimed.clone()).unwrap_or_default(),
+                claimed: match keeps_routes {
+                    true => service.claimed.clone(),
+                    false => Default::default(),
+                },
                 keepers: None,
             };
             self.filtered.insert(id.clone(), Arc::new(filtered));

@@ -23,10 +23,12 @@ const BYTES_MAX: usize = 2 << 20;
 /// The approximate overhead of one event.
 const EVENT_BYTES: usize = 200;
 
+type TenantEvent = Arc<(Event, Tenant)>;
+
 /// Recent events with the indices of their log entries. Clones share the storage.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EventHistory {
-    events: Arc<VecDeque<(u64, Arc<(Event, Tenant)>)>>,
+    events: Arc<VecDeque<(u64, TenantEvent)>>,
     bytes: usize,
     /// The weight of each tenant's events.
     usage: Arc<Usage>,
