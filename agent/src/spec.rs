@@ -553,6 +553,7 @@ impl Exit {
 
 /// The state of a container after an agent restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "it exists only during recovery")]
 pub enum Recovered {
     /// It is still running.
     Running {

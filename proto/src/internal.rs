@@ -6,9 +6,11 @@
 #[cfg(feature = "grpc")]
 pub use proffer::api::v1 as api;
 pub use proffer::certificates::v1 as certificates;
-pub use proffer::security::v1 as security;
 pub use proffer::principals::v1 as principals;
-pub use proffer::{link::v1 as link, quota::v1 as quota, raft::v1 as raft, registry::v1 as registry, tasks::v1 as tasks};
+pub use proffer::security::v1 as security;
+pub use proffer::{
+    link::v1 as link, quota::v1 as quota, raft::v1 as raft, registry::v1 as registry, tasks::v1 as tasks,
+};
 
 pub mod audit_object;
 pub mod pattern_cost;

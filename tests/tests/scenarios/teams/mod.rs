@@ -1,8 +1,8 @@
 //! Several teams on one cluster.
 
+mod audit;
 mod batch;
 mod claims;
-mod audit;
 mod colleague;
 mod default_token;
 mod frameworks;
