@@ -54,7 +54,7 @@ mod tests {
             order.lock().push(team);
             tokio::task::yield_now().await;
         };
-        join_all(["b"; 25].into_iter().chain(["a"]).map(|team| request(team))).await;
+        join_all(["b"; 25].into_iter().chain(["a"]).map(request)).await;
         let position = order.lock().iter().position(|team| *team == "a");
         assert!(position.is_some_and(|position| position <= 2), "{position:?}");
     }

@@ -9,8 +9,10 @@ fn claim(text: &str) -> Claim {
     Claim::try_from(text.to_owned()).unwrap()
 }
 
+type Labels<'a> = &'a [(&'a str, &'a str)];
+
 /// Indexes services, oldest first. Each has an id, a role and labels.
-fn index(services: &[(&str, &str, &[(&str, &str)])], ledger: &Ledger) -> ClaimIndex {
+fn index(services: &[(&str, &str, Labels<'_>)], ledger: &Ledger) -> ClaimIndex {
     let services = services.iter().zip(1..).map(|((id, role, labels), created)| {
         let spec = ServiceSpec {
             ports: vec![PortSpec::any("http")],

@@ -101,7 +101,7 @@ impl World {
             framework_id: self.framework_id(),
             method: "GET".to_owned(),
             path: path.to_owned(),
-            body: Some(vec![0; bytes].into()),
+            body: Some(vec![0; bytes]),
             ..master::call::Ask::default()
         };
         let call = Box::new(master::Call {

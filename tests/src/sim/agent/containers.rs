@@ -26,6 +26,7 @@ pub(super) struct Container {
 }
 
 #[derive(Debug, Clone)]
+#[allow(clippy::large_enum_variant, reason = "a simulation has few containers")]
 enum Phase {
     /// The program starts once preparation is done and the launch is journaled.
     Preparing {

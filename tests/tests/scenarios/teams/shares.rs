@@ -41,13 +41,15 @@ struct Row {
     check: Check,
 }
 
+type Outcome<'a, T> = LocalBoxFuture<'a, anyhow::Result<T>>;
+
 enum Check {
     /// Runs on the common cluster.
     Cluster {
         /// Uses the limit as the team `b` until it is refused. The result is kept while the others try.
-        exhaust: for<'a> fn(&'a World) -> LocalBoxFuture<'a, anyhow::Result<Box<dyn Any>>>,
+        exhaust: for<'a> fn(&'a World) -> Outcome<'a, Box<dyn Any>>,
         /// Uses the limit once. It is called for the team `a` and for the administrator.
-        works: for<'a> fn(&'a World, &'a Caller) -> LocalBoxFuture<'a, anyhow::Result<()>>,
+        works: for<'a> fn(&'a World, &'a Caller) -> Outcome<'a, ()>,
         /// The name of the limit in `proffer status`. A history or a cache refuses nothing, and has none.
         finding: Option<&'static str>,
     },
