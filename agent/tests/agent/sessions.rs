@@ -231,7 +231,7 @@ async fn a_session_runs_over_http_and_ends_with_its_task() -> anyhow::Result<()>
     let container = running(&master, "t").await?;
     let bearer = format!("Authorization: Bearer {}\r\n", operator.token);
 
-    let (id, call) = session(&container, "h", "read word; echo said $word; sleep 1000");
+    let (id, call) = session(&container, "h", "read word; echo said $word; touch said; sleep 1000");
     let body = proffer_proto::json::to_vec(&call);
     let answer = operator.http("Content-Type: application/json\r\n", &body).await?;
     assert!(
@@ -269,6 +269,8 @@ async fn a_session_runs_over_http_and_ends_with_its_task() -> anyhow::Result<()>
         );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+    let (_, call) = session(&container, "w", "until [ -e said ]; do sleep 0.01; done");
+    all_of(operator.output(call).await?).await?;
     master.kill("t", Duration::ZERO).await?;
     master.update("t", TaskKilled).await?;
     let answer = streamed.await??;

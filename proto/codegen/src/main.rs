@@ -80,9 +80,10 @@ const FILES: &[&str] = &[
     "proffer/calls/v1/calls.proto",
     "proffer/masters/v1/masters.proto",
     "proffer/api/v1/services.proto",
-    "proffer/quota/v1/quota.proto",
-    "proffer/principals/v1/principals.proto",
     "proffer/certificates/v1/certificates.proto",
+    "proffer/principals/v1/principals.proto",
+    "proffer/quota/v1/quota.proto",
+    "proffer/security/v1/security.proto",
     INTERNAL_SERVICES,
 ];
 
