@@ -183,7 +183,9 @@ impl Site {
             for name in self.layout.all(letter) {
                 let control = self.address(name, port);
                 let args = [kind, "--role", ROLE, "--user=nobody", "--control", &control];
+                let uploads = format!("--work-dir={}/{name}/uploads", self.directory.display());
                 let args = args.into_iter().map(str::to_owned).chain(flag.clone());
+                let args = args.chain((kind == "jobs").then_some(uploads));
                 self.start(name, token, args.collect()).await?;
             }
             self.user.retry(&[command, "ls"]).await?;

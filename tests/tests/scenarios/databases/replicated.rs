@@ -111,8 +111,10 @@ async fn fill_cluster(site: &Site) -> anyhow::Result<()> {
         std::fs::write(&file, spec.to_string())?;
         team.succeed(&["service", "run", &file.to_string_lossy()]).await?;
         let is_running = async || {
-            let (_, body) = team.http("GET", &control, &format!("/v1/services/{id}"), "").await?;
-            Ok(serde_json::from_str::<Value>(&body)?["running"] == running)
+            let tls = proffer_tests::http::to_scheduler(team.token().unwrap_or_default())?;
+            let request = team.request("GET", &control, &format!("/v1/services/{id}"));
+            let (_, service) = proffer_tests::http::send(request.over(Some(tls))).await?;
+            Ok(service["running"] == running)
         };
         until("a full cluster", is_running).await?;
     }
