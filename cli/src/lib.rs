@@ -250,7 +250,7 @@ async fn run_async(command: Command) -> Result<ExitCode, Failure> {
         #[cfg(feature = "services")]
         Command::Service(command) => return commands::service::run(command).await,
         #[cfg(feature = "services")]
-        Command::Package(command) => commands::package::run(command).await,
+        Command::Package(command) => return commands::package::run(command).await,
         Command::Status(OnCluster { cluster, args }) => return commands::status::run(&cluster, &args).await,
         Command::Attach(OnCluster { cluster, args }) => return commands::attach::run(&cluster, &args).await,
         Command::Open(OnCluster { cluster, args }) => commands::open::run(&cluster, &args).await,
@@ -327,10 +327,10 @@ mod tests {
          job cancel, job retry, job download, job clean, job pause, job resume, job rm, job take-over, \
          service move, service link, service claims grant, service claims revoke, service claims release",
         // The output of a program or script, or a screen.
-        "run, exec, attach, service exec, stream try, top",
+        "run, exec, attach, service exec, package run, stream try, top",
         // One token, address, or text in a format of its own.
         "open, access add, access renew, access key, access ca, service render, service template, stream peek, \
-         completions, pool, job run, job start, job status",
+         package connect, completions, pool, job run, job start, job status",
         // Logs.
         "dev, master, agent, services, jobs, streaming",
     ];

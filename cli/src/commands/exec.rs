@@ -2,22 +2,17 @@
 
 use std::process::ExitCode;
 
-use proffer_proto::v1::agent::{Call, call};
-use proffer_proto::v1::{CommandInfo, ContainerId, ContainerInfo, Environment, container_info, environment};
-use proffer_sdk::operator::AgentClient;
-use proffer_units::unix_time;
+use proffer_proto::v1::agent::Call;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::StreamExt as _;
 
+use super::session::program::{Program, Session};
 use super::session::stdio::{self, BROKEN_PIPE_CODE};
-use super::session::{self, TargetArgs, agent_failure};
+use super::session::{self, TargetArgs};
 use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, name_and_value};
 use crate::exit::Failure;
 use crate::platform;
-
-/// Capacity of the queue of messages that carry standard input to the agent. A full queue applies backpressure.
-const INPUT_QUEUE_CAPACITY: usize = 4;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExecArgs {
@@ -54,23 +49,26 @@ pub(crate) async fn run_in(
     target: &TargetArgs,
     args: &ProgramArgs,
 ) -> Result<ExitCode, Failure> {
-    let (_task, container, mut agent) = target.find(cluster).await?;
-    let id = nested_container_id(container);
-    let mut messages = agent.output(launch(args, id.clone())).await.map_err(agent_failure)?;
-    let raw = (args.tty && args.interactive).then(RawTerminal::new).transpose()?;
-    let (calls, outbound) = mpsc::channel(INPUT_QUEUE_CAPACITY);
-    let mut input_call = {
-        let mut agent = agent.clone();
-        tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await })
+    let (_task, container, agent) = target.find(cluster).await?;
+    let terminal = std::env::var("TERM").ok().filter(|_| args.tty);
+    let terminal = terminal.map(|kind| ("TERM".to_owned(), kind));
+    let program = Program {
+        argv: args.command.clone(),
+        env: terminal.into_iter().chain(args.env.iter().cloned()).collect(),
+        terminal: args.tty.then(terminal::size),
     };
-    let mut input_task = tokio::spawn(forward_input(args.interactive, args.tty, id.clone(), calls));
+    let (mut session, mut messages) = Session::launch(agent, container, program).await?;
+    let raw = (args.tty && args.interactive).then(RawTerminal::new).transpose()?;
+    let (calls, input_call) = session.input();
+    let mut input_call = tokio::spawn(input_call);
+    let mut input_task = tokio::spawn(forward_input(args.interactive, args.tty, calls));
     let mut signals = Signals::new()?;
     let mut is_forwarding = true;
     // `Ok(true)` if all of the program's output was written.
     let finished = loop {
         tokio::select! {
-            message = messages.message() => {
-                if let Some(end) = session::write_output(message.map_err(Into::into)) {
+            message = messages.next() => {
+                if let Some(end) = session::write_output(message.transpose()) {
                     break end;
                 }
             }
@@ -80,7 +78,11 @@ pub(crate) async fn run_in(
                     break Err(failure);
                 }
             }
-            signal = signals.next() => kill(&mut agent, &id, signal).await,
+            signal = signals.next() => {
+                if let Err(error) = session.signal(signal).await {
+                    eprintln!("proffer: cannot forward the signal: {error}");
+                }
+            }
             result = &mut input_call, if !input_call.is_finished() => {
                 if let Ok(Err(error)) = result && error.is_rejection() {
                     tracing::debug!(%error, "the agent no longer accepts input");
@@ -94,65 +96,12 @@ pub(crate) async fn run_in(
     drop(raw);
     let is_complete = finished?;
     drop(messages);
-    let code = wait_for_exit(&mut agent, id).await?;
-    Ok(if is_complete {
-        code
-    } else {
-        ExitCode::from(BROKEN_PIPE_CODE)
-    })
-}
-
-/// Returns a unique id for the session's nested container.
-fn nested_container_id(parent: ContainerId) -> ContainerId {
-    let now = unix_time::now().as_nanos();
-    ContainerId {
-        value: format!("exec-{}-{now}", std::process::id()),
-        parent: Some(Box::new(parent)),
-    }
-}
-
-fn launch(args: &ProgramArgs, container_id: ContainerId) -> Call {
-    let terminal = std::env::var("TERM").ok().filter(|_| args.tty);
-    let terminal = terminal.map(|kind| ("TERM".to_owned(), kind));
-    let variables = terminal.into_iter().chain(args.env.iter().cloned());
-    let variables = variables.map(|(name, value)| environment::Variable {
-        name,
-        value: Some(value),
-        ..Default::default()
-    });
-    let command = CommandInfo {
-        shell: Some(false),
-        value: Some(args.command[0].clone()),
-        arguments: args.command.clone(),
-        environment: Some(Environment {
-            variables: variables.collect(),
-        }),
-        ..Default::default()
-    };
-    let container = args.tty.then(|| ContainerInfo {
-        r#type: container_info::Type::Mesos.into(),
-        tty_info: Some(terminal::size()),
-        ..Default::default()
-    });
-    Call {
-        r#type: Some(call::Type::LaunchNestedContainerSession.into()),
-        launch_nested_container_session: Some(call::LaunchNestedContainerSession {
-            container_id,
-            command: Some(command),
-            container,
-        }),
-        ..Default::default()
-    }
+    let code = session.wait().await?;
+    Ok(ExitCode::from(if is_complete { code } else { BROKEN_PIPE_CODE }))
 }
 
 /// Forwards standard input and terminal size changes until the agent stops accepting them.
-async fn forward_input(
-    interactive: bool,
-    tty: bool,
-    id: ContainerId,
-    calls: mpsc::Sender<Call>,
-) -> Result<(), Failure> {
-    let _ = calls.send(session::attach(id)).await;
+async fn forward_input(interactive: bool, tty: bool, calls: mpsc::Sender<Call>) -> Result<(), Failure> {
     let mut stdin = if interactive {
         stdio::read_input()
     } else {
@@ -202,40 +151,4 @@ impl Signals {
             _ = self.hang_up.recv() => 1,
         }
     }
-}
-
-async fn kill(agent: &mut AgentClient, id: &ContainerId, signal: i32) {
-    let call = Call {
-        r#type: Some(call::Type::KillContainer.into()),
-        kill_container: Some(call::KillContainer {
-            container_id: id.clone(),
-            signal: Some(signal),
-        }),
-        ..Default::default()
-    };
-    if let Err(error) = agent.submit(call).await {
-        eprintln!("proffer: cannot forward the signal: {error}");
-    }
-}
-
-/// Waits for the program and returns its exit code, or 128 plus the signal number, as shells do.
-async fn wait_for_exit(agent: &mut AgentClient, id: ContainerId) -> Result<ExitCode, Failure> {
-    let wait = Call {
-        r#type: Some(call::Type::WaitContainer.into()),
-        wait_container: Some(call::WaitContainer {
-            container_id: id.clone(),
-        }),
-        ..Default::default()
-    };
-    let response = agent.submit(wait).await.map_err(agent_failure)?;
-    let remove = Call {
-        r#type: Some(call::Type::RemoveContainer.into()),
-        remove_container: Some(call::RemoveContainer { container_id: id }),
-        ..Default::default()
-    };
-    let _ = agent.submit(remove).await;
-    let status = response.wait_container.and_then(|wait| wait.exit_status);
-    let status = status
-        .ok_or_else(|| Failure::failed("the program was killed with its container; its exit code is not known"))?;
-    Ok(ExitCode::from(session::exit_code(status)))
 }

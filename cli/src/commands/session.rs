@@ -4,6 +4,7 @@
 //! A caller authenticates with a scoped token, which is short-lived and which the masters issue for one task, or else
 //! with the token in the agent's own token file.
 
+pub(crate) mod program;
 pub(crate) mod stdio;
 
 use std::net::{IpAddr, SocketAddr};

@@ -4,7 +4,6 @@
 //! twice at each of sixty levels, and the engine prints or compares it in one instruction. A long chain of operators
 //! overflows the parser's stack. A team's stored template must not do that to the administrator's command.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,9 +11,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use proffer_services::ServiceSpec;
-
-use crate::render::{Rendered, Request, Target};
+use crate::render::{ActionInputs, ConnectInputs, Connection, Rendered, Request, Services, Target};
+use crate::steps::Step;
 use crate::{Error, Package, Values};
 
 /// The only argument of the child process.
@@ -41,21 +39,20 @@ type Outcome = Result<Rendered, (String, String)>;
 impl Package {
     /// Renders the services of the installation `name`, in the order of their files. There is at least one. In an
     /// upgrade, `previous` has the currently installed values, and `values` includes the `revision`.
-    pub fn render(&self, name: &str, values: &Values, previous: Option<&Values>) -> Result<Vec<ServiceSpec>, Error> {
+    pub fn render(&self, name: &str, values: &Values, previous: Option<&Values>) -> Result<Services, Error> {
         crate::check_name(name)?;
         let previous = previous.cloned();
         Ok(self.run(name, values, Target::Services { previous })?.services)
     }
 
-    /// Renders the connection instructions. `addresses` has the `host:port` list for each service and port name.
-    pub fn connect(
-        &self,
-        name: &str,
-        values: &Values,
-        addresses: BTreeMap<(String, String), String>,
-    ) -> Result<String, Error> {
-        let addresses = addresses.into_iter().collect();
-        Ok(self.run(name, values, Target::Connect { addresses })?.connect)
+    /// Renders the connection instructions.
+    pub fn connect(&self, name: &str, values: &Values, inputs: ConnectInputs) -> Result<Connection, Error> {
+        Ok(self.run(name, values, Target::Connect(inputs))?.connection)
+    }
+
+    /// Renders the steps of an action.
+    pub fn steps(&self, name: &str, values: &Values, inputs: ActionInputs) -> Result<Vec<Step>, Error> {
+        Ok(self.run(name, values, Target::Steps(Box::new(inputs)))?.steps)
     }
 
     fn run(&self, name: &str, values: &Values, target: Target) -> Result<Rendered, Error> {
@@ -129,7 +126,7 @@ fn serve() -> io::Result<()> {
             Some(((_, before), (_, kib))) if kib > before + (MEMORY_MIB_MAX << 10) => {
                 break format!("need more than {MEMORY_MIB_MAX} MiB of memory");
             }
-            Some((_, (cpu_time, _))) if cpu_time > CPU_TIME_MAX => {
+            Some(((before, _), (cpu_time, _))) if cpu_time > before + CPU_TIME_MAX => {
                 break format!("need more than {} s of CPU time", CPU_TIME_MAX.as_secs());
             }
             None if started.elapsed() > ELAPSED_MAX => break format!("take more than {} s", ELAPSED_MAX.as_secs()),

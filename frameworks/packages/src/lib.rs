@@ -5,30 +5,40 @@
 //! | module | contents |
 //! |---|---|
 //! | `package` | `package.yaml`, package directories and the built-in packages |
-//! | `options` | option types, and the parsing of `--set` |
+//! | `options` | the types of options and parameters |
+//! | `values` | the values that result from `--set` |
+//! | `overrides` | the settings that all packages accept |
 //! | `template` | the template language |
-//! | `render` | specifications and connection instructions from templates |
+//! | `render` | specifications, connection instructions and steps from templates |
+//! | [`steps`] | the steps of an action |
+//! | [`backup`] | the manifest of a backup, and the choice among backups |
 //! | [`isolation`] | rendering in a child process with limits on CPU time and memory |
 //! | [`privileges`] | the users, secrets, host paths and other privileges that services use |
 //! | [`installation`] | the record that an installed package keeps in its services |
 
+pub mod backup;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
 pub mod installation;
 pub mod isolation;
 mod options;
+mod overrides;
 mod package;
 pub mod privileges;
 mod render;
+pub mod steps;
 mod template;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use proffer_proto::rejection::shorten;
 
 pub use options::{OptionSpec, OptionType, Overrides, Values};
-pub use package::{Files, PACKAGE_BYTES_MAX, Package};
+pub use overrides::OVERRIDE_FORMS;
+pub use package::{Action, Files, PACKAGE_BYTES_MAX, Package};
+pub use render::{ActionInputs, ConnectInputs, Connection, InstanceState, Revealed, Services};
 
 /// A package or an option that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +50,8 @@ pub enum Error {
     File { file: String, problem: String },
     #[error("option `{name}` {problem}")]
     Option { name: String, problem: String },
+    #[error("parameter `{name}` {problem}")]
+    Parameter { name: String, problem: String },
     #[error("the name `{0}` is invalid; accepted: 1 to 63 of `a-z`, `0-9` and `-`, with no `-` at either end")]
     Name(String),
 }

@@ -1,17 +1,14 @@
-//! Option definitions, and the values that result from defaults and `--set`.
+//! The definitions of options and parameters.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::template::{RESERVED_NAMES, is_marker};
-use crate::{Error, Package, suggestion};
+use crate::Error;
+use crate::template::RESERVED_NAMES;
 
-/// The maximum size of one value as text.
-const VALUE_BYTES_MAX: usize = 8 * 1024;
-
-/// The options that a user has set, as written. A key is an option's name, or `NAME.KEY` for an entry of a map.
+/// The options and overrides that a user has set, as written. `NAME.KEY` is the key of an entry of a map.
 pub type Overrides = BTreeMap<String, String>;
 
 /// The typed value of every option, by name.
@@ -104,7 +101,7 @@ impl OptionSpec {
     }
 
     /// Converts text to a value. The error completes a sentence about the option.
-    fn convert(&self, text: &str) -> Result<Value, String> {
+    pub(crate) fn convert(&self, text: &str) -> Result<Value, String> {
         let value = match self.kind {
             OptionType::Integer | OptionType::Number | OptionType::Size => {
                 parse_number(self.kind, text).filter(|number| self.is_in_range(number))
@@ -154,90 +151,6 @@ impl OptionSpec {
             _ => text_of(value),
         }
     }
-}
-
-impl Package {
-    /// Returns the value of every option: its override, or else its default. Entries of a map are added to its default.
-    pub fn values(&self, overrides: &Overrides) -> Result<Values, Error> {
-        let defaults = self.options.iter();
-        let defaults = defaults.filter_map(|(name, option)| Some((name.clone(), option.default.clone()?)));
-        let mut values: Values = defaults.collect();
-        for (key, text) in overrides {
-            let (name, entry) = match key.split_once('.') {
-                Some((name, entry)) => (name, Some(entry)),
-                None => (key.as_str(), None),
-            };
-            let option = self.option(name)?;
-            check_text(key, key)?;
-            check_text(key, text)?;
-            match entry {
-                None => {
-                    let value = option.convert(text).map_err(|problem| Error::option(key, problem))?;
-                    values.insert(key.clone(), value);
-                }
-                Some("") => return Err(Error::option(key, "lacks a key after the dot")),
-                Some(entry) if option.kind == OptionType::Map => {
-                    // Other characters are syntax in some configuration file, such as `#` for a comment.
-                    if !entry.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
-                        return Err(Error::option(
-                            key,
-                            "has an invalid key; accepted: letters, digits, `.`, `_` and `-`",
-                        ));
-                    }
-                    values.entry(name).or_insert(Value::Null)[entry] = text.as_str().into();
-                }
-                Some(_) => return Err(Error::option(name, format!("is not a map; set it as {name}=VALUE"))),
-            }
-        }
-        match self.options.iter().find(|(name, _)| !values.contains_key(name)) {
-            Some((name, option)) => {
-                let problem = format!("is required; add `--set {name}=VALUE` with {}", option.accepted());
-                Err(Error::option(name, problem))
-            }
-            None => Ok(values),
-        }
-    }
-
-    /// Rejects a change of a fixed option.
-    pub fn check_fixed(&self, before: &Values, after: &Values) -> Result<(), Error> {
-        for (name, option) in self.options.iter().filter(|(_, option)| option.fixed) {
-            if let Some(old) = before.get(name).filter(|old| after.get(name) != Some(old)) {
-                let problem = format!("cannot change after the installation; it is {:?}", option.display(old));
-                return Err(Error::option(name, problem));
-            }
-        }
-        Ok(())
-    }
-
-    /// Looks up an option. The error lists the known ones.
-    pub fn option(&self, name: &str) -> Result<&OptionSpec, Error> {
-        let found = self.options.iter().find(|(other, _)| other == name);
-        found.map(|(_, option)| option).ok_or_else(|| {
-            let known: Vec<&str> = self.options.iter().map(|(name, _)| name.as_str()).collect();
-            let hint = suggestion(name, known.iter().copied());
-            let known = if known.is_empty() {
-                "no options".to_owned()
-            } else {
-                known.join(", ")
-            };
-            Error::option(name, format!("is unknown{hint}; {} has {known}", self.name))
-        })
-    }
-}
-
-/// Rejects text that would not reach a program literally, or that could add lines to a configuration file.
-fn check_text(key: &str, text: &str) -> Result<(), Error> {
-    let is_special = |c: char| c.is_control() || is_marker(c) || "\u{2028}\u{2029}\u{feff}\u{fffe}\u{ffff}".contains(c);
-    let problem = if text.len() > VALUE_BYTES_MAX {
-        format!("is longer than {VALUE_BYTES_MAX} bytes")
-    } else if let Some(special) = text.chars().find(|c| is_special(*c)) {
-        format!("contains {special:?}; accepted: one line of printable text")
-    } else if text.contains("{{") {
-        "contains `{{`, which would start a placeholder of the service".to_owned()
-    } else {
-        return Ok(());
-    };
-    Err(Error::option(key, problem))
 }
 
 fn parse_number(kind: OptionType, text: &str) -> Option<Value> {

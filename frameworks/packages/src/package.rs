@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
+use crate::steps::BackupAccess;
 use crate::{Error, OptionSpec, check_name};
 
 pub(crate) const MANIFEST: &str = "package.yaml";
@@ -14,8 +15,11 @@ pub(crate) const MANIFEST: &str = "package.yaml";
 /// The maximum size of a package's files together, with their names. Each of its services stores a copy.
 pub const PACKAGE_BYTES_MAX: usize = 96 * 1024;
 
-/// The maximum size of the options, with their YAML aliases expanded.
+/// The maximum size of the options and actions, with their YAML aliases expanded.
 const OPTIONS_BYTES_MAX: usize = 4 * PACKAGE_BYTES_MAX;
+
+/// The further variables and functions of steps, which parameters cannot be named after.
+const STEP_NAMES: [&str; 6] = ["rack", "run_id", "instances", "backups", "backup", "backup_chosen"];
 
 type Embedded = (&'static str, &'static [(&'static str, &'static str)]);
 
@@ -33,7 +37,20 @@ pub struct Package {
     pub options: Vec<(String, OptionSpec)>,
     /// The template of the instructions for connecting to the package's services.
     pub(crate) connect: String,
+    /// The actions, in the order of the file.
+    pub actions: Vec<Action>,
     pub files: Files,
+}
+
+/// A named procedure for an installation, such as a backup.
+#[derive(Clone, Debug)]
+pub struct Action {
+    pub name: String,
+    pub description: String,
+    pub backup: Option<BackupAccess>,
+    pub parameters: Vec<(String, OptionSpec)>,
+    /// The template of the list of steps.
+    pub(crate) steps: String,
 }
 
 #[derive(Deserialize)]
@@ -45,6 +62,18 @@ struct Manifest {
     options: serde_yaml_ng::Mapping,
     #[serde(default)]
     connect: String,
+    #[serde(default)]
+    actions: serde_yaml_ng::Mapping,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ActionFields {
+    description: String,
+    backup: Option<BackupAccess>,
+    #[serde(default)]
+    parameters: serde_yaml_ng::Mapping,
+    steps: String,
 }
 
 impl Package {
@@ -97,23 +126,54 @@ impl Package {
         let text = files.get(MANIFEST).ok_or_else(|| Error::file(MANIFEST, "is missing"))?;
         let manifest: Manifest = proffer_sdk::yaml::from_str(text).map_err(|error| Error::file(MANIFEST, error))?;
         check_name(&manifest.name).map_err(|error| Error::file(MANIFEST, error))?;
-        let expanded = serde_yaml_ng::to_string(&manifest.options).map_err(|error| Error::file(MANIFEST, error))?;
+        let expanded = serde_yaml_ng::to_string(&[&manifest.options, &manifest.actions]);
+        let expanded = expanded.map_err(|error| Error::file(MANIFEST, error))?;
         if expanded.len() > OPTIONS_BYTES_MAX {
-            let problem = format!("the options exceed {OPTIONS_BYTES_MAX} bytes with their aliases expanded");
+            let problem =
+                format!("the options and actions exceed {OPTIONS_BYTES_MAX} bytes with their aliases expanded");
             return Err(Error::file(MANIFEST, problem));
         }
-        let mut options = Vec::new();
-        for (name, definition) in manifest.options {
+        let options = parse_options(manifest.options).map_err(|error| Error::file(MANIFEST, error))?;
+        let mut actions = Vec::new();
+        for (name, definition) in manifest.actions {
             let name = name.as_str().unwrap_or_default();
-            let option = OptionSpec::parse(name, definition).map_err(|error| Error::file(MANIFEST, error))?;
-            options.push((name.to_owned(), option));
+            let invalid = |problem| Error::file(MANIFEST, format!("action `{name}`: {problem}"));
+            actions.push(Action::parse(name, definition, &options).map_err(invalid)?);
         }
         Ok(Self {
             name: manifest.name,
             description: manifest.description,
             options,
             connect: manifest.connect,
+            actions,
             files,
         })
     }
+}
+
+impl Action {
+    fn parse(name: &str, definition: serde_yaml_ng::Value, options: &[(String, OptionSpec)]) -> Result<Self, String> {
+        check_name(name).map_err(|error| error.to_string())?;
+        let fields: ActionFields = serde_yaml_ng::from_value(definition).map_err(|error| error.to_string())?;
+        let parameters = parse_options(fields.parameters).map_err(|error| error.to_string())?;
+        let is_taken = |name: &str| STEP_NAMES.contains(&name) || options.iter().any(|(option, _)| option == name);
+        if let Some((name, _)) = parameters.iter().find(|(name, _)| is_taken(name)) {
+            return Err(format!("the parameter `{name}` has a name that templates already use"));
+        }
+        Ok(Self {
+            name: name.to_owned(),
+            description: fields.description,
+            backup: fields.backup,
+            parameters,
+            steps: fields.steps,
+        })
+    }
+}
+
+fn parse_options(definitions: serde_yaml_ng::Mapping) -> Result<Vec<(String, OptionSpec)>, Error> {
+    let parse = |(name, definition): (serde_yaml_ng::Value, _)| {
+        let name = name.as_str().unwrap_or_default();
+        Ok((name.to_owned(), OptionSpec::parse(name, definition)?))
+    };
+    definitions.into_iter().map(parse).collect()
 }

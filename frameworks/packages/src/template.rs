@@ -18,7 +18,7 @@ use crate::Files;
 pub(crate) const RESERVED_NAMES: [&str; 5] = ["name", "previous", "revision", "fail", "address"];
 
 /// The fuel of all templates of a package together. One unit pays for an instruction, or for 64 bytes of data.
-const FUEL_MAX: u64 = 250_000;
+pub(crate) const FUEL_MAX: u64 = 250_000;
 
 const TOKEN_START: char = '\u{e000}';
 const TOKEN_END: char = '\u{e001}';
@@ -59,17 +59,26 @@ pub(crate) fn environment(files: &Files) -> Environment<'static> {
     environment
 }
 
+/// Makes `| shell` keep a text of several lines out of the YAML too. The outputs in a backup's manifest are such texts.
+pub(crate) fn quote_lines(environment: &mut Environment<'static>) {
+    environment.add_filter("shell", |value: Value| {
+        Ok::<_, Error>(encode(&shell_word(&text(&value)?)))
+    });
+}
+
 /// The fuel and the output that remain for a package's templates.
 pub(crate) struct Budget {
+    fuel_max: u64,
     fuel: u64,
     bytes_max: usize,
     bytes: usize,
 }
 
 impl Budget {
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(fuel_max: u64, bytes_max: usize) -> Self {
         Self {
-            fuel: FUEL_MAX,
+            fuel_max,
+            fuel: fuel_max,
             bytes_max,
             bytes: 0,
         }
@@ -91,7 +100,7 @@ impl Budget {
         let rendered = load(environment).and_then(|template| template.render_captured_to(context, &mut output));
         let rendered = rendered.map_err(|error| match output.text.len() > output.bytes_max {
             true => crate::Error::file(file, format!("the templates print more than {} bytes", self.bytes_max)),
-            false => explain(file, &error),
+            false => explain(file, &error, self.fuel_max),
         })?;
         self.fuel = rendered.state().fuel_levels().map_or(0, |(_, remaining)| remaining);
         self.bytes += output.text.len();
@@ -120,7 +129,7 @@ impl io::Write for BoundedOutput {
 }
 
 /// Describes the innermost error, with its file and line.
-fn explain(file: &str, error: &Error) -> crate::Error {
+fn explain(file: &str, error: &Error, fuel_max: u64) -> crate::Error {
     let mut error = error;
     while let Some(cause) = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<Error>()) {
         error = cause;
@@ -128,7 +137,7 @@ fn explain(file: &str, error: &Error) -> crate::Error {
     let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
     let problem = match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => {
-            format!("the templates need more than {FUEL_MAX} units of fuel; use fewer iterations and smaller values")
+            format!("the templates need more than {fuel_max} units of fuel; use fewer iterations and smaller values")
         }
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
         (kind, Some(detail)) => format!("{kind}: {detail}"),

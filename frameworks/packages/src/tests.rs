@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use crate::installation::{RECORD_ANNOTATION, Record};
-use crate::{Overrides, PACKAGE_BYTES_MAX, Package, Values};
+use crate::{ConnectInputs, Overrides, PACKAGE_BYTES_MAX, Package, Values};
 
 const MANIFEST: &str = r#"
 name: app
@@ -51,6 +51,7 @@ fn values(pairs: &[(&str, &str)]) -> Result<Values, String> {
 fn render(template: &str, pairs: &[(&str, &str)]) -> Result<Vec<ServiceSpec>, String> {
     package(MANIFEST, template)?
         .render("app", &values(pairs)?, None)
+        .map(|services| services.specs)
         .map_err(|error| error.to_string())
 }
 
@@ -92,9 +93,10 @@ fn built_in_packages_render_with_their_defaults_and_with_home() {
                 .unwrap_or_else(|error| panic!("{name}: {error}"));
             let specs = package
                 .render("other", &values, None)
-                .unwrap_or_else(|error| panic!("{name}: {error}"));
+                .unwrap_or_else(|error| panic!("{name}: {error}"))
+                .specs;
             assert_eq!(
-                package.render("other", &values, Some(&values)).unwrap(),
+                package.render("other", &values, Some(&values)).unwrap().specs,
                 specs,
                 "{name}"
             );
@@ -104,14 +106,23 @@ fn built_in_packages_render_with_their_defaults_and_with_home() {
                 assert_eq!(spec.image.is_some(), home.is_none(), "{}", spec.id);
                 record.attach(&mut spec, name, "other");
                 spec.validate().unwrap();
-                addresses.extend(
-                    spec.ports
-                        .iter()
-                        .map(|port| ((spec.id.clone(), port.name.clone()), "h:1".to_owned())),
-                );
+                let ports = spec.ports.iter().map(|port| (port.name.clone(), "h:1".to_owned()));
+                addresses.insert(spec.id.clone(), ports.collect());
             }
-            let connect = package.connect("other", &values, addresses);
-            assert!(!connect.unwrap_or_else(|error| panic!("{name}: {error}")).is_empty());
+            let connect = package.connect(
+                "other",
+                &values,
+                ConnectInputs {
+                    addresses,
+                    revealed: None,
+                },
+            );
+            assert!(
+                !connect
+                    .unwrap_or_else(|error| panic!("{name}: {error}"))
+                    .text
+                    .is_empty()
+            );
         }
     }
 }
@@ -274,7 +285,8 @@ fn the_first_format_of_a_record_is_read() {
     let package = record.package().unwrap();
     let specs = package
         .render("db", &package.values(&record.overrides).unwrap(), None)
-        .unwrap();
+        .unwrap()
+        .specs;
     assert_eq!((&specs[0].id, specs[0].instances), (&record.services[0], 2));
 }
 
@@ -348,7 +360,10 @@ fn the_revision_is_one_unless_an_upgrade_sets_it() {
     let upgraded = package(MANIFEST, template)
         .unwrap()
         .render("app", &upgraded.collect(), None);
-    assert_eq!(upgraded.unwrap(), render("{id: app, command: echo 3}", &[]).unwrap());
+    assert_eq!(
+        upgraded.unwrap().specs,
+        render("{id: app, command: echo 3}", &[]).unwrap()
+    );
     assert_eq!(render(template, &[]), render("{id: app, command: echo 1}", &[]));
 }
 

@@ -305,7 +305,18 @@ pub(crate) async fn ids(matches: &clap::ArgMatches) -> Option<BTreeSet<String>> 
     )
 }
 
-/// Submits the job of `proffer run --detach` to the default scheduler.
+/// The schedules and runs of the default scheduler, if it answers promptly.
+#[cfg(feature = "services")]
+pub(crate) async fn list(cluster: &ClusterArgs) -> Option<Vec<JobStatus>> {
+    let request = async {
+        let client = SchedulerClient::find_registered(&JobScheduler::default_of(cluster).args()).await?;
+        decode(client.request("GET", "/v1/jobs", None).await?)
+    };
+    let timeout = std::time::Duration::from_secs(cluster.timeout);
+    tokio::time::timeout(timeout, request).await.ok()?.ok()
+}
+
+/// Submits the job of `proffer run --detach` or `proffer package run --schedule` to the default scheduler.
 pub(crate) async fn submit_command(
     cluster: &ClusterArgs,
     fields: [Value; 2],

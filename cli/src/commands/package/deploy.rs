@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use proffer_packages::installation::Record;
 use proffer_packages::privileges::{self, Privilege};
-use proffer_packages::{Overrides, Package};
+use proffer_packages::{Overrides, Package, Services};
+use proffer_proto::permissions::shell_word;
 use proffer_services::ServiceSpec;
 
 use super::installation::Installation;
@@ -12,6 +13,7 @@ use super::privileges::confine;
 use super::{load, remove, with_hint};
 use crate::commands::name_and_value;
 use crate::commands::service::manifests::{Manifests, merge_failures};
+use crate::commands::service::run::Rollout;
 use crate::commands::service::{apply, listing, run};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
@@ -43,7 +45,7 @@ pub(crate) struct UpgradeArgs {
     /// Take the templates and defaults from this built-in package or directory; by default the installed ones stay.
     #[arg(long, value_name = "NAME|DIRECTORY")]
     from: Option<String>,
-    /// Return an option, or an entry of a map, to its default; can be repeated.
+    /// Return an option or an entry of a map to its default, or remove an override; can be repeated.
     #[arg(long, value_name = "OPTION")]
     unset: Vec<String>,
     #[command(flatten)]
@@ -52,7 +54,7 @@ pub(crate) struct UpgradeArgs {
 
 #[derive(Debug, clap::Args)]
 struct DeployArgs {
-    /// Set an option, such as `brokers=3`, `hosts=a,b` or `settings.some.key=value`; can be repeated.
+    /// Set an option or an override, such as `brokers=3`, `settings.some.key=value` or `env.TZ=UTC`; can be repeated.
     #[arg(long, value_name = "OPTION=VALUE", value_parser = name_and_value)]
     set: Vec<(String, String)>,
     /// Wait until all services are ready, for at most this number of seconds.
@@ -75,6 +77,10 @@ struct Deployment {
     package: Package,
     overrides: Overrides,
     specs: Vec<ServiceSpec>,
+    /// The options that no template reads.
+    unread: BTreeSet<String>,
+    /// The overrides that match no service or port.
+    unmatched: Vec<String>,
 }
 
 pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Result<(), Failure> {
@@ -84,6 +90,7 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
     let mut deployment = Deployment::render(name, package, overrides, None)?;
     deployment.set_role(args.role.as_deref());
     if args.deploy.print {
+        deployment.check_effect(None)?;
         return deployment.print();
     }
     let client = SchedulerClient::find(scheduler).await?;
@@ -115,12 +122,15 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
             deployment.overrides,
             Some(&previous),
         )?;
+        deployment.check_effect(Some(&previous))?;
         deployment.set_role(Some(role));
         // With --role, the caller has chosen the templates, the options and the role.
         if args.role.is_none() {
             let is_allowed = args.deploy.allow_new_privileges;
             confine(scheduler, existing, &mut deployment.specs, is_allowed, BTreeSet::new).await?;
         }
+    } else {
+        deployment.check_effect(None)?;
     }
     deployment
         .apply(&client, scheduler, existing.as_ref(), &args.deploy)
@@ -142,6 +152,7 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
     }
     let overrides = args.overrides(previous.overrides.clone(), &package)?;
     let mut deployment = Deployment::render(args.name.clone(), package, overrides, Some(&previous))?;
+    deployment.check_effect(Some(&previous))?;
     deployment.set_role(Some(existing.role()));
     if args.deploy.print {
         return deployment.print();
@@ -156,6 +167,29 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
     deployment
         .apply(&client, scheduler, Some(&existing), &args.deploy)
         .await
+}
+
+/// Upgrades an installation for a step of an action. Its team has written the step, so no privilege counts as requested.
+pub(super) async fn set_options(
+    client: &SchedulerClient,
+    scheduler: &SchedulerArgs,
+    existing: &Installation,
+    options: Overrides,
+    allows_new_privileges: bool,
+) -> Result<(), Failure> {
+    let previous = existing.record()?;
+    let overrides = previous.overrides.clone().into_iter().chain(options).collect();
+    let mut deployment = Deployment::render(existing.name.clone(), previous.package()?, overrides, Some(&previous))?;
+    deployment.set_role(Some(existing.role()));
+    confine(
+        scheduler,
+        existing,
+        &mut deployment.specs,
+        allows_new_privileges,
+        BTreeSet::new,
+    )
+    .await?;
+    deployment.submit(client, Some(existing), false).await.map(drop)
 }
 
 impl UpgradeArgs {
@@ -184,11 +218,14 @@ impl UpgradeArgs {
             let count = overrides.len();
             overrides.retain(|key, _| key != unset && option_of(key) != unset);
             if overrides.len() == count {
-                package.option(option_of(unset))?;
+                if !package.is_override(unset) {
+                    package.option(option_of(unset))?;
+                }
                 eprintln!("`{unset}` was not set");
             }
         }
-        if let Some(key) = overrides.keys().find(|key| package.option(option_of(key)).is_err()) {
+        let is_unknown = |key: &&String| !package.is_override(key) && package.option(option_of(key)).is_err();
+        if let Some(key) = overrides.keys().find(is_unknown) {
             let option = option_of(key);
             let text = format!(
                 "this version of {} has no option `{option}`; add --unset {option}",
@@ -224,13 +261,36 @@ impl Deployment {
         if let Some(before) = &before {
             package.check_fixed(before, &values)?;
         }
-        let specs = package.render(&name, &values, before.as_ref())?;
+        let Services { mut specs, unread } = package.render(&name, &values, before.as_ref())?;
+        let unmatched = package.apply_overrides(&name, &overrides, &mut specs)?;
         Ok(Self {
             name,
             package,
             overrides,
             specs,
+            unread,
+            unmatched,
         })
+    }
+
+    /// Rejects options and overrides that change nothing.
+    fn check_effect(&self, previous: Option<&Record>) -> Result<(), Failure> {
+        let before = previous.map(|record| &record.overrides);
+        if let Some(key) = self.unmatched.first() {
+            let describe = |spec: &ServiceSpec| {
+                let ports = Vec::from_iter(spec.ports.iter().map(|port| port.name.as_str()));
+                format!("{} (ports: {})", spec.id, output::dash_if_empty(ports.join(", ")))
+            };
+            let services = Vec::from_iter(self.specs.iter().map(describe)).join(", ");
+            let remedy = match before.is_some_and(|before| before.contains_key(key)) {
+                true => format!("; add --unset {}", shell_word(key)),
+                false => String::new(),
+            };
+            return Err(Failure::usage(format!(
+                "the override `{key}` matches no service or port of {services}{remedy}"
+            )));
+        }
+        Ok(self.package.check_effect(&self.overrides, before, &self.unread)?)
     }
 
     fn set_role(&mut self, role: Option<&str>) {
@@ -248,14 +308,13 @@ impl Deployment {
         Ok(output::text(&documents.collect::<Result<Vec<_>, _>>()?.join("---\n"))?)
     }
 
-    /// Prints the plan, submits the services, removes those that the package no longer has, and waits.
-    async fn apply(
+    /// Prints the plan, submits the services, and removes those that the package no longer has.
+    async fn submit(
         mut self,
         client: &SchedulerClient,
-        scheduler: &SchedulerArgs,
         existing: Option<&Installation>,
-        args: &DeployArgs,
-    ) -> Result<(), Failure> {
+        is_dry_run: bool,
+    ) -> Result<Vec<Rollout>, Failure> {
         let previous = existing.map(Installation::record).transpose()?;
         if let Some(existing) = existing {
             self.specs.iter().try_for_each(|spec| existing.check_scale(spec))?;
@@ -274,33 +333,48 @@ impl Deployment {
                 .iter()
                 .map(|(id, _)| format!("removes {id}, and keeps its data")),
         )?;
-        if args.dry_run {
-            return Ok(());
+        if is_dry_run {
+            return Ok(Vec::new());
         }
 
         let rollouts = apply::submit_each(client, &manifests.services, |id| Some(version_of(id))).await;
         let repeat = format!("`{name}` is incomplete; repeat the command to finish it");
-        let rollouts = rollouts.map_err(|failure| with_hint(failure, &repeat))?;
+        let mut rollouts = rollouts.map_err(|failure| with_hint(failure, &repeat))?;
         for (id, service) in obsolete {
             let removed = remove::delete_service(client, id, service, false).await;
             removed.map_err(|failure| with_hint(failure, &repeat))?;
+            rollouts.push(Rollout::removal(id));
+        }
+        let stopping = existing.into_iter().flat_map(Installation::removed_services);
+        let stopping = stopping.filter(|(id, _)| !record.services.contains(id));
+        rollouts.extend(stopping.map(|(id, _)| Rollout::removal(id)));
+        Ok(rollouts)
+    }
+
+    /// Submits the services, waits, and prints how to connect.
+    async fn apply(
+        self,
+        client: &SchedulerClient,
+        scheduler: &SchedulerArgs,
+        existing: Option<&Installation>,
+        args: &DeployArgs,
+    ) -> Result<(), Failure> {
+        let (name, role) = (&self.name.clone(), self.specs[0].role.clone());
+        let rollouts = self.submit(client, existing, args.dry_run).await?;
+        if args.dry_run {
+            return Ok(());
         }
         let show = format!("`proffer package show {name}`");
         let ready = run::wait(client, rollouts, args.wait).await;
         ready.map_err(|failure| with_hint(failure, &format!("`{name}` stays installed; {show} shows its state")))?;
         let connect = match args.wait {
-            Some(_) => {
-                let role = existing
-                    .map(Installation::role)
-                    .or(manifests.services[0].spec.role.as_deref());
-                Installation::get(client, scheduler, name, role)
-                    .await?
-                    .connection_instructions()?
-            }
+            Some(_) => Installation::get(client, scheduler, name, role.as_deref())
+                .await?
+                .connection(None)?,
             None => None,
         };
         match connect {
-            Some(connect) => output::text(&output::printable(&format!("\n{connect}")))?,
+            Some(connect) => output::text(&output::printable(&format!("\n{}", connect.text)))?,
             None => eprintln!("{show} shows its state, and how to connect"),
         }
         Ok(())

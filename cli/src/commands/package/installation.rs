@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use proffer_packages::installation::{INSTALLATION_LABEL, PACKAGE_LABEL, RECORD_ANNOTATION, Record};
-use proffer_packages::suggestion;
+use proffer_packages::{ConnectInputs, Connection, Revealed, suggestion};
 use proffer_proto::access::Right;
 use proffer_services::ServiceSpec;
 use serde_json::Value;
 
+use crate::commands::service::run::has_pending_changes;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, items};
 use crate::exit::Failure;
@@ -28,9 +29,7 @@ impl Installation {
         let services = client.request("GET", "/v1/services", None).await?;
         let mut all = BTreeMap::new();
         for (id, service) in services.as_object().into_iter().flatten() {
-            let name = service["spec"]["labels"][INSTALLATION_LABEL].as_str();
-            // A copy of a specification under another id has the label too.
-            if let Some(name) = name.filter(|name| id == name || id.starts_with(&format!("{name}-"))) {
+            if let Some(name) = Self::name_of(id, service) {
                 let installation = all.entry((name, service["role"].as_str())).or_insert_with(|| Self {
                     name: name.to_owned(),
                     services: BTreeMap::new(),
@@ -39,6 +38,18 @@ impl Installation {
             }
         }
         Ok(all.into_values().collect())
+    }
+
+    /// The name of the installation that a service belongs to.
+    pub(super) fn name_of<'a>(id: &str, service: &'a Value) -> Option<&'a str> {
+        // A copy of a specification under another id has the label too.
+        let name = service["spec"]["labels"][INSTALLATION_LABEL].as_str();
+        name.filter(|name| Self::may_own(name, id))
+    }
+
+    /// Returns true if the installation `name` can have a service with this id.
+    pub(super) fn may_own(name: &str, id: &str) -> bool {
+        id == name || id.starts_with(&format!("{name}-"))
     }
 
     /// Chooses the installation with this name, also if it is being removed. Of several, it takes the one in `role`, or
@@ -170,6 +181,7 @@ impl Installation {
                 .render(&self.name, &package.values(&record.overrides).ok()?, None)
                 .ok()?;
             let installed = specs
+                .specs
                 .into_iter()
                 .find(|spec| spec.id == *id && spec.autoscale.is_none())?;
             Some((u64::from(installed.instances), current))
@@ -196,7 +208,7 @@ impl Installation {
             "incomplete"
         } else if any(|service| service["update"]["state"] == "paused") {
             "paused"
-        } else if any(|service| service["update"]["state"] != "done" || service["pending"].is_array()) {
+        } else if any(|service| service["update"]["state"] != "done" || has_pending_changes(service)) {
             "deploying"
         } else if any(|service| {
             service["ready"].as_u64() < service["wanted"].as_u64() || service["waits_for"].is_string()
@@ -208,27 +220,28 @@ impl Installation {
     }
 
     /// The comma-separated addresses of the placed instances, for each service and port name.
-    pub(super) fn addresses(&self) -> BTreeMap<(String, String), String> {
-        let mut addresses = BTreeMap::new();
+    pub(super) fn addresses(&self) -> BTreeMap<String, BTreeMap<String, String>> {
+        let mut addresses: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
         for (id, service) in self.services() {
             for name in items(&service["spec"]["ports"]).filter_map(|port| port["name"].as_str()) {
                 // An instance with a stable identity has an address while it is down, too.
                 let found = items(&service["instances"])
                     .filter(|instance| instance["state"] != "ending" || instance["volumes"].is_object())
                     .filter_map(|instance| address(instance, name).or_else(|| address(&instance["volumes"], name)));
-                addresses.insert((id.clone(), name.to_owned()), found.collect::<Vec<_>>().join(","));
+                let ports = addresses.entry(id.clone()).or_default();
+                ports.insert(name.to_owned(), found.collect::<Vec<_>>().join(","));
             }
         }
         addresses
     }
 
     /// Renders the package's connection instructions, or returns `None` while a service has no address yet.
-    pub(super) fn connection_instructions(&self) -> Result<Option<String>, Failure> {
+    pub(super) fn connection(&self, revealed: Option<Revealed>) -> Result<Option<Connection>, Failure> {
         let (record, addresses) = (self.record()?, self.addresses());
         let is_unplaced = |id: &String| {
             let has_no_address = addresses
-                .iter()
-                .any(|((other, _), list)| other == id && list.is_empty());
+                .get(id)
+                .is_some_and(|ports| ports.values().any(String::is_empty));
             let service = self.services.get(id).filter(|service| service["removed"] != true);
             service.is_none_or(|service| has_no_address && service["spec"]["instances"] != 0)
         };
@@ -239,7 +252,7 @@ impl Installation {
         Ok(Some(package.connect(
             &self.name,
             &package.values(&record.overrides)?,
-            addresses,
+            ConnectInputs { addresses, revealed },
         )?))
     }
 }

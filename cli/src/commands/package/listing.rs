@@ -1,11 +1,13 @@
 //! `proffer package ls` and `show`.
 
-use proffer_packages::{OptionSpec, Package, Values};
+use proffer_packages::steps::BackupAccess;
+use proffer_packages::{Action, OVERRIDE_FORMS, OptionSpec, Overrides, Package, Values};
 use proffer_proto::rejection::shorten;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::installation::Installation;
+use super::schedules::{self, Schedule};
 use super::{is_path, load};
 use crate::commands::service::listing::wait_reasons;
 use crate::commands::workload::SchedulerArgs;
@@ -72,11 +74,16 @@ struct OptionRow<'a> {
 
 columns!(row: OptionRow<'_> {
     "OPTION" => shorten(row.name.to_owned()),
-    "VALUE" => row.value.map_or("(required)".to_owned(), |value| dash_if_empty(shorten(row.option.display(value)))),
+    "VALUE" => row.shown_value(),
     "DESCRIPTION" => shorten(row.description()),
 });
 
 impl OptionRow<'_> {
+    fn shown_value(&self) -> String {
+        let display = |value| dash_if_empty(shorten(self.option.display(value)));
+        self.value.map_or("(required)".to_owned(), display)
+    }
+
     fn description(&self) -> String {
         let fixed = if self.option.fixed {
             "; fixed after the installation"
@@ -87,13 +94,67 @@ impl OptionRow<'_> {
     }
 }
 
-fn option_rows<'a>(package: &'a Package, values: &'a Values) -> Vec<OptionRow<'a>> {
+fn option_rows<'a>(options: &'a [(String, OptionSpec)], values: &'a Values) -> Vec<OptionRow<'a>> {
     let row = |(name, option): &'a (String, OptionSpec)| OptionRow {
         name,
         value: values.get(name).or(option.default.as_ref()),
         option,
     };
-    package.options.iter().map(row).collect()
+    options.iter().map(row).collect()
+}
+
+fn action_documents(package: &Package) -> Value {
+    let no_values = Values::new();
+    let document = |action: &Action| {
+        let parameters = option_rows(&action.parameters, &no_values);
+        json!({"name": action.name, "description": action.description, "backup": action.backup, "parameters": parameters})
+    };
+    package.actions.iter().map(document).collect()
+}
+
+/// The overrides, or their forms if none is set, and the actions with their parameters.
+fn describe_extras(package: &Package, overrides: &Overrides) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    if overrides.is_empty() {
+        let kinds = OVERRIDE_FORMS.iter().filter(|(kind, _)| package.is_override(kind));
+        let forms = Vec::from_iter(kinds.map(|(_, form)| *form));
+        lines.push(format!("--set also takes overrides: {}", forms.join(" ")));
+    }
+    lines.extend(
+        overrides
+            .iter()
+            .map(|(key, value)| shorten(format!("override {key}={value}"))),
+    );
+    for action in &package.actions {
+        let location = match action.backup {
+            Some(BackupAccess::Write) => " --to LOCATION",
+            Some(BackupAccess::Read) => " --from LOCATION",
+            None => "",
+        };
+        lines.push(shorten(format!(
+            "action {}{location}: {}",
+            action.name,
+            action.description.trim()
+        )));
+        for row in option_rows(&action.parameters, &Values::new()) {
+            lines.push(shorten(format!(
+                "  --set {}={}: {}",
+                row.name,
+                row.shown_value(),
+                row.description()
+            )));
+        }
+    }
+    lines
+}
+
+fn describe_schedule(schedule: &Schedule) -> String {
+    let Schedule { action, job, cron, .. } = schedule;
+    let stopped = if schedule.stopped { ", stopped" } else { "" };
+    let result = schedule
+        .last_run
+        .map_or("no run has finished".to_owned(), |result| format!("last run: {result}"));
+    format!("schedule of {action}: `{cron}`{stopped}; {result}; see `proffer job show {job}`")
 }
 
 /// Returns the installations, or none without a scheduler.
@@ -128,7 +189,10 @@ pub(super) async fn show(
         let mut all = installations(Some(scheduler)).await?;
         all.retain(|found| !found.is_removed());
         match (Installation::choose(all, scheduler, name, role).await?, role) {
-            (Some(installation), _) => return show_installed(format, &installation),
+            (Some(installation), _) => {
+                let schedules = schedules::of(&scheduler.cluster, &installation).await;
+                return show_installed(format, &installation, &schedules);
+            }
             (None, Some(role)) => {
                 return Err(Failure::not_found(format!(
                     "`{name}` is not installed in the role {role}"
@@ -138,31 +202,42 @@ pub(super) async fn show(
         }
     }
     let (package, no_values) = (load(name)?, Values::new());
-    let options = option_rows(&package, &no_values);
+    let options = option_rows(&package.options, &no_values);
     if format != Format::Table {
         let mut document = json!(PackageRow::available(&package));
         document["options"] = json!(options);
+        document["actions"] = action_documents(&package);
         return Ok(output::document(format, &document)?);
     }
     output::lines([
         format!("{}: {}", package.name, package.description.trim()),
         String::new(),
     ])?;
-    Ok(output::print(format, &options)?)
+    output::print(format, &options)?;
+    output::lines(describe_extras(&package, &Overrides::new()))?;
+    Ok(())
 }
 
-fn show_installed(format: Format, installation: &Installation) -> Result<(), Failure> {
+fn show_installed(format: Format, installation: &Installation, schedules: &[Schedule]) -> Result<(), Failure> {
     let record = installation.record()?;
     let package = record.package()?;
     let values = package.values(&record.overrides)?;
-    let (options, connect) = (option_rows(&package, &values), installation.connection_instructions()?);
+    let options = option_rows(&package.options, &values);
+    let connect = installation.connection(None)?.map(|connection| connection.text);
+    let mut overrides = record.overrides;
+    overrides.retain(|key, _| package.is_override(key));
     if format != Format::Table {
         let mut document = json!(PackageRow::installed(installation));
         document["options"] = json!(options);
+        document["overrides"] = json!(overrides);
+        document["actions"] = action_documents(&package);
+        document["schedules"] = json!(schedules);
         document["services"] = json!(record.services);
         document["connect"] = json!(connect);
-        for ((service, port), addresses) in installation.addresses() {
-            document["addresses"][service][port] = addresses.split_terminator(',').collect();
+        for (service, ports) in installation.addresses() {
+            for (port, addresses) in ports {
+                document["addresses"][&service][port] = addresses.split_terminator(',').collect();
+            }
         }
         return Ok(output::document(format, &document)?);
     }
@@ -175,6 +250,7 @@ fn show_installed(format: Format, installation: &Installation) -> Result<(), Fai
         ));
         lines.extend(wait_reasons(service));
     }
+    lines.extend(schedules.iter().map(describe_schedule));
     if Package::built_in(&package.name)?.is_some_and(|built_in| built_in.files != package.files) {
         let from = &package.name;
         lines.push(format!(
@@ -190,6 +266,7 @@ fn show_installed(format: Format, installation: &Installation) -> Result<(), Fai
     }
     output::lines(lines.into_iter().chain([String::new()]))?;
     output::print(format, &options)?;
+    output::lines(describe_extras(&package, &overrides))?;
     let connect = connect.unwrap_or_else(|| "The addresses are not known yet.\n".to_owned());
     Ok(output::text(&output::printable(&format!("\n{connect}")))?)
 }

@@ -1,12 +1,17 @@
 //! `proffer package`: installs and manages packages, which are templates of services.
 
+mod action;
+mod backups;
+mod connect;
 mod deploy;
 mod installation;
 mod listing;
 mod privileges;
 mod remove;
+mod schedules;
 
 use std::path::Path;
+use std::process::ExitCode;
 
 use proffer_packages::{Error, Package, suggestion};
 
@@ -27,7 +32,7 @@ pub(crate) enum PackageCommand {
         #[arg(long)]
         built_in: bool,
     },
-    /// Show the options of a package, and for an installed one its state and how to connect.
+    /// Show the options and actions of a package, and for an installed one its state and how to connect.
     Show {
         #[command(flatten)]
         scheduler: SchedulerArgs,
@@ -47,12 +52,18 @@ pub(crate) enum PackageCommand {
     Install(OnScheduler<deploy::InstallArgs>),
     /// Change the options or the templates of an installed package.
     Upgrade(OnScheduler<deploy::UpgradeArgs>),
+    /// Print a client configuration for an installed package, with its passwords.
+    Connect(OnScheduler<connect::ConnectArgs>),
+    /// Run or schedule an action of an installed package, such as a backup, and exit with its exit code.
+    Run(Box<OnScheduler<action::RunArgs>>),
+    /// List the backups in a directory or an S3 bucket.
+    Backups(backups::BackupsArgs),
     /// Stop and delete the services of an installed package, and keep their data.
     Remove(OnScheduler<remove::RemoveArgs>),
 }
 
-pub(crate) async fn run(command: PackageCommand) -> Result<(), Failure> {
-    match command {
+pub(crate) async fn run(command: PackageCommand) -> Result<ExitCode, Failure> {
+    let result = match command {
         PackageCommand::Ls {
             scheduler,
             format,
@@ -76,7 +87,11 @@ pub(crate) async fn run(command: PackageCommand) -> Result<(), Failure> {
         PackageCommand::Install(OnScheduler { scheduler, args }) => deploy::install(&scheduler, &args).await,
         PackageCommand::Upgrade(OnScheduler { scheduler, args }) => deploy::upgrade(&scheduler, &args).await,
         PackageCommand::Remove(OnScheduler { scheduler, args }) => remove::run(&scheduler, &args).await,
-    }
+        PackageCommand::Connect(OnScheduler { scheduler, args }) => connect::run(&scheduler, &args).await,
+        PackageCommand::Run(run) => return action::run(&run.scheduler, &run.args).await,
+        PackageCommand::Backups(args) => backups::list(&args).await,
+    };
+    result.map(|()| ExitCode::SUCCESS)
 }
 
 impl From<Error> for Failure {
@@ -84,7 +99,7 @@ impl From<Error> for Failure {
         match error {
             Error::Read { .. } => Self::not_found(error),
             Error::File { .. } => Self::rejected(error),
-            Error::Option { .. } | Error::Name(_) => Self::usage(error),
+            Error::Option { .. } | Error::Parameter { .. } | Error::Name(_) => Self::usage(error),
         }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::installation::Installation;
-use super::with_hint;
+use super::{schedules, with_hint};
 use crate::commands::service::path;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, items};
@@ -70,6 +70,10 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
         output::lines([format!(
             "to use the data again, install with: --name {name} --role {role}{options}"
         )])?;
+    }
+    for schedule in schedules::of(&scheduler.cluster, &installation).await {
+        let (action, job) = (schedule.action, schedule.job);
+        eprintln!("the schedule of `{action}` remains, and its runs will fail; `proffer job cancel {job}` deletes it");
     }
     let Some(timeout) = args.wait else { return Ok(()) };
     let started = Instant::now();

@@ -1,0 +1,73 @@
+//! The installation that steps act on, and the failure of a step.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+
+use crate::commands::exec::Signals;
+use crate::commands::package::installation::Installation;
+use crate::commands::service::path;
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::workload::client::SchedulerClient;
+use crate::exit::Failure;
+
+pub(super) struct Context<'a> {
+    pub(super) scheduler: &'a SchedulerArgs,
+    pub(super) client: &'a SchedulerClient,
+    pub(super) name: &'a str,
+    pub(super) role: &'a str,
+    /// The id of the scheduler's framework.
+    pub(super) framework: String,
+    pub(super) token_file: Option<PathBuf>,
+    pub(super) allows_new_privileges: bool,
+}
+
+/// A failed step. Unlike a [`Failure`], it can have any exit code.
+#[derive(Debug)]
+pub(super) struct StepFailure {
+    pub(super) code: u8,
+    pub(super) message: String,
+}
+
+impl Context<'_> {
+    /// Returns the current status of a service. This is the only way from a step's text to a task, and it fails for a
+    /// service outside the installation.
+    pub(super) async fn service(&self, id: &str) -> Result<Value, Failure> {
+        let service = self.client.request("GET", &path(id), None).await?;
+        let is_own = Installation::name_of(id, &service) == Some(self.name) && service["role"] == self.role;
+        match is_own && service["removed"] != true {
+            true => Ok(service),
+            false => Err(foreign_service(self.name, id)),
+        }
+    }
+}
+
+pub(super) fn foreign_service(installation: &str, id: &str) -> Failure {
+    Failure::rejected(format!(
+        "a step names `{id}`, which is not a service of `{installation}`"
+    ))
+}
+
+impl From<Failure> for StepFailure {
+    fn from(failure: Failure) -> Self {
+        Self {
+            code: failure.kind.code(),
+            message: failure.message,
+        }
+    }
+}
+
+/// Drops the work if a signal arrives, or has arrived since the last call.
+pub(super) async fn unless_interrupted<T, E: Into<StepFailure>>(
+    signals: &mut Signals,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, StepFailure> {
+    tokio::select! {
+        biased;
+        signal = signals.next() => Err(StepFailure {
+            code: 128 + signal as u8,
+            message: "interrupted".to_owned(),
+        }),
+        result = work => result.map_err(Into::into),
+    }
+}

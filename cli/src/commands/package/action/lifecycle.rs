@@ -1,0 +1,174 @@
+//! Steps that change the options, stop instances or wait for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proffer_packages::Overrides;
+use proffer_packages::steps::Subject;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::context::Context;
+use super::instances::{self, Instance};
+use crate::commands::OrFail as _;
+use crate::commands::package::deploy;
+use crate::commands::package::installation::Installation;
+use crate::commands::service::path;
+use crate::commands::service::run::{self, Rollout};
+use crate::exit::{Failure, FailureKind};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) struct Lifecycle<'a> {
+    context: &'a Context<'a>,
+    /// The latest version that a step has submitted for each service. A `wait` fails if the scheduler has reverted it.
+    versions: BTreeMap<String, u64>,
+}
+
+impl<'a> Lifecycle<'a> {
+    pub(super) fn new(context: &'a Context<'a>) -> Self {
+        let versions = BTreeMap::new();
+        Self { context, versions }
+    }
+
+    pub(super) async fn set(&mut self, options: Overrides) -> Result<(), Failure> {
+        let Context {
+            client,
+            scheduler,
+            name,
+            role,
+            allows_new_privileges,
+            ..
+        } = *self.context;
+        let before = Installation::get(client, scheduler, name, Some(role)).await?;
+        deploy::set_options(client, scheduler, &before, options, allows_new_privileges).await?;
+        let after = Installation::get(client, scheduler, name, Some(role)).await?;
+        self.versions = after
+            .services()
+            .map(|(id, _)| (id.clone(), after.version_of(id)))
+            .collect();
+        Ok(())
+    }
+
+    pub(super) async fn restart(
+        &mut self,
+        subject: &Subject,
+        outputs: &BTreeMap<String, String>,
+    ) -> Result<(), Failure> {
+        let (client, id) = (self.context.client, &subject.service);
+        let old = self.instances_to_stop(subject, outputs).await?;
+        match (&subject.index, &old[..]) {
+            (Some(_), [instance]) => {
+                let route = format!("{}/instances/{}/restart", path(id), instance.state.index);
+                client.request("POST", &route, None).await?;
+                self.await_new_tasks(subject, &old, None).await
+            }
+            _ => {
+                let accepted = client.request("POST", &format!("{}/restart", path(id)), None).await?;
+                let version = accepted["version"].as_u64().unwrap_or_default();
+                self.versions.insert(id.clone(), version);
+                self.await_new_tasks(subject, &old, Some(version)).await
+            }
+        }
+    }
+
+    pub(super) async fn kill(&self, subject: &Subject, outputs: &BTreeMap<String, String>) -> Result<(), Failure> {
+        let (cluster, framework) = (&self.context.scheduler.cluster, self.context.framework.as_str());
+        let (old, mut operator) = (self.instances_to_stop(subject, outputs).await?, cluster.operator());
+        for task in old.iter().filter_map(|instance| instance.task.as_deref()) {
+            let killed = operator.kill_task(framework.into(), task.into()).await;
+            if let Err(failure) = killed.or_fail(cluster) {
+                // The task may have exited by itself.
+                let current = instances::of(&self.context.service(&subject.service).await?);
+                if current.iter().any(|instance| instance.task.as_deref() == Some(task)) {
+                    return Err(failure);
+                }
+            }
+        }
+        self.await_new_tasks(subject, &old, None).await
+    }
+
+    pub(super) async fn wait(&self, subject: &Subject, outputs: &BTreeMap<String, String>) -> Result<(), Failure> {
+        let id = &subject.service;
+        if let Some(index) = &subject.index {
+            let is_ready =
+                |service: &Value| Ok(instances::find(id, instances::of(service), index, outputs)?.state.ready);
+            return self.poll(subject, "to be ready", is_ready).await;
+        }
+        let current = self.context.service(id).await?["version"].as_u64().unwrap_or_default();
+        let rollout = Rollout::new(id, self.versions.get(id).copied().unwrap_or(current));
+        run::wait(self.context.client, vec![rollout], Some(subject.timeout_seconds)).await
+    }
+
+    async fn instances_to_stop(
+        &self,
+        subject: &Subject,
+        outputs: &BTreeMap<String, String>,
+    ) -> Result<Vec<Instance>, Failure> {
+        let id = &subject.service;
+        let mut selected = instances::of(&self.context.service(id).await?);
+        if let Some(index) = &subject.index {
+            selected = vec![instances::find(id, selected, index, outputs)?];
+        }
+        check_reachable(id, &selected)?;
+        Ok(selected)
+    }
+
+    /// Waits until other tasks run in place of the `old` ones. A rollout of `version` must not fail meanwhile.
+    async fn await_new_tasks(&self, subject: &Subject, old: &[Instance], version: Option<u64>) -> Result<(), Failure> {
+        let id = &subject.service;
+        let is_replaced = |service: &Value| {
+            let update = &service["update"];
+            if version.is_some_and(|version| service["version"] != version || update["state"] == "paused") {
+                let reason = update["reverts"].as_str().or(update["reason"].as_str());
+                let reason = reason.unwrap_or("another version has superseded it");
+                return Err(Failure::failed(format!("the restart of `{id}` has stopped: {reason}")));
+            }
+            let mut current = instances::of(service);
+            if subject.index.is_some() {
+                current.retain(|instance| old.iter().any(|old| old.state.index == instance.state.index));
+            }
+            check_reachable(id, &current)?;
+            let is_new =
+                |instance: &Instance| instance.state.running && old.iter().all(|old| old.task != instance.task);
+            Ok(current.is_empty() == old.is_empty() && current.iter().all(is_new))
+        };
+        self.poll(subject, "to run with new tasks", is_replaced).await
+    }
+
+    /// Polls a service until the condition holds. It outlasts a failover of the masters or the scheduler.
+    async fn poll(
+        &self,
+        subject: &Subject,
+        goal: &str,
+        is_done: impl Fn(&Value) -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
+        let (id, seconds, started) = (&subject.service, subject.timeout_seconds, Instant::now());
+        loop {
+            let reasons = match self.context.service(id).await {
+                Ok(service) if is_done(&service)? => return Ok(()),
+                Ok(service) => instances::reasons(&service),
+                Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Failed) => {
+                    format!("; {failure}")
+                }
+                Err(failure) => return Err(failure),
+            };
+            if started.elapsed().as_secs() >= seconds {
+                return Err(Failure::failed(format!(
+                    "timed out after {seconds} s waiting for `{id}` {goal}{reasons}"
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn check_reachable(id: &str, instances: &[Instance]) -> Result<(), Failure> {
+    match instances.iter().find(|instance| instance.is_unreachable) {
+        Some(lost) => Err(Failure::unreachable(format!(
+            "the agent of {id}.{} is unreachable",
+            lost.state.index
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,152 @@
+//! The manifest of a backup, and the choice of backups to restore and to delete.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proffer_units::format_timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::Values;
+
+/// The name of the manifest among the files of a backup.
+pub const MANIFEST_FILE: &str = "manifest.json";
+/// The version of the [`Manifest`] that this release writes.
+pub const FORMAT: u32 = 1;
+/// The action whose backups can be restored by themselves.
+pub const FULL_ACTION: &str = "backup";
+
+pub(crate) const FILE_NAME_ACCEPTED: &str =
+    "1 to 128 of letters, digits, `.`, `_` and `-`, with no `.` at either end, except manifest.json";
+
+/// The description of a complete backup. It is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u32,
+    pub id: String,
+    pub action: String,
+    #[serde(flatten)]
+    pub origin: Origin,
+    /// The times in RFC 3339, in UTC and with milliseconds.
+    pub started: String,
+    pub finished: String,
+    /// The values of the installation's options.
+    pub options: Values,
+    /// The outputs of the steps before the last `save`.
+    pub outputs: BTreeMap<String, String>,
+    /// The files in the order in which they were saved.
+    pub files: Vec<SavedFile>,
+}
+
+/// The installation that a backup comes from.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Origin {
+    pub package: String,
+    pub installation: String,
+    pub role: String,
+    /// The framework id of the services scheduler. Unlike the cluster key, it is never rotated.
+    pub cluster: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedFile {
+    pub name: String,
+    pub bytes: u64,
+    pub sha256: String,
+}
+
+impl Manifest {
+    /// Parses the manifest in the directory of the backup `id`.
+    pub fn parse(id: &str, bytes: &[u8]) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Header {
+            format: u32,
+        }
+        let damaged = |error| format!("its manifest is damaged: {error}");
+        let Header { format } = serde_json::from_slice(bytes).map_err(damaged)?;
+        if format != FORMAT {
+            return Err(format!(
+                "its manifest has the format {format}, which needs a newer `proffer`"
+            ));
+        }
+        let manifest: Self = serde_json::from_slice(bytes).map_err(damaged)?;
+        if manifest.id != id {
+            return Err(format!("its manifest belongs to the backup {:?}", manifest.id));
+        }
+        match manifest.files.iter().find(|file| !is_file_name(&file.name)) {
+            Some(file) => Err(format!("its manifest has the invalid file name {:?}", file.name)),
+            None => Ok(manifest),
+        }
+    }
+
+    pub fn file(&self, name: &str) -> Option<&SavedFile> {
+        self.files.iter().find(|file| file.name == name)
+    }
+}
+
+/// Returns an id that sorts by time, such as `20260301-123005-250-9f3a`.
+pub fn run_id(unix_time: Duration, random: u16) -> String {
+    let time = format_timestamp(unix_time.as_secs() as i64).replace(['-', ':', 'Z'], "");
+    format!(
+        "{}-{:03}-{random:04x}",
+        time.replace('T', "-"),
+        unix_time.subsec_millis()
+    )
+}
+
+/// Returns true if a name has the form of a [`run_id`].
+pub fn is_id(name: &str) -> bool {
+    let is_digits = name.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    is_digits && name.split('-').map(str::len).eq([8, 6, 3, 4])
+}
+
+/// Returns true if a backup can have a file with this name.
+pub fn is_file_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    (1..=128).contains(&name.len())
+        && name.chars().all(is_allowed)
+        && name.trim_matches('.') == name
+        && !name.to_ascii_lowercase().starts_with(MANIFEST_FILE)
+}
+
+/// Chooses the backup to restore into an installation of `package`: that with this id, or else the latest full one.
+/// `all` is sorted by id. The error completes a sentence about the location.
+pub fn select<'a>(all: &'a [Manifest], package: &str, id: Option<&str>) -> Result<&'a Manifest, String> {
+    let candidates = all.iter().filter(|backup| match id {
+        Some(id) => backup.id == id,
+        None => backup.action == FULL_ACTION,
+    });
+    let (own, foreign): (Vec<_>, Vec<_>) = candidates.partition(|backup| backup.origin.package == package);
+    let origins: BTreeSet<&Origin> = own.iter().map(|backup| &backup.origin).collect();
+    match (own.last(), foreign.last(), id) {
+        (Some(_), ..) if origins.len() > 1 => Err(format!(
+            "has backups of {} installations of {package}; choose one with --backup ID",
+            origins.len()
+        )),
+        (Some(latest), ..) => Ok(latest),
+        (None, Some(other), _) => Err(format!(
+            "has the backup {} of the package {}, not of {package}",
+            other.id, other.origin.package
+        )),
+        (None, None, Some(id)) => Err(format!("has no complete backup `{id}`")),
+        (None, None, None) => Err("has no complete backup".to_owned()),
+    }
+}
+
+/// Returns the backups that `--keep` deletes after `new` was written. `earlier` is sorted by id. Only a full backup
+/// supersedes those of other actions, such as logs, which need one.
+pub fn expired<'a>(earlier: &'a [Manifest], new: &'a Manifest, keep: usize) -> Vec<&'a Manifest> {
+    let own = || {
+        earlier
+            .iter()
+            .filter(|backup| backup.origin == new.origin && backup.id < new.id)
+    };
+    let same_action = own().rev().filter(|backup| backup.action == new.action);
+    let Some(oldest_kept) = [new].into_iter().chain(same_action).nth(keep.saturating_sub(1)) else {
+        return Vec::new();
+    };
+    let is_superseded = |backup: &&Manifest| new.action == FULL_ACTION || backup.action == new.action;
+    own()
+        .filter(|backup| backup.id < oldest_kept.id)
+        .filter(is_superseded)
+        .collect()
+}
