@@ -3,23 +3,28 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
+
+import manual
 
 ROOT = Path(__file__).resolve().parents[2]
 PROFFER = Path(os.environ.get("PROFFER", ROOT / "target/debug/proffer"))
 PACKAGES = ROOT / "frameworks/packages/builtin"
 # The role of the ordinary token.
 ROLE = "data"
+# The resources of each agent, whatever the machine has.
+RESOURCES = "cpus:4;mem:6144;disk:8192"
 # The timeout of every wait, in seconds. JVMs start slowly on two busy cores.
 TIMEOUT = 420
 # JVM options that spend the least CPU in a short run.
@@ -38,6 +43,10 @@ def wait_for(what: str, condition: Callable[[], T | None], timeout: float = TIME
         time.sleep(delay)
         delay = min(delay * 2, interval)
     return value
+
+
+class Image(Protocol):
+    def add_to(self, image_dir: Path) -> None: ...
 
 
 @dataclass(frozen=True)
@@ -59,24 +68,19 @@ class Cluster:
     """Commands run with an ordinary token of the role `ROLE`, unless they are an operator's."""
 
     def __init__(
-        self, agents: int = 3, masters: int = 1, resources: str = "cpus:4;mem:6144;disk:8192", flags: Sequence[str] = ()
+        self,
+        agents: int = 3,
+        masters: int = 1,
+        resources: str | None = RESOURCES,
+        flags: Sequence[str] = (),
+        images: Sequence[Image] = (),
     ) -> None:
-        """Starts the cluster. `flags` are further arguments of `proffer dev`."""
-        self.directory = Path(tempfile.mkdtemp(prefix="proffer-platform-", dir="/var/tmp"))
-        self.directory.chmod(0o755)
-        # A directory in which tasks may write, on every agent.
-        self.shared = self.directory / "shared"
-        self.shared.mkdir()
-        self.shared.chmod(0o1777)
-        # A copy that tasks can run, wherever the clone is.
-        self.program = Path(shutil.copy(PROFFER, self.directory))
+        """Starts the cluster. `flags` are further arguments of `proffer dev`. With `resources=None` it has its default."""
+        self._prepare(images)
         self._log = self.directory / "dev.log"
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("PROFFER_")}
-        self.operator_env = inherited | {
-            "PROFFER": str(self.program),
-            "XDG_CONFIG_HOME": str(self.directory / "config"),
-        }
-        options = [f"--agents={agents}", f"--masters={masters}", f"--resources={resources}", "--listen=127.0.0.1:0"]
+        options = [f"--agents={agents}", f"--masters={masters}", "--listen=127.0.0.1:0"]
+        options += [f"--resources={resources}"] if resources else []
+        options += [f"--image-dir={self.image_dir}"] if images else []
         with self._log.open("w") as log:
             self._process = subprocess.Popen(
                 [str(self.program), "dev", f"--dir={self.directory}/state", *options, *flags],
@@ -88,10 +92,41 @@ class Cluster:
         try:
             self.masters = wait_for("the cluster", self._printed_masters)
             self.operator_env["PROFFER_MASTER"] = self.masters
-            self.token = self.operator("access", "add", ROLE, "--role", ROLE).strip()
+            self._log_in()
         except BaseException:
             self.stop()
             raise
+
+    def _prepare(self, images: Sequence[Image]) -> None:
+        self.directory = Path(tempfile.mkdtemp(prefix="proffer-platform-", dir="/var/tmp"))
+        self.directory.chmod(0o755)
+        # A directory in which tasks may write, on every agent.
+        self.shared = self.directory / "shared"
+        self.shared.mkdir()
+        self.shared.chmod(0o1777)
+        # The user's working directory, for the commands of the manual.
+        self.workspace = self.directory / "workspace"
+        self.workspace.mkdir()
+        # Options by package, which `follow` adds to each `package install`.
+        self.options: dict[str, dict[str, object]] = {}
+        self.image_dir = self.directory / "images"
+        self.image_dir.mkdir()
+        for image in images:
+            image.add_to(self.image_dir)
+        # A copy that tasks can run, wherever the clone is.
+        self.program = self.directory / "proffer"
+        try:
+            os.link(PROFFER, self.program)
+        except OSError:
+            shutil.copy(PROFFER, self.program)
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PROFFER_", "AWS_"))}
+        self.operator_env = inherited | {
+            "PROFFER": str(self.program),
+            "XDG_CONFIG_HOME": str(self.directory / "config"),
+        }
+
+    def _log_in(self) -> None:
+        self.token = self.operator("access", "add", ROLE, "--role", ROLE).strip()
         # The environment of the user's programs.
         self.env = self.operator_env | {"PROFFER_CREDENTIAL": self.token}
 
@@ -114,7 +149,7 @@ class Cluster:
     def print_logs(self, lines: int = 40) -> None:
         """Prints the recent events, and the end of the output of the latest tasks."""
         outputs = [path for path in self.directory.glob("state/agent-*/work/**/std[eo][ru][rt]") if path.stat().st_size]
-        for path in [self._log, *sorted(outputs, key=lambda path: path.stat().st_mtime)[-16:]]:
+        for path in [*self.directory.glob("*.log"), *sorted(outputs, key=lambda path: path.stat().st_mtime)[-16:]]:
             tail = path.read_text(errors="replace").splitlines()[-lines:]
             print(f"--- {path}", *(line[:300] for line in tail), sep="\n", file=sys.stderr)
         with suppress(RuntimeError):
@@ -148,6 +183,34 @@ class Cluster:
 
     def upgrade(self, name: str, *args: object, **options: object) -> str:
         return self.run("package", "upgrade", name, *args, *_set(options), "--wait", 2 * TIMEOUT)
+
+    def follow(self, page: str, heading: str, replacements: Mapping[str, str] | None = None) -> str:
+        """Runs the commands of a section of the manual in `workspace`, and returns their output.
+
+        Packages come from their directories, with `options`, and each `--wait` is extended to `TIMEOUT`.
+        """
+        script = manual.script(page, heading, replacements or {})
+        script = re.sub(r"--wait (\d+)\b", lambda found: f"--wait {max(int(found[1]), TIMEOUT)}", script)
+
+        def from_directory(found: re.Match[str]) -> str:
+            options = _set(self.options.get(found[2], {})) if "install" in found[1] else ()
+            return found[1] + shlex.join([str(PACKAGES / found[2]), *options])
+
+        names = "|".join(path.name for path in PACKAGES.iterdir())
+        script = re.sub(rf"(package install |package upgrade .*--from )({names})(?![\w/-])", from_directory, script)
+        result = subprocess.run(
+            ["bash", "-euo", "pipefail", "-c", script],
+            cwd=self.workspace,
+            env=self.env | {"PATH": f"{self.directory}:{self.env['PATH']}"},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=4 * TIMEOUT,
+            check=False,
+        )
+        if result.returncode != 0:
+            raise RuntimeError(f"{page}, {heading}: exit {result.returncode}\n{script}{result.stdout}{result.stderr}")
+        return result.stdout
 
     def instances(self, service: str) -> list[Instance]:
         return [
@@ -213,11 +276,14 @@ class Cluster:
         children = subprocess.check_output(["pgrep", "--parent", str(self._process.pid)], text=True).split()
         return next(int(pid) for pid in children if set(arguments) <= set(_proc(pid, "cmdline")))
 
-    def _kill_processes(self, matches: Callable[[list[str]], bool]) -> int:
-        """Kills the processes of this cluster's containers in which any process has a matching environment."""
+    def _cgroup_prefix(self) -> str:
         arguments = _proc(str(self._child("agent")), "cmdline")
         root = next(word for word in arguments if word.startswith("--cgroup-root=")).partition("=")[2]
-        prefix = "/" + root.rpartition("-")[0]
+        return "/" + root.rpartition("-")[0]
+
+    def _kill_processes(self, matches: Callable[[list[str]], bool]) -> int:
+        """Kills the processes of this cluster's containers in which any process has a matching environment."""
+        prefix = self._cgroup_prefix()
         pids = (path.name for path in Path("/proc").glob("[0-9]*"))
         cgroups = {pid: cgroup for pid in pids if prefix in (cgroup := _proc(pid, "cgroup")[0])}
         containers = {cgroup for pid, cgroup in cgroups.items() if matches(_proc(pid, "environ"))}

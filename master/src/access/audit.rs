@@ -37,7 +37,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 const DISCONNECTED: &str = "the caller disconnected; the change may have been made";
 /// How often the count of unauthenticated calls is logged.
 const UNAUTHENTICATED_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the budgets are searched for unreported excess lines.
+/// The interval between searches of the budgets for unreported excess lines.
 const EXCESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A response extension with the reason for a rejection.
