@@ -1,5 +1,6 @@
 """Clients of Kafka for tests."""
 
+from collections.abc import Mapping
 from contextlib import closing
 from typing import Any
 
@@ -29,9 +30,9 @@ def send(producer: Producer, topic: str, value: str) -> None:
         raise KafkaException(results[0])
 
 
-def read(servers: str, topic: str) -> list[tuple[str, str]]:
+def read(servers: str, topic: str, security: Mapping[str, Any] | None = None) -> list[tuple[str, str]]:
     """Returns the keys and values of the committed records of a topic, in order within each partition."""
-    settings = {"bootstrap.servers": servers, "group.id": "tests", "enable.auto.commit": False}
+    settings = {**(security or {}), "bootstrap.servers": servers, "group.id": "tests", "enable.auto.commit": False}
     records = []
     with closing(Consumer(settings | {"enable.partition.eof": True, "log_level": 0})) as consumer:
         unread = set(consumer.list_topics(topic, TIMEOUT).topics[topic].partitions)

@@ -5,6 +5,9 @@
 ${{    fail("brokers must be at least " ~ installed ~ ", because the first " ~ installed ~ " are the controllers") }}
 {%   elif voters != installed %}
 ${{    fail("the number of controllers cannot change from " ~ installed ~ " to " ~ voters ~ ": set controllers=" ~ installed) }}
+{%   elif [auth, tls] != [previous.auth | default(false), previous.tls | default(false)] %}
+${{    fail("auth and tls cannot change in a rolling update, because the brokers would lose contact: run `proffer package remove "
+         ~ name ~ "`, which keeps the data, and install it again with the new options") }}
 {%   endif %}
 {% endif %}
 {% if brokers < voters %}
@@ -20,10 +23,27 @@ ${{    fail("topics: `" ~ topic ~ "` is not NAME or NAME:PARTITIONS; a name has 
 {% endfor %}
 {% for key in settings %}
 {%   if key in ["node.id", "broker.id", "process.roles", "listeners", "advertised.listeners", "log.dir", "log.dirs", "metadata.log.dir",
-       "controller.listener.names", "controller.quorum.voters", "controller.quorum.bootstrap.servers"] %}
+       "controller.listener.names", "controller.quorum.voters", "controller.quorum.bootstrap.servers", "inter.broker.listener.name",
+       "security.inter.broker.protocol", "listener.security.protocol.map", "metadata.max.idle.interval.ms"]
+       or key[:13] in ["ssl.keystore.", "ssl.truststor"] %}
 ${{    fail("settings: the package sets " ~ key ~ " itself") }}
+{%   elif key == "broker.rack" %}
+${{    fail("settings: broker.rack would put all brokers into one rack: set rack=ATTRIBUTE instead") }}
+{%   elif (key[:4] == "ssl." and not tls) or (key[:5] == "sasl." and not auth) %}
+${{    fail("settings: " ~ key ~ " has no effect without " ~ ("tls" if key[:4] == "ssl." else "auth") ~ "=true") }}
+{%   elif key == "min.insync.replicas" or key[-19:] == ".replication.factor" %}
+{%     if settings[key] | trim("0123456789") or not settings[key] | trim("0") or settings[key] | int > brokers %}
+${{      fail("settings: " ~ key ~ " must be from 1 to the number of brokers, which is " ~ brokers) }}
+{%     endif %}
+{%   endif %}
+{%   if previous and settings[key] != previous.settings[key] | default(none) and key in [
+       "offsets.topic.num.partitions", "offsets.topic.replication.factor",
+       "transaction.state.log.num.partitions", "transaction.state.log.replication.factor", "transaction.state.log.min.isr",
+       "share.coordinator.state.topic.num.partitions", "share.coordinator.state.topic.replication.factor", "share.coordinator.state.topic.min.isr"] %}
+${{    fail("settings: " ~ key ~ " can be set only at installation, because Kafka reads it when it creates that topic") }}
 {%   endif %}
 {% endfor %}
+{% set protocol = ("SASL_" if auth else "") ~ ("SSL" if tls else "PLAINTEXT") %}
 {% set replicas = [brokers, 3] | min %}
 {% set in_sync = 2 if voters >= 3 else 1 %}
 id: ${{ name }}
@@ -34,14 +54,39 @@ instances: ${{ brokers }}
 cpus: ${{ cpus }}
 limits: {cpus: ${{ [2 * cpus, 2] | max }}}
 mem: ${{ mem }}
-ports: [{name: client}, {name: controller}]
+ports:
+  - {name: client}
+  - {name: controller}
+{% if metrics %}
+  - {name: metrics}
+artifacts:
+  - uri: ${{ metrics_agent }}
+    path: jmx-exporter.jar
+    cache: true
+{%   if metrics_agent | split("/") | list | last == "jmx_prometheus_javaagent-1.0.1.jar" %}
+    checksum: sha256:7d61f737fd661610ccc14aea79764faa1ea94a340cbc8f0029b3d2edea3d80c1
+{%   endif %}
+{% endif %}
 volumes: [{persistent: {size: ${{ volume_size }}}, path: data}]
 constraints: [[hostname, UNIQUE]]
 partition: keep
-generated: {cluster-id: base64-uuid}
+generated:
+  cluster-id: base64-uuid
+{% if auth %}
+  password: password
+{% endif %}
+{% if tls %}
+  tls: certificate
+{% endif %}
 env:
   KAFKA_HOME: ${{ home or "/opt/kafka" }}
   JAVA_OPTIONS: -Xmx${{ mem // 2 }}m ${{ java_options }}
+  # glibc otherwise keeps up to eight arenas for each core of the host, which count against the memory limit.
+  MALLOC_ARENA_MAX: "4"
+  PROTOCOL: ${{ protocol }}
+{% if rack %}
+  RACK: "{{attribute.${{ rack }}}}"
+{% endif %}
   BIND_ADDRESS: "{{bind_address}}"
   CLUSTER_ID: "{{generated.cluster-id}}"
   CONTROLLERS: "${{ voters }}"
@@ -52,9 +97,7 @@ init:
   - {name: configure, command: 'bash "$MESOS_SANDBOX/kafka.sh" configure'}
   - {name: format, once: volume, command: 'bash "$MESOS_SANDBOX/kafka.sh" format'}
 command: exec bash "$MESOS_SANDBOX/kafka.sh" start
-# A broker opens this port when it has caught up with the metadata log and the controller has unfenced it.
-# That proves that it has joined the quorum, which the scheduler would not conclude from a `tcp` check.
-readiness: {command: 'bash -c ": </dev/tcp/$HOST/$PORT_CLIENT"'}
+readiness: {command: 'exec bash "$MESOS_SANDBOX/kafka.sh" ready', interval_seconds: 2}
 kill_grace_seconds: 120
 members:
   gate: bash "$MESOS_SANDBOX/kafka.sh" gate {{instances}} ${{ "move" if rebalance else "wait" }}
@@ -64,9 +107,9 @@ members:
 {% endif %}
 # Replicas may need long to catch up, and a rollback would not cancel their reassignment.
 update: {progress_deadline_seconds: 86400, on_failure: pause}
-{% if topics or (rebalance and brokers > 1) or revision > 1 %}
 after_ready:
-{% endif %}
+  - name: settings-${{ revision }}
+    command: bash "$MESOS_SANDBOX/kafka.sh" apply-settings
 {% if rebalance and brokers > 1 %}
   - name: rebalance-${{ brokers }}
     command: bash "$MESOS_SANDBOX/kafka.sh" rebalance {{instances}}
@@ -84,7 +127,7 @@ after_ready:
 {% endif %}
 
 files:
-  - path: settings.properties
+  - path: defaults.properties
     content: |
       num.partitions=3
       default.replication.factor=${{ replicas }}
@@ -104,17 +147,75 @@ files:
       log.cleaner.dedupe.buffer.size=${{ [mem // 32, 128] | min * 1048576 }}
       # The other controllers may still be pulling the image.
       initial.broker.registration.timeout.ms=600000
+{% if auth %}
+      sasl.enabled.mechanisms=PLAIN
+      sasl.mechanism.inter.broker.protocol=PLAIN
+      sasl.mechanism.controller.protocol=PLAIN
+{% endif %}
+{% if tls %}
+      ssl.keystore.type=PEM
+      ssl.keystore.location=keystore.pem
+      ssl.truststore.type=PEM
+      ssl.truststore.location=ca.pem
+      listener.name.controller.ssl.client.auth=required
+{% endif %}
+  - path: settings.properties
+    content: |
 {% for key in settings %}
       ${{ key }}=${{ settings[key] | replace("\\", "\\\\") }}
 {% endfor %}
-  - path: log4j2.properties
+{% if auth or tls %}
+  - path: client.properties
     content: |
-      appender.console.type=Console
-      appender.console.name=console
-      appender.console.target=SYSTEM_ERR
-      appender.console.layout.type=PatternLayout
-      appender.console.layout.pattern=[%d] %p %m (%c)%n
-      rootLogger.level=${sys:log.level:-INFO}
-      rootLogger.appenderRef.console.ref=console
+      security.protocol=${{ protocol }}
+{%   if auth %}
+      sasl.mechanism=PLAIN
+{%   endif %}
+{%   if tls %}
+      ssl.keystore.type=PEM
+      ssl.keystore.location=keystore.pem
+      ssl.truststore.type=PEM
+      ssl.truststore.location=ca.pem
+{%   endif %}
+{% endif %}
+{% if auth %}
+  - path: jaas.conf
+    content: |
+      KafkaServer {
+        org.apache.kafka.common.security.plain.PlainLoginModule required
+          username="admin" password="{{generated.password}}" user_admin="{{generated.password}}";
+      };
+      KafkaClient {
+        org.apache.kafka.common.security.plain.PlainLoginModule required
+          username="admin" password="{{generated.password}}";
+      };
+{% endif %}
+{% if tls %}
+  - {path: ca.pem, content: "{{generated.tls}}"}
+  - {path: keystore.pem, content: "{{generated.tls.key}}{{generated.tls.certificate}}"}
+{% endif %}
+{% if metrics %}
+  - path: jmx-exporter.yaml
+    content: |
+      lowercaseOutputName: true
+      lowercaseOutputLabelNames: true
+      includeObjectNames: ["kafka.*:*"]
+      rules:
+        - pattern: 'kafka.server<type=(raft-metrics|broker-metadata-metrics)><>([a-z-]+):'
+          name: kafka_server_$1_$2
+          type: UNTYPED
+          cache: true
+{%   for attribute, suffix, type in [["Value", "", "GAUGE"], ["Count", "_total", "COUNTER"], ["99thPercentile", "_p99", "GAUGE"]] %}
+{%     for tags in range(4) %}
+        - pattern: 'kafka.(\w+)<type=(\w+), name=(\w+)${{ ", (\\w+)=([^,>]+)" * tags }}><>${{ attribute }}:'
+          name: kafka_$1_$2_$3${{ suffix }}
+          type: ${{ type }}
+          cache: true
+          labels: { {% for tag in range(tags) %}"$${{ 4 + 2 * tag }}": "$${{ 5 + 2 * tag }}", {% endfor %} }
+{%     endfor %}
+{%   endfor %}
+{% endif %}
+  - {path: log4j2.properties, source: log4j2.properties, template: false}
   - {path: kafka.sh, source: kafka.sh, template: false}
   - {path: plan.awk, source: plan.awk, template: false}
+  - {path: settings.awk, source: settings.awk, template: false}

@@ -16,5 +16,41 @@ options:
   volume_size: {type: size, default: 2GiB, min: 256, description: size of each broker's volume}
   java_options: {type: string, default: "-XX:+UseG1GC -XX:MaxGCPauseMillis=20", description: options of the broker's JVM}
   settings: {type: map, default: {}, description: further entries of server.properties}
+  auth: {type: boolean, default: false, description: require a login (SASL/PLAIN) with a generated password}
+  tls: {type: boolean, default: false, description: encrypt all connections with generated certificates}
+  metrics: {type: boolean, default: false, description: serve metrics for Prometheus on the port metrics}
+  metrics_agent:
+    type: string
+    default: https://repo.maven.apache.org/maven2/io/prometheus/jmx/jmx_prometheus_javaagent/1.0.1/jmx_prometheus_javaagent-1.0.1.jar
+    description: URL of the JMX exporter's Java agent, or its path on the agents
+  mirror_source: {type: string, default: "", description: "secret, as ROLE/NAME, with the client properties of a cluster to copy with MirrorMaker"}
+  mirror_target: {type: string, default: "", description: secret with this installation's client properties; MirrorMaker needs it with auth or tls}
+  mirror_topics: {type: list, default: [".*"], description: regular expressions for the topics that MirrorMaker copies}
+actions:
+  tool:
+    description: run one of Kafka's tools in a broker's container, with its address and login
+    parameters:
+      arguments: {type: string, description: "name and arguments of the tool, separated by spaces, such as `topics --list`"}
+      input: {type: string, default: "", description: a line for its standard input}
+    steps: |
+      - service: ${{ name }}
+        command: >-
+          {% if input %}printf '%s\n' ${{ input | shell }} | {% endif %}bash kafka.sh run
+          {%- for word in arguments | split %} ${{ word | shell }}{% endfor +%}
 connect: |
   bootstrap.servers=${{ address(name, "client") }}
+  {% if auth or tls %}
+  security.protocol=${{ "SASL_" if auth else "" }}${{ "SSL" if tls else "PLAINTEXT" }}
+  {% if not revealed %}
+  # `proffer package connect ${{ name }}` prints the complete client properties.
+  {% endif %}
+  {% endif %}
+  {% if auth and revealed %}
+  sasl.mechanism=PLAIN
+  sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="${{ generated(name, "password") }}";
+  {% endif %}
+  {% if tls and revealed %}
+  ssl.truststore.type=PEM
+  ssl.truststore.certificates=${{ generated(name, "tls") | trim | replace("\n", "\\n") }}
+  {% if ca_file %}{% set _ = write_ca(generated(name, "tls")) %}{% endif %}
+  {% endif %}

@@ -1,7 +1,11 @@
 # A planner of replica moves. It reads the output of `kafka-topics.sh --describe`, and prints a reassignment, if any.
 #
 #   brokers   the brokers 0 to brokers - 1 stay
-#   mode      wait: move nothing; move: empty the other brokers; balance: also even out those that stay
+#   mode      wait: move nothing; move: empty the other brokers, and spread each partition over the racks;
+#             balance: also even out the brokers that stay
+#
+# The variable ENDPOINTS of the environment may have the output of `kafka-cluster.sh list-endpoints`. Its racks are
+# ignored unless every broker that stays has one.
 #
 # It exits with 75 if there is nothing to start, but a partition is moving or under-replicated.
 
@@ -17,42 +21,77 @@ function field(name,    i) {
     return ""
 }
 
+function read_racks(    rows, words, last, i) {
+    for (i = split(ENVIRON["ENDPOINTS"], rows, "\n"); i > 1; i--) {
+        last = split(rows[i], words, " ")
+        if (last >= 6 && words[4] != "null")
+            racks[words[1]] = words[4]
+        # The name of a rack may have spaces.
+        while (--last > 5)
+            racks[words[1]] = racks[words[1]] " " words[last - 1]
+    }
+    rack_aware = 1
+    for (i = 0; i < brokers; i++)
+        if (!(i in racks))
+            rack_aware = 0
+}
+
+function rack(broker) {
+    return rack_aware && broker < brokers ? racks[broker] : "broker " broker
+}
+
 function count(p, broker, change) {
     holds[p, broker] += change
     of_topic[topic[p], broker] += change
     total[broker] += change
+    in_rack[p, rack(broker)] += change
 }
 
-# Whether broker a has fewer replicas than b: of the topic of partition p, or else of all topics.
-function lighter(p, a, b,    difference) {
-    difference = of_topic[topic[p], a] - of_topic[topic[p], b]
-    return difference ? difference < 0 : total[a] + 0 < total[b] + 0
+# Rates the move of a replica of partition p. A rating is a tuple, compared from the left: whether a broker that leaves
+# loses a replica, and how much more even the partition gets over the racks, its topic over the brokers, and all topics.
+function rate(p, from, to) {
+    rating[1] = from >= brokers
+    rating[2] = rack(from) == rack(to) ? 0 : in_rack[p, rack(from)] - in_rack[p, rack(to)] - 1
+    rating[3] = of_topic[topic[p], from] - of_topic[topic[p], to] - 1
+    rating[4] = total[from] - total[to] - 1
 }
 
-# Moves one replica of partition p, if its broker leaves or the move evens out the brokers. Returns whether it did.
-function improve(p,    i, at, from, to, gap) {
-    at = 1
-    for (i = 2; i <= size[p] && replica[p, at] < brokers; i++)
-        if (replica[p, i] >= brokers || lighter(p, replica[p, at], replica[p, i]))
-            at = i
-    from = replica[p, at]
-    if (from < brokers && mode != "balance")
-        return 0
-    to = -1
-    for (i = 0; i < brokers; i++)
-        if (!holds[p, i] && (to < 0 || lighter(p, i, to)))
-            to = i
-    if (from >= brokers) {
-        if (to < 0)
-            stop(1, "topic " topic[p] " has " size[p] " replicas, which need as many brokers")
-        if (mode == "wait")
-            stop(75, "broker " from " still has replicas of topic " topic[p] ": reassign them")
-    } else {
-        gap = of_topic[topic[p], from] - of_topic[topic[p], to]
-        if (to < 0 || gap < 1 || (gap == 1 && total[from] - total[to] < 2))
-            return 0
+function is_best(    i) {
+    for (i = 1; i <= 4; i++)
+        if (rating[i] != best[i])
+            return rating[i] > best[i]
+    return 0
+}
+
+# Makes the best move of one replica of partition p that the mode allows. Returns whether there was one.
+function improve(p,    i, j, at, from, to, broker, leaving) {
+    for (j = 1; j <= 4; j++)
+        best[j] = 0
+    for (i = 1; i <= size[p]; i++) {
+        from = replica[p, i]
+        if (from >= brokers)
+            leaving = from
+        else if (mode != "balance" && (mode == "wait" || lagging || in_rack[p, rack(from)] < 2))
+            continue
+        for (broker = 0; broker < brokers; broker++) {
+            if (holds[p, broker])
+                continue
+            rate(p, from, broker)
+            if (is_best() && (mode == "balance" || rating[1] || rating[2] > 0)) {
+                at = i
+                to = broker
+                for (j = 1; j <= 4; j++)
+                    best[j] = rating[j]
+            }
+        }
     }
-    count(p, from, -1)
+    if (leaving && !at)
+        stop(1, "topic " topic[p] " has " size[p] " replicas, which need as many brokers")
+    if (leaving && mode == "wait")
+        stop(75, "broker " leaving " still has replicas of topic " topic[p] ": reassign them")
+    if (!at)
+        return 0
+    count(p, replica[p, at], -1)
     count(p, to, 1)
     replica[p, at] = to
     return moved[p] = 1
@@ -72,7 +111,10 @@ function replicas(p,    i, first, list) {
     return list
 }
 
-BEGIN { FS = "\t" }
+BEGIN {
+    FS = "\t"
+    read_racks()
+}
 
 NF {
     lines++
