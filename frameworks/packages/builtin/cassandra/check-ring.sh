@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# A check that all nodes of the ring are up, and that none is joining or leaving.
+# A check that all nodes of the ring are up, and that none is joining or leaving. It leaves the listing in `ring`.
 #
 # usage: check-ring.sh [EXPECTED_NUMBER_OF_NODES]
 set -euo pipefail
 cd "$(dirname "$0")"
 
-status=$(timeout 120 ./nodetool status)
+status=$(timeout 120 ./nodetool status | tee ring)
 if grep -E '^(D[NLJM]|U[LJM]) ' <<<"$status"; then
   echo "these nodes are down, joining or leaving; if one is gone for good, run nodetool removenode"
   exit 1
