@@ -1,7 +1,6 @@
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
-import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FSDataInputStream;
@@ -9,12 +8,14 @@ import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 
-/** Hadoop's client with its default settings. Answers each line of standard input with "ok RESULT" or "error MESSAGE". */
+/** Hadoop's client with the settings of a file. Answers each line of standard input with "ok RESULT" or "error MESSAGE". */
 public final class HdfsClient {
     private HdfsClient() {}
 
     public static void main(String[] arguments) throws IOException {
-        FileSystem hdfs = FileSystem.get(URI.create(arguments[0]), new Configuration());
+        Configuration settings = new Configuration();
+        settings.addResource(new Path(arguments[0]));
+        FileSystem hdfs = FileSystem.get(settings);
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             try {

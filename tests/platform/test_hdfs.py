@@ -3,86 +3,182 @@
 import json
 import os
 import subprocess
+import tarfile
 import threading
+import urllib.parse
 import urllib.request
-from contextlib import contextmanager
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from cluster import FAST_JVM, TIMEOUT, wait_for
+from cluster import FAST_JVM, ROOT, TIMEOUT, wait_for
 from homes import home
 from load import Writer
+from stand_ins.hdfs import STAND_IN
 
-NAMENODE, DATANODE = "hdfs-namenode", "hdfs-datanode"
+NAMENODE, DATANODE, SECONDARY, JOURNAL = "hdfs-namenode", "hdfs-datanode", "hdfs-secondary", "hdfs-journal"
+PAGE, HA, BACKUPS = "package-hdfs.md", "package-hdfs-ha.md", "package-hdfs-backups.md"
+RELEASED = "5898703a"
+SMALL = {
+    "mem": 640,
+    "namenode_mem": 512,
+    "volume_size": 1024,
+    "namenode_volume_size": 256,
+    "java_options": f"{FAST_JVM} -Xmx160m",
+}
+# A silent DataNode is dead after 40 s, instead of 10.5 minutes.
+SHORT_TIMEOUTS = {
+    "dfs.namenode.heartbeat.recheck-interval": 5000,
+    "dfs.namenode.reconstruction.pending.timeout-sec": 10,
+}
+CHECKPOINT_EDITS = 100
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def small(**options):
-    sizes = {"mem": 512, "namenode_mem": 512, "volume_size": 2048, "namenode_volume_size": 256}
-    return {"home": home("hdfs"), "java_options": f"{FAST_JVM} -Xmx160m"} | sizes | options
+    return SMALL | {"home": home("hdfs")} | options
 
 
-@contextmanager
-def client(cluster):
-    """Yields a function that runs a command of HdfsClient.java as the user `nobody`."""
-    share = home("hdfs") / "share/hadoop"
-    command = ["java", *FAST_JVM.split(), "-Xmx128m", "-cp", f"{share}/common/*:{share}/common/lib/*:{share}/hdfs/*"]
-    command += [Path(__file__).with_name("HdfsClient.java"), f"hdfs://{cluster.addresses(NAMENODE, 'rpc')[0]}"]
-    environment = os.environ | {"HADOOP_USER_NAME": "nobody"}
-    lock = threading.Lock()
-    with subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as java:
+class Client:
+    """HdfsClient.java as the user `nobody`, with the settings that `connect` prints."""
 
-        def call(*words):
-            with lock:
-                print(*words, file=java.stdin, flush=True)
-                status, _, result = java.stdout.readline().rstrip("\n").partition(" ")
-            if status != "ok":
-                raise OSError(result)
-            return result
+    def __init__(self, cluster):
+        self._cluster = cluster
+        self._lock = threading.Lock()
+        self._java = None
+        self.reconnect()
 
-        try:
-            yield call
-        finally:
-            java.kill()
+    def reconnect(self):
+        self._cluster.follow(PAGE, "Clients")
+        share = home("hdfs") / "share/hadoop"
+        command = [
+            "java",
+            *FAST_JVM.split(),
+            "-Xmx128m",
+            "-cp",
+            f"{share}/common/*:{share}/common/lib/*:{share}/hdfs/*",
+        ]
+        command += [Path(__file__).with_name("HdfsClient.java"), self._cluster.workspace / "conf/core-site.xml"]
+        environment = os.environ | {"HADOOP_USER_NAME": "nobody"}
+        java = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.__exit__()
+        with self._lock:
+            self._java = java
 
+    def __enter__(self):
+        return self
 
-def get(cluster, path):
-    with urllib.request.urlopen(f"http://{cluster.addresses(NAMENODE, 'http')[0]}{path}", timeout=60) as response:
-        return response.read().decode()
+    def __exit__(self, *_):
+        if self._java:
+            self._java.kill()
+            self._java.wait()
 
+    def __call__(self, *words):
+        with self._lock:
+            print(*words, file=self._java.stdin, flush=True)
+            status, _, result = self._java.stdout.readline().rstrip("\n").partition(" ")
+        if status != "ok":
+            raise OSError(result)
+        return result
 
-def namenode_info(cluster, attribute):
-    bean = json.loads(get(cluster, f"/jmx?get=Hadoop:service=NameNode,name=NameNodeInfo::{attribute}"))["beans"][0]
-    return json.loads(bean[attribute])
+    def writer(self, directory):
+        return Writer(lambda number: self("write", f"{directory}/{number}", 3, content(number)), interval=1)
 
-
-def states(cluster):
-    return {node["xferaddr"]: node["adminState"] for node in namenode_info(cluster, "LiveNodes").values()}
-
-
-def in_service(cluster):
-    return dict.fromkeys(cluster.addresses(DATANODE, "data"), "In Service")
-
-
-def tasks(cluster):
-    return {instance.task for instance in cluster.instances(DATANODE)}
-
-
-def explain(cluster):
-    return cluster.run("service", "show", DATANODE)
+    def lost(self, directory, numbers):
+        return [number for number in list(numbers) if self("read", f"{directory}/{number}") != content(number)]
 
 
 def content(number):
     return f"{number}," * 500
 
 
-def test_one_datanode_keeps_files_over_a_reinstall(start_cluster):
-    cluster = start_cluster(agents=2)
+def request(address, path, method="GET"):
+    with HTTP.open(urllib.request.Request(f"http://{address}{path}", method=method), timeout=60) as response:
+        return response.read().decode()
+
+
+def attribute(address, bean, name):
+    return json.loads(request(address, f"/jmx?get=Hadoop:service=NameNode,name={bean}::{name}"))["beans"][0][name]
+
+
+def active(cluster):
+    """The HTTP address of the active NameNode."""
+
+    def find():
+        for instance in cluster.instances(NAMENODE):
+            with suppress(OSError):
+                if instance.ready and attribute(instance.address("http"), "NameNodeStatus", "State") == "active":
+                    return instance.address("http")
+        return None
+
+    return wait_for("an active NameNode", find)
+
+
+def get(cluster, path):
+    return request(active(cluster), path)
+
+
+def webhdfs(address, method, path, operation):
+    return request(address, f"/webhdfs/v1{urllib.parse.quote(path)}?user.name=hdfs&op={operation}", method)
+
+
+def tree(address, directory="/"):
+    """The attributes of all files and directories, by path."""
+    found = {}
+    for status in json.loads(webhdfs(address, "GET", directory, "LISTSTATUS"))["FileStatuses"]["FileStatus"]:
+        path = directory + status["pathSuffix"]
+        if path != "/.proffer":
+            fields = ["owner", "group", "permission", "length", "replication", "blockSize", "modificationTime"]
+            found[path] = {field: status[field] for field in fields}
+            if status.get("aclBit"):
+                found[path]["acl"] = json.loads(webhdfs(address, "GET", path, "GETACLSTATUS"))["AclStatus"]["entries"]
+            if status["type"] == "DIRECTORY":
+                found |= tree(address, path + "/")
+    return found
+
+
+def namenode_info(cluster, name):
+    return json.loads(attribute(active(cluster), "NameNodeInfo", name))
+
+
+def live(cluster):
+    return namenode_info(cluster, "LiveNodes")
+
+
+def are_in_service(cluster):
+    found = {name: node["adminState"] for name, node in live(cluster).items()}
+    return found == dict.fromkeys(cluster.addresses(DATANODE, "data"), "In Service")
+
+
+def tasks(cluster):
+    return {instance.task for instance in cluster.instances(DATANODE)}
+
+
+def explain(cluster, service):
+    return cluster.run("service", "show", service)
+
+
+def on_host(site, host, *services):
+    """The indices of the instances on a host, by service."""
+    return {service: one.index for service in services for one in site.instances(service) if one.host == host}
+
+
+def declare_gone(site, host):
+    """Saves the 75 s until the masters mark the agent unreachable."""
+    site.operator("agents", "gone", host)
+    site.add_host()
+
+
+def test_first_commands_and_a_reinstall(start_cluster):
+    cluster = start_cluster(agents=1, resources=None, images=[STAND_IN])
     text = "<a> & \"b\" 'c'"
-    options = small(datanodes=1, secondary=False, settings={"some.text": text})
-    printed = cluster.install("hdfs", **options)
+    options = SMALL | {"volume_size": 256, "settings": {"some.text": text}}
+    cluster.options["hdfs"] = options
+    printed = cluster.follow(PAGE, "")
     assert f"fs.defaultFS=hdfs://{cluster.addresses(NAMENODE, 'rpc')[0]}" in printed
-    assert states(cluster) == in_service(cluster)
-    with client(cluster) as call:
+    assert printed.endswith("hello\n")
+    assert are_in_service(cluster)
+    with Client(cluster) as call:
         call("write", "/results/part-0", 3, "result")
         call("write", "relative", 3, "home")
         with pytest.raises(OSError, match="Permission denied"):
@@ -91,68 +187,236 @@ def test_one_datanode_keeps_files_over_a_reinstall(start_cluster):
             call("write", "/.proffer/decommission/host_1", 3, "x")
         assert get(cluster, "/webhdfs/v1/user/nobody/relative?op=OPEN") == "home"
         assert "<value>&lt;a&gt; &amp; \"b\" 'c'</value>" in get(cluster, "/conf?name=some.text")
-        assert cluster.run("service", "exec", NAMENODE, "--", "./hdfs", "dfs", "-cat", "/results/part-0") == "result"
 
         # The blocks lack two of their three replicas, which must not close the gate.
-        cluster.run("service", "restart", f"{DATANODE}.0", "--wait", TIMEOUT)
+        cluster.run("package", "run", "hdfs", "wait")
 
         cluster.run("package", "remove", "hdfs")
-        cluster.install("hdfs", **options)
+        cluster.install("hdfs", **options, datanodes=1, secondary=False)
         assert call("read", "/results/part-0") == "result"
-        assert states(cluster) == in_service(cluster)
+        assert are_in_service(cluster)
+
+        # This prevents a snapshot of the root.
+        webhdfs(active(cluster), "PUT", "/results", "ALLOWSNAPSHOT")
+        cluster.follow(BACKUPS, "")
+        [archive] = cluster.workspace.glob("hdfs-backups/**/files.tar")
+        with tarfile.open(archive) as files:
+            assert files.extractfile("./results/part-0").read() == b"result"
+
+        call("write", "/results/part-0", 3, "changed")
+        call("write", "/results/part-1", 3, "newer")
+        with pytest.raises(RuntimeError, match="HDFS has files; add `--set overwrite=true`"):
+            cluster.follow(BACKUPS, "Restore")
+        cluster.follow(BACKUPS, "Restore", {"restore": "restore --set overwrite=true"})
+        assert [call("read", f"/results/part-{number}") for number in range(2)] == ["result", "newer"]
+
+    cluster.run("service", "replace", f"{NAMENODE}.0", "--destroy-volumes")
+    wait_for("the remedy", lambda: "package remove hdfs --destroy-data" in cluster.run("why", NAMENODE))
+    cluster.options["hdfs"] = options | {"datanodes": 1, "secondary": False}
+    cluster.follow(BACKUPS, "Start over")
+    assert get(cluster, "/webhdfs/v1/results/part-0?op=OPEN") == "result"
 
 
-def test_no_acknowledged_write_is_lost(start_cluster):
-    cluster = start_cluster(agents=3)
-    settings = {"dfs.namenode.checkpoint.period": 20, "dfs.namenode.reconstruction.pending.timeout-sec": 10}
-    cluster.install("hdfs", **small(settings=settings))
-    assert len(states(cluster)) == 3
-    assert states(cluster) == in_service(cluster)
+def lose_namenode(site):
+    host = site.instances(NAMENODE)[0].host
+    datanodes = on_host(site, host, DATANODE)
+    site.lose_host(host)
+    declare_gone(site, host)
+    site.follow(BACKUPS, "Recover a single NameNode")
+    for index in datanodes.values():
+        site.run("service", "replace", f"{DATANODE}.{index}", "--destroy-volumes")
 
-    with client(cluster) as call:
-        # With one replica each, some of these are only on the DataNode that is removed below.
-        single = range(30)
-        for number in single:
-            call("write", f"/single/{number}", 1, content(number))
 
-        with Writer(lambda number: call("write", f"/load/{number}", 3, content(number)), interval=0.5) as writer:
-            writer.progress("the start", 10)
+def make_checkpoint(site):
+    """Afterwards, the next checkpoint is many edits away."""
+    address = active(site)
 
-            victim = cluster.instances(DATANODE)[1].task
-            cluster.kill_task(victim)
-            writer.progress("a killed DataNode", 10)
-            cluster.wait_ready(DATANODE, 3, without=victim)
+    def transactions():
+        found = json.loads(attribute(address, "NameNodeInfo", "JournalTransactionInfo"))
+        return int(found["MostRecentCheckpointTxId"]), int(found["LastAppliedOrWrittenTxId"])
 
-            wait_for(
-                "a checkpoint",
-                lambda: int(namenode_info(cluster, "JournalTransactionInfo")["MostRecentCheckpointTxId"]),
-            )
-            before = tasks(cluster)
-            victim = cluster.instances(NAMENODE)[0].task
-            cluster.kill_task(victim)
-            cluster.wait_ready(NAMENODE, 1, without=victim)
-            writer.progress("a killed NameNode", 10)
+    def is_done():
+        checkpointed, written = transactions()
+        if checkpointed >= target and written - checkpointed < CHECKPOINT_EDITS / 2:
+            return True
+        for number in range(CHECKPOINT_EDITS - (written - checkpointed)):
+            webhdfs(address, "PUT", "/tmp", f"SETTIMES&modificationtime={written + number}")
+        return False
 
-            call("write", "/four-replicas", 4, "x")
-            cluster.run("service", "restart", f"{DATANODE}.2")
-            wait_for("the gate", lambda: tasks(cluster) != before or "under-replicated blocks" in explain(cluster))
-            assert tasks(cluster) == before
-            call("delete", "/four-replicas")
-            cluster.upgrade("hdfs", java_options=f"{FAST_JVM} -Xmx170m")
-            assert tasks(cluster).isdisjoint(before)
-            writer.progress("an update of all servers", 10)
+    _, target = transactions()
+    wait_for("a checkpoint", is_done)
 
-            removed = cluster.instances(DATANODE)[2].address("data")
-            assert removed in get(cluster, "/fsck?ugi=hdfs&path=/single&files=1&blocks=1&locations=1")
+
+def count_replicas(site):
+    query = "/jmx?get=Hadoop:service=DataNode,name=DataNodeInfo::VolumeInfo"
+    beans = (json.loads(request(address, query))["beans"][0] for address in site.addresses(DATANODE, "http"))
+    return sum(volume["numBlocks"] for bean in beans for volume in json.loads(bean["VolumeInfo"]).values())
+
+
+def test_a_single_namenode(start_site):
+    site = start_site(agents=4)
+    checkpoints = {"dfs.namenode.checkpoint.txns": CHECKPOINT_EDITS, "dfs.namenode.checkpoint.check.period": "3s"}
+    site.install("hdfs", **small(settings=SHORT_TIMEOUTS | checkpoints))
+    assert len(live(site)) == 3
+    assert are_in_service(site)
+    assert site.instances(SECONDARY)[0].host != site.instances(NAMENODE)[0].host
+
+    with Client(site) as call:
+        with call.writer("/early") as early:
+            early.progress("the start", 3)
+
+            victim = site.instances(DATANODE)[1].task
+            site.kill_task(victim)
+            early.progress("a killed DataNode", 3)
+            site.wait_ready(DATANODE, 3, without=victim)
+
+            victim = site.instances(NAMENODE)[0].task
+            site.kill_task(victim)
+            site.wait_ready(NAMENODE, 1, without=victim)
+            early.progress("a killed NameNode", 3)
+
+        call("write", "/deleted", 3, "x")
+        site.run("package", "run", "hdfs", "wait")
+        make_checkpoint(site)
+        with pytest.raises(RuntimeError, match="nothing to recover"):
+            site.run("package", "run", "hdfs", "recover")
+        replicas = count_replicas(site)
+        call("delete", "/deleted")
+        wait_for("the deletion of the replicas", lambda: count_replicas(site) <= replicas - 3)
+        call("write", "/too-late", 3, "x")
+        lose_namenode(site)
+        wait_for("the remedy", lambda: "proffer package run hdfs recover" in site.run("why", NAMENODE))
+        wait_for("unready DataNodes", lambda: not any(one.ready for one in site.instances(DATANODE)))
+        assert not site.instances(NAMENODE)[0].ready
+        assert "/deleted: MISSING" in site.follow(BACKUPS, "Use the last checkpoint")
+        call.reconnect()
+        assert call.lost("/early", early.acknowledged) == []
+        assert {"/deleted", "/too-late"}.isdisjoint(tree(active(site)))
+
+        site.run("package", "run", "hdfs", "wait")
+        call("write", "/four-replicas", 4, "x")
+        blocks = json.loads(webhdfs(active(site), "GET", "/four-replicas", "GET_BLOCK_LOCATIONS"))
+        block = blocks["LocatedBlocks"]["locatedBlocks"][0]["block"]
+        assert min(block["blockId"], block["generationStamp"]) > 2**40
+        before = tasks(site)
+        site.run("service", "restart", f"{DATANODE}.2")
+        wait_for("the gate", lambda: tasks(site) != before or "under-replicated blocks" in explain(site, DATANODE))
+        assert tasks(site) == before
+        call("delete", "/four-replicas")
+
+        with call.writer("/late") as late:
+            directory = {"/mnt/nfs/hdfs": f"{site.shared} --set 'java_options={FAST_JVM} -Xmx170m'"}
+            site.follow(BACKUPS, "Keep a second name directory", directory)
+            assert tasks(site).isdisjoint(before)
+            late.progress("an update of all servers", 3)
+
+            # With one replica each, some of these are only on the DataNode that is removed below.
+            single = range(30)
+            for number in single:
+                call("write", f"/single/{number}", 1, content(number))
+            removed = live(site)[site.instances(DATANODE)[2].address("data")]["xferaddr"]
+            assert removed in get(site, "/fsck?ugi=hdfs&path=/single&files=1&blocks=1&locations=1")
             with pytest.raises(RuntimeError, match="3 DataNodes in service, not 2"):
-                cluster.run("service", "exec", f"{DATANODE}.0", "--", "sh", "datanode.sh", "check", 2)
-            cluster.upgrade("hdfs", datanodes=2)
-            wait_for("the DataNode to stop", lambda: len(cluster.instances(DATANODE)) == 2)
-            writer.progress("one DataNode fewer", 10)
+                site.run("service", "exec", f"{DATANODE}.0", "--", "sh", "datanode.sh", "check", 2)
+            site.upgrade("hdfs", datanodes=2)
+            wait_for("the DataNode to stop", lambda: len(site.instances(DATANODE)) == 2)
+            late.progress("one DataNode fewer", 3)
+        assert call.lost("/single", single) == []
+        call("delete", "/single")
+        site.upgrade("hdfs", datanodes=3)
+        assert are_in_service(site)
 
-        assert [call("read", f"/single/{number}") for number in single] == [content(number) for number in single]
-        assert [number for number in writer.acknowledged if call("read", f"/load/{number}") != content(number)] == []
+        site.run("package", "run", "hdfs", "wait")
+        call("write", "/last", 3, "not in a checkpoint")
+        lose_namenode(site)
+        site.run("package", "run", "hdfs", "wait")
+        call.reconnect()
+        assert call("read", "/last") == "not in a checkpoint"
+        assert call.lost("/early", early.acknowledged) + call.lost("/late", late.acknowledged) == []
+    assert "is HEALTHY" in get(site, "/fsck?ugi=hdfs&path=/")
 
-    cluster.upgrade("hdfs", datanodes=3)
-    assert states(cluster) == in_service(cluster)
-    assert "is HEALTHY" in get(cluster, "/fsck?ugi=hdfs&path=/")
+
+def install_released(site):
+    archive = subprocess.check_output(["git", "archive", f"{RELEASED}:frameworks/packages/builtin/hdfs"], cwd=ROOT)
+    directory = site.workspace / "released"
+    directory.mkdir()
+    subprocess.run(["tar", "x"], input=archive, cwd=directory, check=True)
+    rolls = {"dfs.ha.log-roll.period": "4s", "dfs.ha.tail-edits.period": "2s"}
+    site.install(directory, **SMALL | {"volume_size": 2048}, secondary=False, settings=SHORT_TIMEOUTS | rolls)
+
+
+def write_unusual_files(address):
+    """Returns their contents by path."""
+    contents = {"/team/three-blocks": "ü" * 1_500_000, "/team/empty": ""}
+    for path, text in contents.items():
+        target = webhdfs(address, "PUT", path, "CREATE&noredirect=true&blocksize=1048576&replication=2&permission=640")
+        HTTP.open(urllib.request.Request(json.loads(target)["Location"], text.encode(), method="PUT")).close()
+        webhdfs(address, "PUT", path, f"SETOWNER&owner={'anna' * 10}&group=staff")
+    webhdfs(address, "PUT", f"/team/{'long ' * 30}größe #1", "MKDIRS&permission=1750")
+    webhdfs(address, "PUT", "/team/empty", "MODIFYACLENTRIES&aclspec=user:ben:rw-,mask::r--")
+    webhdfs(address, "PUT", "/team", "MODIFYACLENTRIES&aclspec=default:group:staff:r-x")
+    return contents
+
+
+def replace_host(site, host, lost):
+    declare_gone(site, host)
+    commands = {}
+    for service in [JOURNAL, NAMENODE, DATANODE]:
+        if service in lost:
+            commands[f"{service}.1"] = f"{service}.{lost[service]}"
+        else:
+            commands[f"proffer service replace {service}.1 --destroy-volumes"] = ""
+    site.follow(HA, "Replace a lost host", commands | {"hdfs wait": f"hdfs wait --set timeout_seconds={2 * TIMEOUT}"})
+
+
+def test_conversion_and_the_loss_of_every_host(start_site):
+    site = start_site(agents=3, images=[STAND_IN])
+    install_released(site)
+    contents = write_unusual_files(active(site))
+    site.follow(HA, "Convert an installation", {"ha=true": "ha=true --set metrics=true"})
+    with pytest.raises(RuntimeError, match="ha cannot be turned off"):
+        site.upgrade("hdfs", ha=False)
+    assert len({instance.host for instance in site.instances(NAMENODE)}) == 2
+    metrics = site.scrape("hdfs-.*", count=8)
+    assert {"fs_namesystem_missing_blocks", "jvm_metrics_mem_heap_used_m"} <= metrics
+
+    with Client(site) as call, call.writer("/load") as writer:
+        writer.progress("the conversion", 3)
+        first = active(site).partition(":")[0]
+        for host in sorted(site.hosts, key=lambda host: host != first):
+            lost = on_host(site, host, JOURNAL, NAMENODE, DATANODE)
+            role = "the active NameNode" if active(site).startswith(f"{host}:") else "no active NameNode"
+            site.lose_host(host)
+            writer.progress(f"the loss of a host with {role}", 5)
+            replace_host(site, host, lost)
+            # The client still has the old settings.
+            writer.progress(f"the replacement of {', '.join(lost)}", 3)
+            assert call.lost("/load", writer.acknowledged) == []
+            if NAMENODE in lost:
+                call.reconnect()
+                writer.progress("a restart of the client", 2)
+
+    address = active(site)
+    expected = tree(address)
+    store = site.s3()
+    site.follow(BACKUPS, "", {"hdfs-backups": f"{store.url}/hdfs"})
+    assert "pathSuffix" not in webhdfs(address, "GET", "/", "GETSNAPSHOTTABLEDIRECTORYLIST")
+    for host in list(site.hosts):
+        site.lose_host(host)
+
+    other = start_site(agents=3)
+    other.use_s3(store)
+    other.options["hdfs"] = small(datanodes=1, allow=f"{other.network.client}/32")
+    other.follow(HA, "")
+    other.follow(BACKUPS, "Restore", {"hdfs-backups": f"{store.url}/hdfs"})
+    address = active(other)
+    assert tree(address) == expected
+    assert {path: webhdfs(address, "GET", path, "OPEN") for path in contents} == contents
+    with Client(other) as call:
+        assert call.lost("/load", writer.acknowledged) == []
+        call("write", "/new", 1, "x")
+
+    probe = ["--", "curl", "--silent", "--show-error", "--verbose", "--noproxy", "*", f"http://{address}/jmx?qry=a:b=c"]
+    assert "beans" in other.run("run", *probe)
+    with pytest.raises(RuntimeError, match="Operation not permitted"):
+        other.operator("run", "--role", "web", *probe)

@@ -9,21 +9,43 @@ own_request=$requests/${HOST}_$PORT_DATA
 
 start() {
     [ "$BIND_ADDRESS" != 0.0.0.0 ] || exec ./hdfs datanode
-    command -v javac >/dev/null || fail "javac is missing: a DataNode needs a JDK on an agent whose host name is an IP address"
-    javac -J-XX:TieredStopAtLevel=1 -proc:none -cp "$HADOOP_HOME/share/hadoop/common/*" -d classes BoundSocketFactory.java
+    compile BoundSocketFactory.java "a DataNode on an agent whose host name is an IP address"
     exec ./hdfs datanode -D hadoop.rpc.socket.factory.class.DatanodeProtocolPB=BoundSocketFactory
 }
 
-# Once the DataNode has joined, it stays ready without the NameNode. Otherwise it would stop without the gate.
 ready() {
-    attribute "$HOST:$PORT_HTTP" service=DataNode,name=DataNodeInfo::BPServiceActorInfo | grep -q ActorState:RUNNING
+    own DataNodeInfo::BPServiceActorInfo | tr '}' '\n' | grep NamenodeHaState:active | grep -qE 'LastHeartbeatResponseTime:[12]?[0-9](,|$)' ||
+        fail "the DataNode has no contact with an active NameNode"
+    state=$(namenode FSNamesystemState FSState)
+    [ "$state" = Operational ] || fail "the NameNode is in safe mode"
+    own DataNodeInfo::VolumeInfo | has_room freeSpace || namenode NameNodeInfo LiveNodes | has_room remaining ||
+        fail "no DataNode has room for a block"
     [ ! -e joined ] || return 0
-    reports=$(attribute "$HOST:$PORT_HTTP" 'service=DataNode,name=DataNodeActivity-*::BlockReportsNumOps')
-    [ "$reports" -gt 0 ] || fail "the DataNode has not reported its blocks"
-    # This fails in safe mode.
-    webhdfs DELETE "$own_request" DELETE
+    reported
+    webhdfs DELETE "$own_request" DELETE >/dev/null
     own_entry LiveNodes | grep -q 'adminState:In Service'
     touch joined
+}
+
+reported() {
+    reports=$(own 'DataNodeActivity-*::BlockReportsNumOps')
+    [ "$reports" -gt 0 ] || fail "the DataNode has not reported its blocks"
+}
+
+# Succeeds if any such field on standard input is at least the size of a block. usage: has_room FIELD
+has_room() {
+    most=$(grep -oE "[{,]$1:[0-9]+" | cut -d : -f 2 | sort -n | tail -n 1)
+    [ "${most:-0}" -ge "$(numfmt --from=iec "$BLOCK_SIZE")" ]
+}
+
+# Repeats a function until it succeeds. usage: await "FUNCTION ARGUMENTS" SECONDS
+await() {
+    deadline=$(($(date +%s) + $2))
+    # shellcheck disable=SC2086 # $1 is a list of words
+    until reason=$(sh datanode.sh $1 2>&1); do
+        [ "$(date +%s)" -lt $deadline ] || fail "timed out: $reason"
+        sleep 2
+    done
 }
 
 # usage: gate DATANODES
@@ -77,6 +99,11 @@ check() {
     case $leaving in *decommissionOnlyReplicas:[1-9]*) fail "a removed DataNode has the only replica of a block" ;; esac
     missing=$(namenode FSNamesystem MissingBlocks)
     [ "$missing" = 0 ] || fail "missing blocks: $missing"
+}
+
+# Prints one attribute of a bean of this DataNode. usage: own BEAN::ATTRIBUTE
+own() {
+    attribute "$own_http" "service=DataNode,name=$1"
 }
 
 # Prints this DataNode's entry in one of the NameNode's lists.

@@ -1,0 +1,6 @@
+  <property><name>dfs.client.failover.proxy.provider.${{ name }}</name><value>org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider</value></property>
+  <!-- With the defaults, a NameNode whose host has no power delays a request by two minutes. -->
+  <property><name>ipc.client.connect.timeout</name><value>3000</value></property>
+  <property><name>ipc.client.rpc-timeout.ms</name><value>${{ 15000 if server is undefined else 60000 }}</value></property>
+  <property><name>dfs.client.failover.sleep.max.millis</name><value>2000</value></property>
+  <property><name>dfs.client.failover.max.attempts</name><value>60</value></property>
