@@ -171,6 +171,8 @@ public final class ClusterSubmit {
         for (var name : List.of("role", "user", "image")) {
             settings.get(name).ifPresent(value -> command.add("--" + name + "=" + value));
         }
+        // The driver lists the input and commits the output.
+        settings.volumes().forEach(volume -> command.add("--volume=" + volume));
         settings.map("attributes").forEach((name, value) -> command.add("--attribute=" + name + "=" + value));
         settings.map("driver.secrets").forEach((name, value) -> command.add("--secret=" + name + "=" + value));
         settings.map("driver.env").forEach((name, value) -> command.add("--env=" + name + "=" + value));

@@ -46,20 +46,21 @@ final class ExecutorTemplate {
             }
         }
         // Rejects malformed values at the start of the application, even if it has no executor yet.
-        worker("0", "");
+        worker("0", "", LogLinks.NONE);
     }
 
     int cores() {
         return (Integer) resources.cores().get();
     }
 
-    Worker worker(String id, String applicationId) {
-        var worker = Worker.command(id, script(id, applicationId))
+    Worker worker(String id, String applicationId, LogLinks links) {
+        var worker = Worker.command(id, links.exports() + script(id, applicationId))
                 .cpus(cores())
                 .mem(resources.totalMemMiB())
                 .env(environment())
                 .secrets(settings.map("executor.secrets"))
                 .attributes(settings.map("attributes"));
+        settings.volumes().forEach(volume -> worker.volume(volume.host(), volume.path(), volume.writable()));
         settings.get("image").ifPresent(worker::image);
         settings.get("executor.disk").map(Utils::byteStringAsMb).ifPresent(worker::disk);
         settings.get("executor.limit.cores").map(Double::parseDouble).ifPresent(worker::cpusLimit);

@@ -17,7 +17,7 @@ public final class ProfferClusterManager implements ExternalClusterManager {
     @Override
     public TaskScheduler createTaskScheduler(SparkContext context, String master) {
         applyDefaults(context.conf());
-        return new TaskSchedulerImpl(context);
+        return new ProfferTaskScheduler(context, new Settings(context.conf()));
     }
 
     @Override

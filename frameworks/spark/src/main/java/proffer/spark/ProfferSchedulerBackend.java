@@ -53,6 +53,7 @@ final class ProfferSchedulerBackend extends CoarseGrainedSchedulerBackend {
     private final int initialExecutors;
     private final Map<String, String> taskIds = new ConcurrentHashMap<>();
     private volatile Pool pool;
+    private volatile LogLinks links = LogLinks.NONE;
     private volatile boolean stopping;
     /** Why the application can run no more jobs. */
     private volatile String fatalError;
@@ -90,6 +91,7 @@ final class ProfferSchedulerBackend extends CoarseGrainedSchedulerBackend {
             throw new UncheckedIOException("failed to register with Proffer: " + error.getMessage(), error);
         }
         LOG.info("Registered with Proffer as framework {}", pool.frameworkId());
+        links = LogLinks.discover(settings);
         scheduler.sc().listenerBus().addToManagementQueue(new SparkListener() {
             @Override
             public void onExecutorAdded(SparkListenerExecutorAdded event) {
@@ -115,6 +117,12 @@ final class ProfferSchedulerBackend extends CoarseGrainedSchedulerBackend {
     @Override
     public String applicationId() {
         return pool == null ? super.applicationId() : pool.frameworkId();
+    }
+
+    @Override
+    public Option<scala.collection.immutable.Map<String, String>> getDriverLogUrls() {
+        var urls = links.ofThisTask();
+        return Option.apply(urls.isEmpty() ? null : scala.collection.immutable.Map.from(CollectionConverters.asScala(urls)));
     }
 
     @Override
@@ -222,7 +230,7 @@ final class ProfferSchedulerBackend extends CoarseGrainedSchedulerBackend {
     private final class PoolActions implements Allocator.Actions {
         @Override
         public void start(String id) {
-            pool.start(template.worker(id, applicationId()));
+            pool.start(template.worker(id, applicationId(), links));
         }
 
         @Override

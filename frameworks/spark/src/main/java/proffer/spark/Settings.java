@@ -1,5 +1,6 @@
 package proffer.spark;
 
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
@@ -17,7 +18,7 @@ record Settings(SparkConf conf) {
 
     private static final Set<String> NAMES = Set.of(
             "role", "user", "revocable", "elastic", "spread", "image", "home", "program", "connectTimeout",
-            "executor.disk", "executor.limit.cores", "driver.program");
+            "ui.url", "executor.disk", "executor.limit.cores", "executor.volumes", "driver.program");
     private static final Set<String> MAPS = Set.of("attributes.", "executor.secrets.", "driver.secrets.", "driver.env.");
 
     /** Rejects unknown settings, because a misspelled role or image would otherwise go unnoticed. */
@@ -53,6 +54,13 @@ record Settings(SparkConf conf) {
     /** Returns the addresses in the master URL. Without any, {@code proffer} uses its environment or context. */
     Optional<String> masters() {
         return Optional.of(conf.get("spark.master").substring(SCHEME.length())).filter(masters -> !masters.isEmpty());
+    }
+
+    List<Volume> volumes() {
+        return get("executor.volumes").stream()
+                .flatMap(list -> Stream.of(list.split(",")))
+                .map(item -> Volume.parse(item.strip()))
+                .toList();
     }
 
     String program() {
