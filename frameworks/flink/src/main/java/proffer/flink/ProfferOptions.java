@@ -26,6 +26,8 @@ final class ProfferOptions {
             key("proffer.taskmanager.volumes").stringType().asList().defaultValues();
     static final ConfigOption<Map<String, String>> ATTRIBUTES =
             key("proffer.taskmanager.attributes").mapType().defaultValue(Map.of());
+    static final ConfigOption<Map<String, String>> SECRETS =
+            key("proffer.taskmanager.secrets").mapType().defaultValue(Map.of());
 
     private ProfferOptions() {}
 

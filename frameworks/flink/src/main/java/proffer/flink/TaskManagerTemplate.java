@@ -68,6 +68,7 @@ final class TaskManagerTemplate {
                 .port("data")
                 .env(ConfigurationUtils.getPrefixedKeyValuePairs(
                         ResourceManagerOptions.CONTAINERIZED_TASK_MANAGER_ENV_PREFIX, configuration))
+                .secrets(configuration.get(ProfferOptions.SECRETS))
                 .attributes(configuration.get(ProfferOptions.ATTRIBUTES));
         files.forEach((name, content) -> worker.file("conf/" + name, content));
         configuration.get(ProfferOptions.VOLUMES).forEach(path -> worker.volume(path, path, true));
