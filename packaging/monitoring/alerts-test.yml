@@ -438,6 +438,19 @@ tests:
             exp_annotations:
               summary: '2 instances of service web have outdated addresses'
               description: '`proffer service show web` shows what to do.'
+  - name: 'service-warning'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_instances_warning{instance="n1:8090",job="proffer-schedulers",service="ingress"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-warning, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-warning
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: ingress}
+            exp_annotations:
+              summary: '2 instances of service ingress report a problem'
+              description: '`proffer status` shows the warning.'
   - name: 'service-labels'
     interval: 1m
     input_series:

@@ -281,6 +281,15 @@ groups:
           summary: 'A label of service {{ $labels.service }} is ignored'
           description: '`proffer service show {{ $labels.service }}` shows why.'
 
+      - alert: service-warning
+        expr: proffer_services_instances_warning > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} instances of service {{ $labels.service }} report a problem'
+          description: '`proffer status` shows the warning.'
+
       - alert: service-restarts
         # Three restarts in ten minutes. The loss of one agent does not reach half of the instances of a large service.
         expr: increase(proffer_services_restarts_total[10m]) >= clamp_min(proffer_services_instances_wanted / 2, 3)

@@ -232,6 +232,9 @@ pub struct Instance {
     /// The error of its last failed check, while it is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_error: Option<String>,
+    /// The warning that its readiness command reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// The ports that its task tried to bind without having them, and its refused connections, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_binds: Option<String>,
@@ -543,6 +546,7 @@ fn instance_status(id: &InstanceId, service: &Service, slot: &Slot, volume_set: 
         last_exit_ms: slot.last_exit_at,
         check_output: None,
         check_error: None,
+        warning: None,
         refused_binds: None,
         progress: slot.progress.clone(),
         image: task.and_then(|task| Some(slot.image_of(task.version)?.to_owned())),

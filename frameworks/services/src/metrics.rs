@@ -14,7 +14,7 @@ const OVERFLOW_LABEL: &str = "other services";
 /// Name, help text and value.
 type ServiceGauge = (&'static str, &'static str, fn(&ServiceStatus) -> u64);
 
-const GAUGES: [ServiceGauge; 9] = [
+const GAUGES: [ServiceGauge; 10] = [
     (
         "proffer_services_instances_wanted",
         "Desired number of instances",
@@ -61,6 +61,14 @@ const GAUGES: [ServiceGauge; 9] = [
                 .iter()
                 .filter(|instance| instance.old_address.is_some())
                 .count() as u64
+        },
+    ),
+    (
+        "proffer_services_instances_warning",
+        "Number of instances whose readiness check reports a warning",
+        |service| {
+            let warning = service.instances.iter().filter(|instance| instance.warning.is_some());
+            warning.count() as u64
         },
     ),
     (

@@ -48,7 +48,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
 
 fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
     let wanted = if service.removed { 0 } else { service.spec.instances };
-    let health = summarize(id, service, wanted);
+    let health = with_warning(id, service, summarize(id, service, wanted));
     let metric = |name: &str, value: f64| Figure {
         name: name.to_owned(),
         value,
@@ -228,6 +228,31 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> Subject {
     }
 }
 
+/// Adds the first warning of an instance to the reason of a finding, or else makes it a finding.
+fn with_warning(id: &str, service: &ServiceStatus, health: Subject) -> Subject {
+    let mut instances = service.instances.iter().filter(|_| !service.removed);
+    let warning =
+        instances.find_map(|instance| Some(format!("{id}.{}: {}", instance.index, instance.warning.as_ref()?)));
+    match warning {
+        None => health,
+        Some(warning) if health.finding.is_some() => Subject {
+            reason: Some(match &health.reason {
+                Some(reason) => format!("{warning}; {reason}"),
+                None => warning,
+            }),
+            ..health
+        },
+        Some(warning) => Subject {
+            finding: Some("service-warning".to_owned()),
+            condition: Some(Condition::Troubled.into()),
+            state: Some("warning".to_owned()),
+            text: Some(format!("{id} reports a problem.")),
+            reason: Some(warning),
+            ..health
+        },
+    }
+}
+
 /// Describes the first thing that the service waits for.
 fn waits_for(id: &str, service: &ServiceStatus) -> Option<String> {
     let actions = service.pending.iter().map(|action| (action.index, &action.reason));
@@ -357,6 +382,24 @@ mod tests {
         assert_eq!(
             (outdated.finding(), outdated.reason()),
             ("service-outdated", "web.0: old")
+        );
+    }
+
+    #[test]
+    fn a_warning_is_a_finding_or_the_reason_of_another() {
+        let warns = |ready| {
+            published(&[ready], 1, |service| {
+                service.instances[0].warning = Some("bad route".into())
+            })
+        };
+        let (ready, unready) = (warns(true), warns(false));
+        assert_eq!(
+            (ready.finding(), ready.reason()),
+            ("service-warning", "web.0: bad route")
+        );
+        assert_eq!(
+            (unready.finding(), unready.reason()),
+            ("service-short", "web.0: bad route")
         );
     }
 

@@ -35,7 +35,7 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 40] = [
+pub const KINDS: [(&str, Severity); 41] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
@@ -67,6 +67,7 @@ pub const KINDS: [(&str, Severity); 40] = [
     ("service-held", Severity::Bad),
     ("service-outdated", Severity::Warn),
     ("service-labels", Severity::Warn),
+    ("service-warning", Severity::Warn),
     ("service-restarts", Severity::Warn),
     ("job-failed", Severity::Bad),
     ("job-behind", Severity::Bad),

@@ -48,6 +48,9 @@ pub(crate) struct RenderArgs {
     /// With --watch: shortest time between two updates, in seconds.
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     interval: Duration,
+    /// With --watch: file that says why the output is not up to date, such as labels that the proxy rejects. It is empty otherwise.
+    #[arg(long, value_name = "FILE", requires = "watch")]
+    error_file: Option<PathBuf>,
     /// Include only this service; can be repeated.
     #[arg(long = "service", value_name = "ID")]
     services: Vec<String>,
@@ -142,6 +145,9 @@ async fn watch(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template)
             Ok(discovery) => discovery,
             Err(failure) => {
                 errors.report(vec![failure.message]);
+                write_errors(args, &errors, &renderer).await;
+                // The next response clears the error, even if nothing has changed.
+                (is_up_to_date, index) = (false, None);
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
@@ -158,7 +164,23 @@ async fn watch(scheduler: &SchedulerArgs, args: &RenderArgs, template: Template)
             let _ = output::text(&format!("{} changed\n", args.out.display()));
         }
         errors.report(Vec::from_iter(rendered.err().map(|failure| failure.message)));
+        write_errors(args, &errors, &renderer).await;
         tokio::time::sleep(args.interval).await;
+    }
+}
+
+/// Replaces the `--error-file` atomically.
+async fn write_errors(args: &RenderArgs, errors: &Reporter, renderer: &Renderer) {
+    let Some(path) = args.error_file.clone() else { return };
+    let lines = errors.0.iter().cloned().chain(renderer.rejections());
+    let text: String = lines.map(|line| line + "\n").collect();
+    let file = Output {
+        path,
+        check: None,
+        reload: None,
+    };
+    if let Err(error) = file.install(&text).await {
+        eprintln!("proffer: {}", with_causes(&error));
     }
 }
 

@@ -100,9 +100,13 @@ impl Renderer {
 
     /// Warnings about everything that the last update skipped.
     pub fn warnings(&self) -> Vec<String> {
+        self.warnings.iter().cloned().chain(self.rejections()).collect()
+    }
+
+    /// The warnings about labels that the proxy has rejected.
+    pub fn rejections(&self) -> impl Iterator<Item = String> {
         let quarantined = self.quarantined.iter();
-        let quarantined = quarantined.map(|(id, entry)| format!("{id}: ignoring its new labels: {}", entry.reason));
-        self.warnings.iter().cloned().chain(quarantined).collect()
+        quarantined.map(|(id, entry)| format!("{id}: ignoring its new labels: {}", entry.reason))
     }
 
     /// Returns true if another update may succeed even though no service has changed.

@@ -1,14 +1,17 @@
 //! The output of failed health and readiness checks. Only callers with the `read` permission may see the output. It is
 //! therefore kept apart from the rest of an instance's state, which also appears in events and logs.
+//!
+//! A readiness command can instead publish its output as a *warning*, by its exit code.
 
 use std::collections::HashMap;
 
 use proffer_proto::v1::TaskStatus;
 use proffer_proto::v1::task_status::Reason;
 
-use super::task_updates::succeeded;
+use super::task_updates::{FAILED_WITH_WARNING, PASSED_WITH_WARNING, succeeded};
 use crate::catalogue::ServiceStatus;
 use crate::plan::{InstanceId, Plan};
+use crate::spec::Probe;
 
 /// The size limit of the output that is kept for one instance.
 const BYTES_MAX: usize = 1024;
@@ -23,6 +26,28 @@ struct FailedCheck {
     output: Option<String>,
     /// The error of the probe, while it fails. It needs only the `list` permission.
     error: Option<String>,
+    /// It needs only the `list` permission, and stays until the readiness command exits with 0.
+    warning: Option<String>,
+}
+
+impl FailedCheck {
+    fn record_warning(&mut self, status: &TaskStatus) {
+        match exit_code(status) {
+            Some(0) => self.warning = None,
+            Some(FAILED_WITH_WARNING | PASSED_WITH_WARNING) => {
+                // Other updates, such as those that a new scheduler gets, repeat the exit code without the output.
+                let output = (status.reason() == Reason::TaskCheckStatusUpdated).then(|| truncated(status.data()));
+                let words = output.iter().flat_map(|output| output.split(char::is_control));
+                let text = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
+                if !text.is_empty() {
+                    self.warning = Some(text);
+                }
+                self.warning
+                    .get_or_insert_with(|| "its readiness check reports a warning; see its log".to_owned());
+            }
+            _ => {}
+        }
+    }
 }
 
 impl CheckOutputs {
@@ -36,7 +61,8 @@ impl CheckOutputs {
             .data
             .as_ref()
             .filter(|data| !data.is_empty() && !reports_success(status));
-        if data.is_none() && !is_check {
+        let has_warning = matches!(exit_code(status), Some(FAILED_WITH_WARNING | PASSED_WITH_WARNING));
+        if data.is_none() && !is_check && !has_warning {
             return;
         }
         let Some((instance, main)) = InstanceId::from_group_task_id(&status.task_id.value) else {
@@ -50,8 +76,9 @@ impl CheckOutputs {
                 .entry(instance.index)
                 .or_default();
             if let Some(data) = data {
-                check.output = Some(String::from_utf8_lossy(&data[..data.len().min(BYTES_MAX)]).into_owned());
+                check.output = Some(truncated(data));
             }
+            check.record_warning(status);
             let mut redacted = status.clone();
             proffer_proto::redact::status(&mut redacted);
             check.error = redacted
@@ -67,14 +94,26 @@ impl CheckOutputs {
     /// Adds the outputs to the instances of a service.
     pub(super) fn attach_to(&self, service: &mut ServiceStatus) {
         if let Some(outputs) = self.0.get(&service.spec.id) {
+            let spec_probe = service.spec.readiness.as_ref().map(|check| &check.probe);
+            let can_warn = matches!(spec_probe, Some(Probe::Command(_)));
             for instance in &mut service.instances {
                 if let Some(check) = outputs.get(&instance.index) {
                     instance.check_output.clone_from(&check.output);
                     instance.check_error = check.error.clone().filter(|_| !instance.ready);
+                    instance.warning = check.warning.clone().filter(|_| can_warn);
                 }
             }
         }
     }
+}
+
+fn truncated(output: &[u8]) -> String {
+    String::from_utf8_lossy(&output[..output.len().min(BYTES_MAX)]).into_owned()
+}
+
+/// Returns the last exit code of the readiness command.
+fn exit_code(status: &TaskStatus) -> Option<i32> {
+    status.check_status.as_ref()?.command.as_ref()?.exit_code
 }
 
 /// Returns true if the update was sent because a check passed.
@@ -83,5 +122,46 @@ fn reports_success(status: &TaskStatus) -> bool {
         Reason::TaskHealthCheckStatusUpdated => status.healthy == Some(true),
         Reason::TaskCheckStatusUpdated => status.check_status.as_ref().and_then(succeeded) == Some(true),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::{CheckStatusInfo, check_status_info};
+
+    use super::*;
+
+    fn update(exit_code: i32, reason: Reason, output: &str) -> TaskStatus {
+        let command = check_status_info::Command {
+            exit_code: Some(exit_code),
+        };
+        TaskStatus {
+            reason: Some(reason.into()),
+            data: Some(output.into()),
+            check_status: Some(CheckStatusInfo {
+                command: Some(command),
+                ..CheckStatusInfo::default()
+            }),
+            ..TaskStatus::default()
+        }
+    }
+
+    #[test]
+    fn only_the_output_of_a_warning_is_published() {
+        let mut check = FailedCheck::default();
+        let mut warning_after = |exit_code, reason, output| {
+            check.record_warning(&update(exit_code, reason, output));
+            check.warning.clone().unwrap_or_default()
+        };
+        let (readiness, health) = (Reason::TaskCheckStatusUpdated, Reason::TaskHealthCheckStatusUpdated);
+        assert_eq!(warning_after(1, readiness, "password"), "");
+        assert!(warning_after(199, Reason::Reconciliation, "").ends_with("see its log"));
+        assert_eq!(warning_after(199, readiness, "two\nlines\n"), "two lines");
+        assert_eq!(warning_after(199, health, "password"), "two lines");
+        assert_eq!(warning_after(198, readiness, "rejected"), "rejected");
+        assert_eq!(warning_after(1, readiness, "password"), "rejected");
+        assert_eq!(warning_after(0, readiness, "fine"), "");
+        let passes = |exit_code| reports_success(&update(exit_code, readiness, ""));
+        assert_eq!([0, 1, 198, 199].map(passes), [true, false, false, true]);
     }
 }

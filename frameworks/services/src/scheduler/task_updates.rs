@@ -9,6 +9,11 @@ use proffer_sdk::proto::v1::{CheckStatusInfo, TaskState, TaskStatus};
 use crate::plan::{CheckResults, ObservedState, TaskUpdate};
 use crate::spec::DEFAULT_NETWORK;
 
+/// The exit code of a readiness command that fails, and whose output is a warning.
+pub(super) const FAILED_WITH_WARNING: i32 = 198;
+/// The exit code of a readiness command that passes, and whose output is a warning.
+pub(super) const PASSED_WITH_WARNING: i32 = 199;
+
 /// Converts a status update. Its message is redacted, because the message appears in events and logs, which callers can
 /// see without the `read` permission.
 pub(super) fn to_task_update(mut status: TaskStatus) -> TaskUpdate {
@@ -72,7 +77,8 @@ fn to_observed_state(state: TaskState) -> ObservedState {
 
 /// Returns whether the check passed; `None` if it has no result of a known kind.
 pub(super) fn succeeded(check: &CheckStatusInfo) -> Option<bool> {
-    let command = check.command.as_ref().map(|command| command.exit_code == Some(0));
+    let command = check.command.as_ref();
+    let command = command.map(|command| matches!(command.exit_code, Some(0 | PASSED_WITH_WARNING)));
     let http = check.http.as_ref();
     let http = http.map(|http| http.status_code.is_some_and(|status| (200..400).contains(&status)));
     let tcp = check.tcp.as_ref().map(|tcp| tcp.succeeded == Some(true));

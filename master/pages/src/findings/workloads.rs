@@ -9,7 +9,7 @@ use crate::text::{count, name, quoted};
 
 /// The findings (detected problems) that schedulers may report. Each entry has the kind, the grace period in
 /// milliseconds before it is reported, and the text for a finding that combines several workloads.
-const WORKLOAD_FINDINGS: [(&str, Millis, &str); 14] = [
+const WORKLOAD_FINDINGS: [(&str, Millis, &str); 15] = [
     ("service-failing", 0, "services are failing, or their rollouts failed"),
     ("service-short", 60_000, "services have too few instances"),
     ("service-held", 10_000, "services hold changes that would lose data"),
@@ -19,6 +19,7 @@ const WORKLOAD_FINDINGS: [(&str, Millis, &str); 14] = [
         "services have instances with outdated addresses",
     ),
     ("service-labels", 0, "services have labels that are ignored"),
+    ("service-warning", 10_000, "services report problems"),
     ("service-restarts", 0, "services restart frequently"),
     ("job-failed", 0, "jobs have failed"),
     ("job-behind", 60_000, "jobs are lagging or not running"),

@@ -74,6 +74,7 @@ pub fn with_every_finding() -> Vec<Model> {
         "service-held",
         "service-outdated",
         "service-labels",
+        "service-warning",
         "service-failing",
         "service-restarts",
         "job-failed",

@@ -28,6 +28,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         last_exit_ms: None,
         check_output: None,
         check_error: None,
+        warning: None,
         refused_binds: None,
         progress: None,
         image: None,
