@@ -1,7 +1,9 @@
-"""The package `ingress`, with Debian's haproxy."""
+"""The package `ingress`, with a stand-in image and with Debian's builds of HAProxy."""
 
 import http.client
 import json
+import re
+import shutil
 import socket
 import ssl
 import subprocess
@@ -10,12 +12,17 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
-from cluster import ROLE, TIMEOUT, wait_for
+import pytest
+from cluster import PACKAGES, ROLE, ROOT, TIMEOUT, wait_for
+from homes import home
 from load import Writer
+from stand_ins.ingress import STAND_IN
 from websockets.sync.client import connect
 
 HTTP, HTTPS, HEALTH, OWN = 31980, 31981, 31982, 31990
 NAME = "web.example.org"
+PAGE = "package-ingress.md"
+RELEASE = "5898703a"
 
 
 def get(host, port, path="/", name=NAME, tls=None):
@@ -67,13 +74,42 @@ def run_web(cluster, version):
     cluster.run("service", "run", "-", "--wait", TIMEOUT, stdin=json.dumps(service))
 
 
-def test_ingress_fails_no_request_in_updates(start_cluster, tmp_path):
-    cluster = start_cluster(agents=2)
+def run_idle(cluster, name, **labels):
+    """Runs a service that has routes, but does not answer."""
+    service = {"id": name, "command": "exec sleep 10000", "ports": [{"name": "a"}]}
+    service["labels"] = {f"proxy.a.{key}": str(value) for key, value in labels.items()}
+    cluster.run("service", "run", "-", "--wait", TIMEOUT, stdin=json.dumps(service))
+
+
+def is_open(host, port):
+    with socket.socket() as probe:
+        return probe.connect_ex((host, port)) == 0
+
+
+def required_options(cluster):
+    """Stores a token. The ingress also needs `store_certificate`."""
     token = cluster.operator("access", "add", "ingress", "--grant", f"list={ROLE}")
     cluster.run("secret", "put", f"{ROLE}/token", stdin=token)
-    tls = store_certificate(cluster, tmp_path)
     secrets = {"credential": f"{ROLE}/token", "certificate": f"{ROLE}/certificate"}
-    printed = cluster.install("ingress", home="/usr", proffer=cluster.program, masters=cluster.masters, **secrets)
+    return secrets | {"proffer": shutil.copy(cluster.program, cluster.shared), "masters": cluster.masters}
+
+
+def findings(cluster):
+    command = [cluster.program, "status"]
+    return subprocess.run(command, env=cluster.env, capture_output=True, text=True, check=False).stdout
+
+
+def test_ingress_first_use(start_cluster):
+    dev = start_cluster(agents=1, resources=None, images=[STAND_IN])
+    # Only an administrator may create the token, as the user of `proffer dev` is.
+    dev.env = dev.operator_env
+    assert "200 OK" in dev.follow(PAGE, "", {"127.0.0.1:5050": dev.masters})
+
+
+def test_ingress_fails_no_request_in_updates(start_site, tmp_path):
+    cluster = start_site(agents=2, images=[STAND_IN])
+    tls = store_certificate(cluster, tmp_path)
+    printed = cluster.install("ingress", metrics=True, **required_options(cluster))
     instances = cluster.instances("ingress")
     hosts = [instance.host for instance in instances]
     assert len(set(hosts)) == 2
@@ -86,6 +122,7 @@ def test_ingress_fails_no_request_in_updates(start_cluster, tmp_path):
         assert check(host, HTTPS, tls=tls) == "one https"
         assert check(host, OWN, name="any").startswith("one")
         assert get(host, HTTP, name="other.example.org")[0] == 503
+    assert "haproxy_backend_http_requests_total" in cluster.scrape("ingress", count=2)
 
     routes = [(host, port, tls if port == HTTPS else None) for host in hosts for port in (HTTP, HTTPS, OWN)]
 
@@ -101,15 +138,8 @@ def test_ingress_fails_no_request_in_updates(start_cluster, tmp_path):
     assert {check(host, HTTP) for host in hosts * 2} == {"two http"}
 
     with connect(f"wss://{NAME}/", sock=socket.create_connection((hosts[0], HTTPS)), ssl=tls) as websocket:
-        other = {"id": "other", "command": "exec sleep 10000", "ports": [{"name": "a"}]}
-        other["labels"] = {"proxy.a.listen": str(OWN + 1)}
-        cluster.run("service", "run", "-", stdin=json.dumps(other))
-
-        def has_reloaded():
-            with socket.socket() as probe:
-                return probe.connect_ex((hosts[0], OWN + 1)) == 0
-
-        wait_for("a reload", has_reloaded)
+        run_idle(cluster, "other", listen=OWN + 1)
+        wait_for("a reload", lambda: is_open(hosts[0], OWN + 1))
         websocket.send("after a reload")
         assert websocket.recv(timeout=TIMEOUT) == "after a reload"
     assert cluster.instances("ingress") == instances
@@ -131,16 +161,12 @@ def test_ingress_fails_no_request_in_updates(start_cluster, tmp_path):
             response.begin()
             return response.read()
 
-    def refuses_connections():
-        with socket.socket() as probe:
-            return probe.connect_ex((hosts[0], HTTP)) != 0
-
     with Writer(request_balanced) as writer, ThreadPoolExecutor() as pool:
         slow = pool.submit(request_slowly)
         writer.progress("before the update of the ingress")
         tls = store_certificate(cluster, tmp_path)
         try:
-            wait_for("the first instance to close its listeners", refuses_connections)
+            wait_for("the first instance to close its listeners", lambda: not is_open(hosts[0], HTTP))
         finally:
             stopped.set()
         assert slow.result() == b"ab"
@@ -154,3 +180,89 @@ def test_ingress_fails_no_request_in_updates(start_cluster, tmp_path):
     cluster.kill_task(killed.task)
     cluster.wait_ready("ingress", 2, without=killed.task)
     assert check(killed.host, HTTP) == "two http"
+
+
+def test_ingress_reports_what_haproxy_rejects(start_site, tmp_path):
+    site = start_site(agents=1)
+    [host] = site.hosts
+    # No valid label is known to fail, so this HAProxy reads a further file, in which the name of a backend is taken.
+    conflict, program = site.shared / "conflict.cfg", site.shared / "sbin/haproxy"
+    conflict.write_text("backend bad_a\n")
+    program.parent.mkdir()
+    program.write_text(f'#!/bin/sh\nexec {home("haproxy")}/experimental/sbin/haproxy "$@" -f {conflict}\n')
+    program.chmod(0o755)
+    store_certificate(site, tmp_path)
+    site.install("ingress", home=site.shared, **required_options(site))
+    instances = site.instances("ingress")
+
+    run_idle(site, "bad", listen=OWN + 1)
+    wait_for("the finding", lambda: re.search(r"bad: ignoring.*'bad_a' has the same name", findings(site)))
+    run_web(site, "one")
+    wait_for("the route of another service", lambda: get(host, HTTP)[0] == 200)
+    assert not is_open(host, OWN + 1)
+    run_idle(site, "bad")
+    wait_for("the finding to clear", lambda: "ingress" not in findings(site))
+
+    conflict.write_text("backend extra\n    misspelt\n")
+    run_idle(site, "good", listen=OWN + 2)
+    wait_for("the finding", lambda: "unknown keyword 'misspelt'" in findings(site))
+    assert (is_ready(host), check(host, HTTP), site.instances("ingress")) == (True, "one http", instances)
+    conflict.write_text("")
+    wait_for("the route", lambda: is_open(host, OWN + 2))
+    wait_for("the finding to clear", lambda: "ingress" not in findings(site))
+
+    with pytest.raises(RuntimeError, match="rolled back|reverted"):
+        site.upgrade("ingress", settings={"timeout": "soon"})
+    site.wait_ready("ingress", 1)
+    assert "unexpected character 's' in 'timeout client'" in site.run("service", "show", "ingress")
+
+    site.run("secret", "put", f"{ROLE}/certificate", stdin="no certificate")
+    wait_for("the finding", lambda: "certificate.pem" in findings(site))
+    tls = store_certificate(site, tmp_path)
+    wait_for("the ingress", lambda: is_ready(host))
+    assert check(host, HTTPS, tls=tls) == "one https"
+    wait_for("the finding to clear", lambda: "certificate.pem" not in findings(site))
+
+
+def test_ingress_works_with_each_version_of_haproxy(start_site, tmp_path):
+    site = start_site(agents=1)
+    [host] = site.hosts
+    tls = store_certificate(site, tmp_path)
+    released = tmp_path / "released"
+    released.mkdir()
+    archive = subprocess.check_output(["git", "archive", f"{RELEASE}:frameworks/packages/builtin/ingress"], cwd=ROOT)
+    subprocess.run(["tar", "-x", "-C", released], input=archive, check=True)
+    site.install(released, home="/usr", drain_seconds=0, **required_options(site))
+    run_web(site, "one")
+    run_idle(site, "raw", listen=f"0.0.0.0:{OWN + 1}", mode="tcp")
+    run_idle(site, "unlabelled")
+    pem = site.shared / "both.pem"
+    pem.write_text((tmp_path / "certificate.pem").read_text() + (tmp_path / "key.pem").read_text())
+    times = {"connect_timeout": "1s", "timeout": "30s", "tunnel_timeout": "2h", "check": "5s"}
+    parameter_sets = [
+        {},
+        times | {"https": f"*:443 ssl crt {pem}", "keepalive": "on", "maxconn": 100, "stats_socket": "/run/admin"},
+        {"http": "off", "check": "off", "idle_close": "off", "unlabelled": "off"},
+    ]
+    rendered = site.shared / "haproxy.cfg"
+
+    versions = []
+    for directory in [Path("/usr"), *(home("haproxy") / suite for suite in ("trixie", "sid", "experimental"))]:
+        program = directory / "sbin/haproxy"
+        versions.append(subprocess.check_output([program, "-v"], text=True).split()[2])
+        for parameters in parameter_sets:
+            flags = [f"--set={name}={value}" for name, value in parameters.items()]
+            rendered.write_text(site.run("service", "render", "--template=haproxy", "--out=-", *flags))
+            # With -dW a warning is an error.
+            subprocess.run([program, "-c", "-dW", "-f", rendered], user="nobody", check=True)
+
+        site.upgrade("ingress", "--from", PACKAGES / "ingress", home=directory, metrics=True, settings=times)
+        run_idle(site, "raw", listen=OWN + 1 + len(versions), mode="tcp")
+        wait_for("a reload", lambda: is_open(host, OWN + 1 + len(versions)))
+        answers = [check(host, HTTP), check(host, HTTPS, tls=tls), check(host, OWN)]
+        assert answers == ["one http", "one https", "one forged"]
+        assert 'proxy="web_http"' in check(host, site.instances("ingress")[0].ports["metrics"], path="/metrics")
+        log = site.run("service", "exec", "ingress", "--", "cat", "stderr")
+        assert not re.findall(r"\[(?:WARNING|ALERT)\].*(?:config|parsing).*", log)
+    print("HAProxy versions:", *versions)
+    assert len(set(versions)) == 4

@@ -1,6 +1,8 @@
 {% for key in settings %}
 {% if key not in ["connect_timeout", "timeout", "tunnel_timeout", "check", "keepalive"] %}
 ${{ fail("settings." ~ key ~ " is unknown; accepted: connect_timeout, timeout, tunnel_timeout, check, keepalive") }}
+{% elif key == "keepalive" and settings[key] not in ["on", "off"] %}
+${{ fail("settings.keepalive must be on or off") }}
 {% endif %}
 {% endfor %}
 {% set cpu_limit = [2, 2 * cpus] | max %}
@@ -21,6 +23,9 @@ ports:
   - {name: health, port: ${{ health_port }}}
 {% if certificate %}
   - {name: https, port: ${{ https_port }}}
+{% endif %}
+{% if metrics %}
+  - {name: metrics}
 {% endif %}
 {% for port in range(first_service_port, first_service_port + service_ports) %}
   - {name: service-${{ port }}, port: ${{ port }}}
@@ -45,6 +50,12 @@ files:
       defaults
           mode http
           timeout client 10s
+{% if metrics %}
+      frontend metrics
+          bind *:{{port.metrics}}
+          http-request use-service prometheus-exporter if { path /metrics }
+{% endif %}
+      # `drain` appends to this section.
       frontend health
           bind *:{{port.health}}
           monitor-uri /ready
@@ -68,7 +79,9 @@ files:
   - {path: certificate.pem, secret: ${{ certificate }}}
 {% endif %}
 command: exec bash "$MESOS_SANDBOX/ingress.sh" start
-readiness: {http: {port: health, path: /ready}}
+readiness:
+  command: exec bash "$MESOS_SANDBOX/ingress.sh" ready
+  interval_seconds: 2
 
 before_stop: bash "$MESOS_SANDBOX/ingress.sh" drain ${{ drain_seconds }}
 # HAProxy then closes its listeners and finishes the open requests.

@@ -11,6 +11,7 @@ options:
   service_ports: {type: integer, default: 10, min: 0, max: 29, description: number of ports that services may claim}
   drain_seconds: {type: integer, default: 5, min: 0, max: 3600, description: how long an instance fails /ready and still serves before it stops}
   max_connections: {type: integer, default: 2000, min: 1, description: concurrent connections of each instance}
+  metrics: {type: boolean, default: false, description: serve HAProxy's metrics for Prometheus}
   hosts: {type: string, default: "", description: regular expression for the host names of the agents; by default all}
   scheduler: {type: string, default: services, description: framework name of the services scheduler}
   proffer: {type: path, default: /usr/bin/proffer, description: the proffer program on the agents}

@@ -2,7 +2,8 @@
   <appender name="console" class="ch.qos.logback.core.ConsoleAppender">
     <encoder><pattern>%d{ISO8601} %level %logger{0} %msg%n</pattern></encoder>
   </appender>
-  <!-- It logs each readiness check. -->
+  <!-- They log each readiness check. -->
   <logger name="org.apache.zookeeper.server.NIOServerCnxn" level="WARN"/>
-  <root level="INFO"><appender-ref ref="console"/></root>
+  <logger name="org.apache.zookeeper.server.NettyServerCnxn" level="WARN"/>
+  <root level="${log.level:-INFO}"><appender-ref ref="console"/></root>
 </configuration>
