@@ -312,7 +312,7 @@ def test_lost_hosts_and_a_copy_on_another_cluster(start_site):
         for host in list(site.hosts):
             site.lose_host(host)
         other.follow(RECOVERY, "Continue from the copy")
-        assert "kafka-mirror" not in other.run("package", "show", "kafka")
+        assert "kafka-mirror" not in other.run("service", "ls")
         send(Producer(client_settings(other)), "events", "new")
         consumer.assign(events)
         resumed = []

@@ -25,7 +25,7 @@ ${{    fail("topics: `" ~ topic ~ "` is not NAME or NAME:PARTITIONS; a name has 
 {%   if key in ["node.id", "broker.id", "process.roles", "listeners", "advertised.listeners", "log.dir", "log.dirs", "metadata.log.dir",
        "controller.listener.names", "controller.quorum.voters", "controller.quorum.bootstrap.servers", "inter.broker.listener.name",
        "security.inter.broker.protocol", "listener.security.protocol.map", "metadata.max.idle.interval.ms"]
-       or key[:13] in ["ssl.keystore.", "ssl.truststor"] %}
+       or (tls and (key[:13] == "ssl.keystore." or key[:15] == "ssl.truststore.")) %}
 ${{    fail("settings: the package sets " ~ key ~ " itself") }}
 {%   elif key == "broker.rack" %}
 ${{    fail("settings: broker.rack would put all brokers into one rack: set rack=ATTRIBUTE instead") }}
