@@ -1,5 +1,8 @@
 //! Tests of options, templates and the built-in packages.
 
+mod actions;
+mod overrides;
+
 use std::collections::BTreeMap;
 
 use proffer_services::ServiceSpec;
@@ -7,7 +10,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use crate::installation::{RECORD_ANNOTATION, Record};
-use crate::{ConnectInputs, Overrides, PACKAGE_BYTES_MAX, Package, Values};
+use crate::{ConnectInputs, OVERRIDE_FORMS, Overrides, PACKAGE_BYTES_MAX, Package, Values, template};
 
 const MANIFEST: &str = r#"
 name: app
@@ -81,6 +84,17 @@ fn built_in_packages_render_with_their_defaults_and_with_home() {
         for (option, definition) in &package.options {
             assert!(!definition.description.is_empty(), "{name}: {option}");
         }
+        let environment = template::environment(&package.files);
+        for action in &package.actions {
+            let compiled = environment.template_from_str(&action.steps);
+            compiled.unwrap_or_else(|error| panic!("{name}: {}: {error}", action.name));
+            for (parameter, definition) in &action.parameters {
+                assert!(!definition.description.is_empty(), "{name}: {parameter}");
+            }
+        }
+        for (kind, _) in OVERRIDE_FORMS {
+            assert!(package.is_override(kind), "{name}: {kind}");
+        }
         let required = package.options.iter().filter(|(_, option)| option.default.is_none());
         let required: Overrides = required
             .map(|(option, _)| (option.clone(), example(option).to_owned()))
@@ -140,7 +154,7 @@ fn values_have_the_types_of_their_options() {
     ];
     let expected = json!({
         "count": 3, "share": 0.5, "debug": true, "mem": 1536, "text": "007", "home": "", "mode": "a",
-        "hosts": ["a", "b"], "settings": {"kept": "1", "x.y": "a=b"},
+        "hosts": ["a", "b"], "settings": {"kept": "1", "x.y": "a=b"}, "rack": "",
     });
     assert_eq!(json!(values(&set).unwrap()), expected);
     assert_eq!(values(&[("mem", "100")]).unwrap()["mem"], 100);

@@ -1,7 +1,5 @@
 //! `proffer package remove`.
 
-use std::time::Duration;
-
 use proffer_proto::permissions::shell_word;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -9,12 +7,11 @@ use tokio::time::Instant;
 use super::installation::Installation;
 use super::{schedules, with_hint};
 use crate::commands::service::path;
+use crate::commands::service::run::sleep_between_polls;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, items};
 use crate::exit::{Failure, FailureKind};
 use crate::output;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
@@ -87,7 +84,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
             let text = format!("instances of {} have not stopped after {timeout} s", ids.join(", "));
             return Err(Failure::failed(text));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep_between_polls(started).await;
     }
     Ok(())
 }

@@ -115,6 +115,34 @@ async fn an_upgrade_by_the_administrator_gives_an_installation_no_new_privileges
 }
 
 #[tokio::test]
+async fn an_action_stays_within_the_privileges_and_services_of_its_installation() -> anyhow::Result<()> {
+    let teams = start("package-actions").await?;
+    let (admin, bert) = (&teams.admin, &teams.b);
+    let template = format!("{SERVICE}{{% if mem == 41 %}}\nfiles: [{{path: f, secret: b/key}}]\n{{% endif %}}");
+    let directory = package(&teams, "tool", "", &template)?;
+    let actions = "grow: {description: d, steps: '[{set: {mem: 41}}]'}, \
+                   stray: {description: d, steps: '[{restart: tool-of-a}]'}, \
+                   late: {description: d, steps: '[{set: {mem: 33}}, {restart: tool-of-a}]'}";
+    let manifest = format!("name: tool\ndescription: d\n{OPTIONS}\nactions: {{{actions}}}");
+    teams.file("tool/package.yaml", &manifest)?;
+    bert.succeed(&["package", "install", &directory]).await?;
+    let foreign = teams.file("foreign.yaml", "{id: tool-of-a, command: exit, instances: 0}")?;
+    teams.a.succeed(&["service", "run", &foreign]).await?;
+
+    for action in ["stray", "late"] {
+        is_rejected(admin, &["run", "tool", action], "not a service of `tool`").await?;
+    }
+    is_rejected(admin, &["run", "tool", "grow"], "the secret \"b/key\"").await?;
+    is_rejected(admin, &["upgrade", "tool", "--set=secrets.KEY=b/key"], "the secret").await?;
+    assert_eq!(spec(&teams, "tool").await?["mem"], 33.0);
+    admin
+        .succeed(&["package", "run", "tool", "grow", "--allow-new-privileges"])
+        .await?;
+    assert_eq!(spec(&teams, "tool").await?["mem"], 41.0);
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_name_of_an_installation_belongs_to_its_role() -> anyhow::Result<()> {
     let teams = start("package-names").await?;
     let (admin, anna) = (&teams.admin, &teams.a);

@@ -96,7 +96,7 @@ impl CommandRun<'_> {
                 break;
             }
         }
-        if texts.is_empty() && (takes_one || command.save.is_some()) {
+        if texts.is_empty() && (takes_one || command.save.is_some() || command.load.is_some()) {
             return Err(Failure::unreachable(format!("no instance of `{id}` is reachable")).into());
         }
         let text = texts.join("\n").trim().to_owned();

@@ -1,7 +1,6 @@
 //! Steps that change the options, stop instances or wait for them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use proffer_packages::Overrides;
 use proffer_packages::steps::Subject;
@@ -16,8 +15,6 @@ use crate::commands::package::installation::Installation;
 use crate::commands::service::path;
 use crate::commands::service::run::{self, Rollout};
 use crate::exit::{Failure, FailureKind};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Lifecycle<'a> {
     context: &'a Context<'a>,
@@ -96,8 +93,15 @@ impl<'a> Lifecycle<'a> {
             return self.poll(subject, "to be ready", is_ready).await;
         }
         let current = self.context.service(id).await?["version"].as_u64().unwrap_or_default();
-        let rollout = Rollout::new(id, self.versions.get(id).copied().unwrap_or(current));
-        run::wait(self.context.client, vec![rollout], Some(subject.timeout_seconds)).await
+        let (version, started) = (self.versions.get(id).copied().unwrap_or(current), Instant::now());
+        loop {
+            let remaining = subject.timeout_seconds.saturating_sub(started.elapsed().as_secs());
+            match run::wait(self.context.client, vec![Rollout::new(id, version)], Some(remaining)).await {
+                Err(failure) if failure.kind == FailureKind::Unreachable && remaining > 0 => {}
+                result => return result,
+            }
+            run::sleep_between_polls(started).await;
+        }
     }
 
     async fn instances_to_stop(
@@ -158,7 +162,7 @@ impl<'a> Lifecycle<'a> {
                     "timed out after {seconds} s waiting for `{id}` {goal}{reasons}"
                 )));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            run::sleep_between_polls(started).await;
         }
     }
 }

@@ -17,6 +17,7 @@ use std::time::SystemTime;
 use proffer_packages::backup::{self, Manifest, Origin};
 use proffer_packages::steps::BackupAccess;
 use proffer_packages::{Action, ActionInputs, Package, Values, suggestion};
+use proffer_proto::permissions::shell_word;
 use proffer_units::unix_time;
 
 use self::context::Context;
@@ -221,9 +222,10 @@ async fn read_catalog(
     if args.from.is_none() {
         return Ok((catalog, None));
     }
+    let word = shell_word(args.from.as_deref().unwrap_or_default());
     let refuse = |problem| {
         Failure::rejected(format!(
-            "{location} {problem}; `proffer package backups {location}` lists them"
+            "{location} {problem}; `proffer package backups {word}` lists them"
         ))
     };
     let selected = backup::select(&catalog.complete, &package.name, args.backup.as_deref()).map_err(refuse)?;

@@ -22,7 +22,9 @@ use ring::digest::{Context, SHA256};
 use serde::Serialize;
 
 pub(super) use self::draft::{Draft, FileWriter, delete, delete_abandoned};
-pub(super) use self::location::{Location, is_bucket};
+pub(super) use self::location::Location;
+#[cfg(feature = "jobs")]
+pub(super) use self::location::is_bucket;
 use self::store::Chunks;
 use crate::commands::FormatArgs;
 use crate::exit::Failure;

@@ -122,9 +122,14 @@ async fn crawl_pages(caller: &Caller, targets: &mut Targets, found: &mut Finding
 }
 
 async fn ask_control_ports(caller: &Caller, targets: &Targets, found: &mut Findings) -> anyhow::Result<()> {
-    let mut of_services = ["/v1/services", "/v1/endpoints", "/v1/discovery"]
-        .map(String::from)
-        .to_vec();
+    let mut of_services = [
+        "/v1/services",
+        "/v1/endpoints",
+        "/v1/discovery",
+        "/v1/discovery/prometheus",
+    ]
+    .map(String::from)
+    .to_vec();
     for id in SERVICES {
         of_services.extend([format!("/v1/services/{id}"), format!("/v1/services/{id}/versions")]);
     }

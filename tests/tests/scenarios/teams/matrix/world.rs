@@ -157,7 +157,8 @@ impl World {
             "{id: apple-from-file, role: a, command: 'true', instances: 0}",
         )?;
         std::fs::create_dir_all(self.teams.data.join("package"))?;
-        let manifest = "{name: p, description: d, options: {word: {type: string, default: public}}}";
+        let manifest = "{name: p, description: d, options: {word: {type: string, default: public}}, \
+                        connect: '${{ word }}', actions: {reset: {description: d, steps: '[{set: {word: other}}]'}}}";
         self.teams.file("package/package.yaml", manifest)?;
         let template = "{id: ${{ name }}, command: 'echo ${{ word }}', instances: 0}";
         self.teams.file("package/service.yaml", template)?;
