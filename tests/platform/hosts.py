@@ -204,7 +204,7 @@ scrape_configs:
     http_sd_configs:
       - url: https://{self.master_host}:8090/v1/discovery/prometheus
         refresh_interval: 5s
-        authorization: {{credentials_file: token}}
+        authorization: {{type: Bearer, credentials_file: token}}
         tls_config: {{ca_file: ca.pem, server_name: scheduler.proffer.internal}}
     relabel_configs:
       - {{source_labels: [service], regex: {service}, action: keep}}
