@@ -13,6 +13,7 @@
 pub mod directory;
 pub(crate) mod http;
 mod mirror;
+mod prometheus;
 mod publisher;
 
 pub use directory::{Directory, Entry, InstanceEntry, View};

@@ -1,7 +1,9 @@
-//! The random values that the scheduler generates once for a service, such as a password or a cluster id.
+//! The random values that the scheduler generates once for a service, such as a password or a CA.
 //!
 //! A value never changes, and is never dropped while its service exists, so it is still available after a rollback to
 //! any version.
+
+mod certificate;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,10 +12,14 @@ use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::spec::GeneratedKind;
+use crate::spec::{CERTIFICATE_WEIGHT, GeneratedKind};
+pub(crate) use certificate::Subject;
 
-/// The maximum number of values that one service accumulates over all its versions.
+/// The maximum [weight](GeneratedKind::weight) of the values that one service accumulates over all its versions.
 const STORED_MAX: usize = 256;
+
+/// The most bytes that a stored value has, with its name, for each unit of its weight.
+const BYTES_PER_WEIGHT: u64 = 160;
 
 /// The URL-safe Base64 alphabet (RFC 4648). Its first 62 characters are the letters and digits.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -27,6 +33,9 @@ pub struct GeneratedValues(BTreeMap<String, GeneratedValue>);
 struct GeneratedValue {
     kind: GeneratedKind,
     value: String,
+    /// The private key of a CA, whose certificate is `value`. It only signs, and is in no response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
 }
 
 impl GeneratedValues {
@@ -40,34 +49,65 @@ impl GeneratedValues {
         all.map(|(name, stored)| (name.clone(), stored.value.clone())).collect()
     }
 
-    /// Rejects a specification that changes the kind of an existing value, or would exceed [`STORED_MAX`] values.
+    /// The declared values for the templates of one instance. Each CA adds a new `NAME.certificate` and `NAME.key`.
+    pub(crate) fn for_instance<'a>(
+        &self,
+        declared: &BTreeMap<String, GeneratedKind>,
+        subject: impl Fn() -> Subject<'a>,
+    ) -> BTreeMap<String, String> {
+        let mut values = BTreeMap::new();
+        for (name, stored) in declared.keys().filter_map(|name| self.0.get_key_value(name)) {
+            values.insert(name.clone(), stored.value.clone());
+            let Some(key) = &stored.key else { continue };
+            let subject = subject();
+            let Some(credential) = certificate::issue(key, &subject) else {
+                let service = subject.service;
+                tracing::error!(
+                    service,
+                    name,
+                    "the stored key of a generated CA is damaged; use a new name"
+                );
+                continue;
+            };
+            values.insert(format!("{name}.certificate"), credential.certificate);
+            values.insert(format!("{name}.key"), credential.key);
+        }
+        values
+    }
+
+    /// Rejects a specification that changes the kind of an existing value, or would exceed [`STORED_MAX`].
     pub(crate) fn check(&self, declared: &BTreeMap<String, GeneratedKind>) -> Result<(), Rejection> {
-        let mut count = self.0.len();
         for (name, kind) in declared {
-            match self.0.get(name) {
-                Some(stored) if stored.kind != *kind => {
-                    let problem = format!("already has a value of the kind {}, which is kept", stored.kind);
-                    let accepted = format!("{}, or another name for a new value", stored.kind);
-                    return Err(Rejection::new(format!("generated.{name}"), problem, accepted));
-                }
-                Some(_) => {}
-                None => count += 1,
+            if let Some(stored) = self.0.get(name).filter(|stored| stored.kind != *kind) {
+                let problem = format!("already has a value of the kind {}, which is kept", stored.kind);
+                let accepted = format!("{}, or another name for a new value", stored.kind);
+                return Err(Rejection::new(format!("generated.{name}"), problem, accepted));
             }
         }
-        if count > STORED_MAX {
-            let accepted = format!("up to {STORED_MAX} names over all versions of a service");
+        if self.weight_with(declared) > STORED_MAX {
+            let accepted = format!(
+                "up to {STORED_MAX} names over all versions of a service; a certificate counts as {CERTIFICATE_WEIGHT}"
+            );
             return Err(Rejection::new("generated", "has too many new names", accepted));
         }
         Ok(())
     }
 
+    /// An upper bound of the stored size, once the declared values exist too.
+    pub(crate) fn bytes_with(&self, declared: &BTreeMap<String, GeneratedKind>) -> u64 {
+        self.weight_with(declared) as u64 * BYTES_PER_WEIGHT
+    }
+
+    fn weight_with(&self, declared: &BTreeMap<String, GeneratedKind>) -> usize {
+        let new = declared.iter().filter(|(name, _)| !self.0.contains_key(*name));
+        let kinds = self.0.values().map(|stored| stored.kind);
+        kinds.chain(new.map(|(_, kind)| *kind)).map(GeneratedKind::weight).sum()
+    }
+
     /// Creates the declared values that do not exist yet.
     pub(crate) fn create_missing(&mut self, declared: &BTreeMap<String, GeneratedKind>) {
         for (name, kind) in declared {
-            self.0.entry(name.clone()).or_insert_with(|| GeneratedValue {
-                kind: *kind,
-                value: generate(*kind),
-            });
+            self.0.entry(name.clone()).or_insert_with(|| generate(*kind));
         }
     }
 
@@ -85,8 +125,14 @@ impl fmt::Debug for GeneratedValues {
     }
 }
 
-fn generate(kind: GeneratedKind) -> String {
-    match kind {
+fn generate(kind: GeneratedKind) -> GeneratedValue {
+    let mut key = None;
+    let value = match kind {
+        GeneratedKind::Certificate => {
+            let (certificate, private_key) = certificate::create_authority();
+            key = Some(private_key);
+            certificate
+        }
         GeneratedKind::Uuid => Uuid::new_v4().to_string(),
         GeneratedKind::Hex => random_bytes().take(32).map(|byte| format!("{byte:02x}")).collect(),
         GeneratedKind::Password => {
@@ -98,7 +144,8 @@ fn generate(kind: GeneratedKind) -> String {
         GeneratedKind::Base64Uuid => std::iter::repeat_with(|| base64(Uuid::new_v4()))
             .find(|text| !text.starts_with('-'))
             .expect("the iterator is infinite"),
-    }
+    };
+    GeneratedValue { kind, value, key }
 }
 
 /// Bytes from the operating system's secure random source, from which `uuid` draws. Bytes 6 and 8 of a UUID are
@@ -138,7 +185,7 @@ mod tests {
             (GeneratedKind::Base64Uuid, "^[A-Za-z0-9_][A-Za-z0-9_-]{20}[AQgw]$"),
         ] {
             let format = Regex::new(format).unwrap();
-            let values: BTreeSet<String> = (0..500).map(|_| generate(kind)).collect();
+            let values: BTreeSet<String> = (0..500).map(|_| generate(kind).value).collect();
             assert_eq!(values.len(), 500);
             assert_eq!(values.iter().find(|value| !format.is_match(value)), None);
         }
@@ -172,5 +219,22 @@ mod tests {
         values.check(&declared(STORED_MAX)).unwrap();
         let another = [("new".to_owned(), GeneratedKind::Hex)].into();
         assert_eq!(values.check(&another).unwrap_err().field, "generated");
+
+        let mut values = GeneratedValues::default();
+        values.create_missing(&declared(STORED_MAX - CERTIFICATE_WEIGHT + 1));
+        values.check(&another).unwrap();
+        let certificate = [("new".to_owned(), GeneratedKind::Certificate)].into();
+        assert_eq!(values.check(&certificate).unwrap_err().field, "generated");
+    }
+
+    #[test]
+    fn the_estimate_covers_the_stored_size() {
+        for kind in [GeneratedKind::Hex, GeneratedKind::Certificate] {
+            let (mut values, declared) = (GeneratedValues::default(), [("n".repeat(63), kind)].into());
+            let estimate = values.bytes_with(&declared);
+            values.create_missing(&declared);
+            assert!(crate::versions::json_bytes(&values) <= estimate);
+            assert_eq!(values.bytes_with(&BTreeMap::new()), estimate);
+        }
     }
 }

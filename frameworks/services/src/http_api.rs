@@ -23,6 +23,7 @@
 //! DELETE /v1/claims/{kind}/{value}     releases a kept claim
 //! PUT    /v1/grants/{kind}/{value}     with ?role=ROLE, and &force=true to displace routes; DELETE revokes
 //! GET    /v1/discovery                 ready instances and a change index; supports long polling
+//! GET    /v1/discovery/prometheus      running instances as scrape targets for Prometheus
 //! GET    /v1/endpoints                 the ports of ready instances; ?service=<id> for one service
 //! GET    /v1/catalogue                 a snapshot of all services and their instances
 //! GET    /metrics                      all services, for Prometheus

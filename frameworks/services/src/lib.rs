@@ -54,6 +54,7 @@ pub mod plan;
 mod platform;
 pub mod preview;
 mod program;
+mod prometheus_labels;
 pub mod proxy_config;
 pub mod proxy_labels;
 mod remote;

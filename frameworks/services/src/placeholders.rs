@@ -45,9 +45,11 @@ pub struct InstanceContext<'a> {
     pub ports: &'a [PortAssignment],
     /// The placed instances in index order, including this one. The surge instances of an update are excluded.
     pub peers: &'a [Member<'a>],
-    /// The service's generated values, by name.
+    /// The service's generated values by name, and the instance's `NAME.certificate` and `NAME.key`.
     pub generated: &'a BTreeMap<String, String>,
     pub addresses: &'a ServiceAddresses,
+    /// The number of instances with data in persistent volumes, for each service in a `{{volumes.NAME}}`.
+    pub volume_counts: &'a BTreeMap<String, usize>,
 }
 
 /// The template values that depend on other instances and services.
@@ -58,6 +60,8 @@ pub struct References {
     /// True if `{{peers.NAME}}`, the addresses of the other instances' port NAME, is used.
     pub peers: bool,
     pub services: BTreeSet<ServicePort>,
+    /// The services in `{{volumes.NAME}}` placeholders.
+    pub volumes: BTreeSet<String>,
     /// The addresses that an instance gets at its launch, and so holds until it restarts.
     pub held: BTreeMap<AddressSource, AddressUse>,
 }
@@ -73,6 +77,7 @@ impl References {
                 Placeholder::Members(_) => self.members = true,
                 Placeholder::Peers(_) => self.peers = true,
                 Placeholder::Address { service, port, .. } => drop(self.services.insert(service_port(service, port))),
+                Placeholder::Volumes(service) => drop(self.volumes.insert(service.to_owned())),
                 _ => {}
             }
         }
@@ -96,6 +101,7 @@ enum Placeholder<'a> {
     Peers(&'a str),
     Members(MemberFormat<'a>),
     Generated(&'a str),
+    Volumes(&'a str),
     Address {
         service: &'a str,
         port: &'a str,
@@ -106,6 +112,8 @@ enum Placeholder<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AddressPart {
     List,
+    /// The list, for an instance that needs each address in it.
+    All,
     FirstHost,
     FirstPort,
 }
@@ -155,7 +163,7 @@ pub fn generated_names(template: &str) -> impl Iterator<Item = &str> {
 fn accepted_placeholders(ports: &[&str]) -> String {
     let mut accepted = "{{service}}, {{version}}, {{task}}, {{instance}}, {{instance+N}}, {{instances}}, {{host}}, \
                         {{bind_address}}, {{agent}}, {{attribute.NAME}}, {{generated.NAME}}, {{service.NAME.PORT}}, \
-                        {{members \"FORMAT\" \"SEPARATOR\"}}"
+                        {{volumes.NAME}}, {{members \"FORMAT\" \"SEPARATOR\"}}"
         .to_owned();
     for port in ports {
         accepted.push_str(&format!(", {{{{port.{port}}}}}, {{{{peers.{port}}}}}"));
@@ -235,6 +243,7 @@ impl<'a> Placeholder<'a> {
             _ => match text.split_once('.') {
                 Some(("attribute", name)) if !name.is_empty() => Self::Attribute(name),
                 Some(("generated", name)) if !name.is_empty() => Self::Generated(name),
+                Some(("volumes", name)) if is_name(name) => Self::Volumes(name),
                 Some(("port", name)) => Self::Port(name),
                 Some(("peers", name)) => Self::Peers(name),
                 Some(("service", path)) => Self::address(path)?,
@@ -250,13 +259,10 @@ impl<'a> Placeholder<'a> {
         let (service, port) = (names.next()?, names.next()?);
         let part = match names.next() {
             None => AddressPart::List,
+            Some("all") => AddressPart::All,
             Some("host") => AddressPart::FirstHost,
             Some("port") => AddressPart::FirstPort,
             Some(_) => return None,
-        };
-        let is_name = |name: &str| {
-            let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-            (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
         };
         (is_name(service) && is_name(port)).then_some(Self::Address { service, port, part })
     }
@@ -288,6 +294,7 @@ impl<'a> Placeholder<'a> {
             }
             Self::Members(format) => format.expand(context.peers),
             Self::Generated(name) => context.generated.get(*name).cloned().unwrap_or_default(),
+            Self::Volumes(service) => context.volume_counts.get(*service).unwrap_or(&0).to_string(),
             Self::Address { service, port, part } => {
                 let addresses = context.addresses.get(&service_port(service, port));
                 part.of(addresses.map_or(&[], Vec::as_slice))
@@ -308,6 +315,11 @@ impl AddressPart {
             }
         }
     }
+}
+
+fn is_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 fn service_port(service: &str, port: &str) -> ServicePort {

@@ -95,8 +95,10 @@ pub struct Services {
     version_counters: version_counters::VersionCounters,
     claims: Claims,
     has_unsaved_claims: bool,
-    /// True if the ids of services are DNS names.
-    serves_dns: bool,
+    /// The zone in which the ids of services are DNS names, if the scheduler serves one.
+    dns_domain: Option<String>,
+    /// The IP addresses of the agents in the latest offers, by agent id.
+    agent_addresses: HashMap<String, String>,
     /// The ids of the services whose links to other roles are not stored yet.
     unsaved_links: BTreeSet<String>,
     counts: SchedulerStats,
@@ -127,8 +129,7 @@ pub struct Services {
     volume_sizes: volume_growth::VolumeSizes,
     /// The volumes that agents have. `None` from each disconnection until the next poll.
     inventory: Option<Arc<Inventory>>,
-    /// For each service, since when its next placement has waited for the offer of a better agent.
-    placement_waits: BTreeMap<String, Millis>,
+    placement_waits: BTreeMap<String, stable_placement::PlacementWait>,
     old_addresses: old_addresses::OldAddresses,
     timer: Option<(Millis, AbortHandle)>,
     published_at: Millis,
@@ -145,7 +146,7 @@ impl Services {
         catalogue: watch::Sender<Catalogue>,
         roles: Roles,
         masters: Masters,
-        serves_dns: bool,
+        dns_domain: Option<String>,
         seed: u64,
     ) -> (Self, Vec<KnownTask>) {
         let clock = Clock::start();
@@ -197,7 +198,8 @@ impl Services {
                 ..Claims::default()
             },
             has_unsaved_claims: false,
-            serves_dns,
+            dns_domain,
+            agent_addresses: HashMap::new(),
             unsaved_links: BTreeSet::new(),
             plan,
             store,
@@ -419,8 +421,9 @@ impl Scheduler for Services {
     async fn offers(&mut self, context: &mut Context<Message>, mut offers: Offers) {
         self.undrain_offered_agents(context, &offers);
         let framework_id = context.framework_id().map(|id| id.value.clone()).unwrap_or_default();
+        self.record_agent_addresses(&offers);
         let mut decisions = self.place(&framework_id, &offers);
-        self.await_best_agents(context, &mut offers, &decisions);
+        self.await_best_agents(context, &mut offers, &mut decisions);
         self.prepare(context, &mut offers, std::mem::take(&mut decisions.prepared))
             .await;
         if decisions.placed.is_empty() {

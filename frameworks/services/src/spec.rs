@@ -50,6 +50,7 @@ pub use backoff::Backoff;
 pub use checks::{HealthCheck, Probe, ReadinessCheck};
 pub use constraints::{CONSTRAINTS_MAX, Constraint, Operator};
 pub use files::{FILES_BYTES_MAX, FileMode, FileSpec, OnChange};
+pub(crate) use generated::CERTIFICATE_WEIGHT;
 pub use generated::{GENERATED_MAX, GeneratedKind};
 pub use init::{INIT_MAX, InitStep, Once};
 pub use lifecycle::{AFTER_READY_MAX, AfterReadyStep, MembersPolicy, OnAddressChange, StartOrder};

@@ -157,9 +157,9 @@ impl Program for ServicesProgram {
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;
         let masters = term.masters().clone();
         let roles = Roles::new(role.clone(), term.framework(), masters.clone());
-        let serves_dns = self.dns.is_some();
+        let dns_domain = self.config.dns.as_ref().map(|dns| dns.domain.clone());
         let (mut services, known_tasks) =
-            Services::new(store, recovered, catalogue_tx, roles, masters.clone(), serves_dns, seed);
+            Services::new(store, recovered, catalogue_tx, roles, masters.clone(), dns_domain, seed);
         let options = Options::new(masters.clone(), services.framework_for_subscribe())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)

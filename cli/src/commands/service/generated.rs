@@ -37,7 +37,13 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &GeneratedArgs) -> Resu
     let values: BTreeMap<String, String> = serde_json::from_value(response).map_err(anyhow::Error::from)?;
     let format = args.format.output;
     let Some(name) = &args.name else {
-        let rows = values.into_iter().map(|(name, value)| GeneratedRow { name, value });
+        let rows = values.into_iter().map(|(name, value)| {
+            let value = match format == Format::Table && value.contains('\n') {
+                true => format!("(a certificate: `proffer service generated {} {name}`)", args.id),
+                false => value,
+            };
+            GeneratedRow { name, value }
+        });
         return Ok(output::print(format, &rows.collect::<Vec<_>>())?);
     };
     let Some(value) = values.get(name) else {
@@ -51,7 +57,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &GeneratedArgs) -> Resu
         return Err(Failure::not_found(text));
     };
     match format {
-        Format::Table => output::text(&format!("{value}\n"))?,
+        Format::Table => output::text(&format!("{}\n", value.trim_end()))?,
         _ => output::document(format, value)?,
     }
     Ok(())

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use proffer_proto::internal::shares::{Tenant, Usage};
 
 use super::{Claim, Kept, Ledger, WILDCARD, routes};
+use crate::prometheus_labels;
 use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
 use crate::versions::{Versions, json_bytes};
@@ -31,6 +32,8 @@ pub(crate) struct ServiceClaims {
     /// Its [`discovery_bytes`].
     pub(crate) bytes: u64,
     routes: Vec<Route>,
+    /// The explanation of a label for Prometheus that has no effect.
+    prometheus_note: Option<String>,
     labels: BTreeMap<String, String>,
     claimed: ClaimSequences,
 }
@@ -90,6 +93,7 @@ impl ServiceClaims {
             all: Claim::all_of(spec),
             bytes: discovery_bytes(spec),
             routes: routes.collect(),
+            prometheus_note: prometheus_labels::ignored(spec),
             labels: spec.labels.clone(),
             claimed: versions.claimed.clone(),
         }
@@ -125,6 +129,9 @@ impl ClaimIndex {
         let mut standings = BTreeMap::new();
         for (id, service) in &services {
             index.resolve(id, service, ledger, &mut standings);
+            if let Some(note) = &service.prometheus_note {
+                index.note(id, note.clone());
+            }
         }
         index.services = services;
         index.enforce_size();

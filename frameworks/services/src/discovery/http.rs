@@ -1,11 +1,11 @@
 //! `GET /v1/discovery`: the discovery directory (services and their instance addresses) as a snapshot, a long poll or a
-//! stream of server-sent events.
+//! stream of server-sent events. `GET /v1/discovery/prometheus` has the same instances as scrape targets.
 //!
 //! A watcher (a client of a long poll or a stream) gets the latest state, not every change. So a slow client costs only
 //! the memory of one response. It is disconnected if it reads nothing for [`WRITE_TIMEOUT`].
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
-use axum::{Router, routing::get};
+use axum::{Json, Router, routing::get};
 use futures_util::stream::{self, Stream};
 use parking_lot::Mutex;
 use proffer_proto::Rejection;
@@ -24,7 +24,7 @@ use proffer_sdk::http_api::{error_response, rejected};
 use proffer_sdk::{Caller, Publisher};
 use tokio::sync::watch;
 
-use super::{Directory, LatestDirectory, View};
+use super::{Directory, LatestDirectory, View, prometheus};
 
 /// The maximum number of concurrent watchers in each of the two pools.
 const WATCHERS_MAX: u64 = limit_for_share(1_024);
@@ -40,6 +40,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// The write timeout of a connection.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
+const RECONCILING: &str = "the scheduler has just started and is still reconciling its instances; retry shortly";
 
 #[derive(Clone)]
 struct HandlerState {
@@ -87,6 +89,7 @@ impl HandlerState {
 pub(crate) fn router(latest: watch::Receiver<LatestDirectory>, publisher: Publisher) -> Router {
     Router::new()
         .route("/v1/discovery", get(discovery))
+        .route("/v1/discovery/prometheus", get(prometheus_targets))
         .with_state(HandlerState {
             latest,
             proxy_watchers: Arc::default(),
@@ -211,8 +214,29 @@ async fn discovery(
             let content_type = [(header::CONTENT_TYPE, "application/json")];
             (content_type, request.render(&directory).1).into_response()
         }
-        None => unavailable("the scheduler has just started and is still reconciling its instances; retry shortly"),
+        None => unavailable(RECONCILING),
     }
+}
+
+async fn prometheus_targets(
+    State(state): State<HandlerState>,
+    Query(mut query): Query<BTreeMap<String, String>>,
+    caller: Caller,
+) -> Response {
+    let services = query.remove("service");
+    if let Some(name) = query.keys().next() {
+        return rejected(&Rejection::new(name, "is an unknown parameter", "service"));
+    }
+    // Prometheus keeps its targets after an error, and would drop them for an empty list.
+    let Some(directory) = state.latest.borrow().clone() else {
+        return unavailable(RECONCILING);
+    };
+    let requested: Option<BTreeSet<&str>> = services.as_ref().map(|ids| ids.split(',').collect());
+    let listed = directory.all.services.iter().filter(|(id, entry)| {
+        caller.lists_in(&entry.role) && requested.as_ref().is_none_or(|ids| ids.contains(id.as_str()))
+    });
+    let groups = listed.flat_map(|(id, entry)| prometheus::target_groups(id, entry));
+    Json(groups.collect::<Vec<_>>()).into_response()
 }
 
 /// Streams the current state, then the latest state whenever it has changed since the previous event was sent.

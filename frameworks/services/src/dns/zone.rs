@@ -250,6 +250,12 @@ fn strip_domain<'l, 'n>(labels: &'l [&'n str], suffix: &str) -> Option<&'l [&'n 
     Some(rest)
 }
 
+/// The name of a service of `role` in the zone `domain`, without a trailing dot.
+pub(crate) fn service_name(service: &str, role: &str, domain: &str) -> String {
+    let domain = domain.trim_end_matches('.').to_ascii_lowercase();
+    format!("{service}.{}.{domain}", group(role))
+}
+
 /// Converts a role to DNS labels, in reverse order.
 fn group(role: &str) -> String {
     if role == "*" {

@@ -501,3 +501,25 @@ async fn a_changed_secret_restarts_only_the_services_that_watch_it() {
         [created(), created(), created(), (2, Some("secret a/key".to_owned()))]
     );
 }
+
+#[tokio::test]
+async fn scrape_targets_are_listed_only_for_the_roles_of_the_caller() {
+    let mut bench = Bench::start().await;
+    let fields = "command: x, ports: [{name: metrics}]";
+    assert_eq!(bench.put(&anna(), "shop", fields).await.0, 201);
+    bench.master.offers(vec![Offer {
+        hostname: "10.0.0.1".to_owned(),
+        ..offer("a")
+    }]);
+    let launch = bench.master.accept().await.operations.remove(0).launch.unwrap();
+    let running = testing::status(&launch.task_infos[0].task_id, "a1", TaskState::TaskRunning);
+    bench.master.update(running);
+    let targets = async |caller| bench.ask(&caller, "GET /v1/discovery/prometheus", "").await;
+    let is_listed = async {
+        while targets(caller(Right::List, &["a"], "nobody")).await.1[0]["labels"]["service"] != "shop" {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), is_listed).await.unwrap();
+    assert_eq!(targets(bert()).await, (200, json!([])));
+}

@@ -25,7 +25,10 @@ impl fmt::Display for AddressSource {
 /// The parts of a list of addresses that templates use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressUse {
+    /// The list, of which one valid address is enough.
     List,
+    /// The list, which must be the current one.
+    All,
     FirstHost,
     FirstPort,
     /// The host and the port of the first address.
@@ -54,11 +57,14 @@ impl References {
         };
         let used = match part {
             AddressPart::List => AddressUse::List,
+            AddressPart::All => AddressUse::All,
             AddressPart::FirstHost => AddressUse::FirstHost,
             AddressPart::FirstPort => AddressUse::FirstPort,
         };
         let known = self.held.entry(source).or_insert(used);
-        if *known != used {
+        if *known == AddressUse::All || used == AddressUse::All {
+            *known = AddressUse::All;
+        } else if *known != used {
             *known = AddressUse::First;
         }
     }
@@ -70,7 +76,7 @@ impl References {
                 AddressSource::Service(named) => AddressPart::List.of(context.addresses.get(named)?),
                 AddressSource::Peers(port) => Placeholder::Peers(port).value(context),
             };
-            let count = if *used == AddressUse::List {
+            let count = if matches!(used, AddressUse::List | AddressUse::All) {
                 SERVICE_ADDRESSES_MAX
             } else {
                 1

@@ -36,6 +36,7 @@ fn expand_on(host: &str, template: &str) -> String {
             (4, "h3", &second),
         ],
         generated: &[("id".to_owned(), "f00".to_owned())].into(),
+        volume_counts: &[("db".to_owned(), 3)].into(),
         addresses: &[(service_port("db", "sql"), db)].into(),
     };
     fill(template, &context)
@@ -57,6 +58,7 @@ fn placeholders_expand_to_launch_values() {
         ("{{{{{{host}}", "{{h7"),
         ("{{instance+1}} {{ instance + 4294967295 }}", "3 4294967297"),
         ("{{generated.id}}", "f00"),
+        ("{{volumes.db}} {{volumes.other}}", "3 0"),
         ("{{service.db.sql}}", "d1:5,d2:6"),
         ("-h {{service.db.sql.host}} -p {{service.db.sql.port}}", "-h d1 -p 5"),
         (r#"{{members "{host}"}}"#, "h1,h7,h2,h3"),

@@ -141,7 +141,7 @@ impl VolumeSet {
     }
 
     /// Returns true if a task has run with these volumes.
-    pub(super) fn has_data(&self) -> bool {
+    pub(crate) fn has_data(&self) -> bool {
         self.exists && self.placed_at_ms.is_none() && !self.volumes.is_empty()
     }
 

@@ -112,7 +112,7 @@ impl Services {
         let staying = next.map(Claim::all_of).unwrap_or_default();
         let dropped = service.all.difference(&staying).filter(|claim| claim.is_route());
         let mut dropped: BTreeSet<Claim> = dropped.filter(is_held).cloned().collect();
-        if next.is_none() && (self.serves_dns || !dropped.is_empty()) {
+        if next.is_none() && (self.dns_domain.is_some() || !dropped.is_empty()) {
             dropped.insert(Claim::Name(id.to_owned()));
         }
         if !dropped.is_empty() {

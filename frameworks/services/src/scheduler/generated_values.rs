@@ -1,13 +1,17 @@
-//! The retention of generated values: random values, such as passwords, that the scheduler creates once for a service.
+//! Generated values, such as passwords, that the scheduler creates once for a service: their retention, and the names in
+//! the certificates of instances.
 //!
 //! The values are stored with the service's versions. When the service is removed, they are copied to the records of
 //! its persistent volumes (*volume sets*), because the stored data depends on the values. A new service with the same
 //! id inherits the volumes and the values.
 
+use proffer_proto::v1::Offer;
 use proffer_sdk::Context;
 
 use super::{Message, Services};
-use crate::generated::GeneratedValues;
+use crate::dns::zone::service_name;
+use crate::generated::{GeneratedValues, Subject};
+use crate::plan::{Launch, Service};
 use crate::store::StoreError;
 
 impl Services {
@@ -21,6 +25,26 @@ impl Services {
             values.inherit(&volume_set.generated);
         }
         values
+    }
+
+    /// Replaces the known IP addresses of agents with those of the offers on which instances are about to be placed.
+    pub(super) fn record_agent_addresses(&mut self, offers: &[Offer]) {
+        let address = |offer: &Offer| Some((offer.agent_id.value.clone(), offer.url.as_ref()?.address.ip.clone()?));
+        self.agent_addresses = offers.iter().filter_map(address).collect();
+    }
+
+    /// The names under which clients reach an instance.
+    pub(super) fn certificate_subject<'a>(&self, service: &'a Service, launch: &Launch) -> Subject<'a> {
+        let mut names = vec![launch.agent.hostname.clone()];
+        names.extend(self.agent_addresses.get(&launch.agent.agent_id).cloned());
+        if let Some(domain) = &self.dns_domain {
+            let name = service_name(&service.spec.id, self.role_of(service), domain);
+            names.extend([format!("{}.{name}", launch.instance.index), name]);
+        }
+        Subject {
+            service: &service.spec.id,
+            names,
+        }
     }
 
     /// Stores the values with the volumes. This must succeed before the service's record is deleted.

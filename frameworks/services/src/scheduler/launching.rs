@@ -11,7 +11,7 @@ use proffer_proto::v1::{Filters, Offer};
 use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers};
 
-use super::stable_placement::Preparation;
+use super::stable_placement::{PlacementWait, Preparation};
 use super::{Message, Services, task};
 use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound, reservation};
 use crate::plan::volume_sets::VolumeSet;
@@ -46,8 +46,8 @@ pub(super) struct OfferDecisions {
     pub(super) released: Vec<(Vec<proffer_proto::v1::OfferId>, Vec<Operation>)>,
     /// The changes of volumes or reservations that come without a launch, and the offers that they use.
     pub(super) prepared: Vec<Preparation>,
-    /// For each service that got or could have got a new stable identity: true if a better agent was not offered.
-    pub(super) lacks_best_agent: BTreeMap<String, bool>,
+    /// The new state of the wait for better agents, for each service that got or could have got a stable identity.
+    pub(super) placement_waits: BTreeMap<String, PlacementWait>,
     /// True if a placement was postponed until a better agent is offered.
     pub(super) is_postponed: bool,
 }
@@ -239,11 +239,12 @@ impl Services {
                 if *count > 1 && *total > LAUNCH_BYTES_MAX || round_bytes > ROUND_BYTES_MAX {
                     return None;
                 }
-                let context = values.context(launch);
-                let (task, bytes) = task::build(spec, &context);
+                let ((task, bytes), addresses) = values.with_context(launch, |context| {
+                    (task::build(spec, context), service.references().held_by(context))
+                });
                 round_bytes += bytes;
                 (*count, *total) = (*count + 1, *total + bytes);
-                Some((task, bytes, service.references().held_by(&context)))
+                Some((task, bytes, addresses))
             })
             .collect();
         let joined = launches.into_iter().zip(tasks);

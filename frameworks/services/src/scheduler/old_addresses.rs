@@ -4,6 +4,8 @@
 //! An address is valid while a task has it or a stopped instance keeps it, whether or not it is ready. An instance is
 //! outdated if none of its addresses for a placeholder is valid, and a restart would give it a working one. It is only
 //! reported if that restart would change its own address and so, through a cycle of references, outdate it again.
+//!
+//! With `{{service.NAME.PORT.all}}` an instance is also outdated if its list differs from the complete current one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +13,9 @@ use proffer_sdk::Context;
 
 use super::references::address_of;
 use super::{Message, Services};
-use crate::catalogue::ServiceStatus;
-use crate::placeholders::{AddressSource, AddressUse};
-use crate::plan::{Input, Launch, Millis, Phase, Service};
+use crate::catalogue::{ActionKind, PendingAction, ServiceStatus};
+use crate::placeholders::{AddressSource, AddressUse, SERVICE_ADDRESSES_MAX};
+use crate::plan::{Input, Launch, Millis, Phase, Service, StopCause};
 use crate::spec::OnAddressChange;
 
 /// How long an instance's addresses must stay invalid. A crashing service must not restart its dependents each time.
@@ -79,6 +81,8 @@ impl Services {
             return found;
         };
         let valid: BTreeSet<&str> = valid.iter().map(|address| used.part_of(address)).collect();
+        let complete = (used == AddressUse::All).then(|| self.complete_list(service, source));
+        let complete = complete.flatten();
         let (key, now, mut is_cyclic) = (source.to_string(), self.clock.now(), None);
         let slots = service
             .slots
@@ -87,22 +91,24 @@ impl Services {
         let tasks = slots.filter_map(|slot| slot.task.as_ref());
         for task in tasks.filter(|task| task.version == service.instance_version) {
             let Some(held) = task.addresses.get(&key) else {
-                let mut current = service
-                    .references()
-                    .held_by(&self.shared_values(service, &[task]).context(task));
+                let values = self.shared_values(service, &[task]);
+                let mut current = values.with_context(task, |context| service.references().held_by(context));
                 let launch = unrecorded.entry(task.task_id.clone()).or_insert_with(|| task.clone());
                 launch.addresses.extend(current.remove_entry(&key));
                 continue;
             };
-            if let Some(address) = held.first()
-                && !held.iter().any(|address| valid.contains(used.part_of(address)))
-            {
+            let has_valid = held.iter().any(|address| valid.contains(used.part_of(address)));
+            let old_address = match &complete {
+                Some(complete) => (held != complete).then(|| held.join(",")),
+                None => held.first().filter(|_| !has_valid).cloned(),
+            };
+            if let Some(address) = old_address {
                 let since = self.old_addresses.get(&task.task_id).map_or(now, |old| old.since);
                 let old = OldAddress {
                     since,
                     is_settled: since + SETTLE_DURATION <= now,
                     source: source.clone(),
-                    address: address.clone(),
+                    address,
                     is_cyclic: *is_cyclic.get_or_insert_with(|| self.is_cyclic(service, source)),
                 };
                 found.insert(task.task_id.clone(), old);
@@ -140,6 +146,20 @@ impl Services {
         Some(all.map(|(host, port)| format!("{host}:{port}")).collect())
     }
 
+    /// The current list of a source, if each of its instances has an address and keeps it over restarts.
+    fn complete_list(&self, service: &Service, source: &AddressSource) -> Option<Vec<String>> {
+        let AddressSource::Service(named) = source else {
+            return None;
+        };
+        let target = self
+            .resolve(service, named)
+            .ok()
+            .filter(|target| keeps_addresses(target))?;
+        let addresses = self.addresses(target, &named.port);
+        let is_complete = addresses.len() == SERVICE_ADDRESSES_MAX.min(target.desired() as usize);
+        is_complete.then(|| addresses.iter().map(|(host, port)| format!("{host}:{port}")).collect())
+    }
+
     /// Returns true if a restart of `service` would in turn restart the instances behind `source`.
     fn is_cyclic(&self, service: &Service, source: &AddressSource) -> bool {
         let target_of = |service: &Service, source: &AddressSource| match source {
@@ -168,9 +188,20 @@ impl Services {
                 .task_id
                 .as_ref()
                 .and_then(|task_id| self.old_addresses.get(task_id));
-            let Some(old) = old.filter(|old| old.is_settled) else {
+            let Some(old) = old else { continue };
+            let OldAddress { source, address, .. } = old;
+            if !old.is_settled {
+                // Without this, the service would look up to date shortly before its instances restart.
+                if !old.is_cyclic && status.spec.on_address_change == OnAddressChange::Restart {
+                    status.pending.push(PendingAction {
+                        index: Some(instance.index),
+                        kind: ActionKind::Stop(StopCause::Update),
+                        reason: format!("it stops for an update unless the address {address} for {source} returns"),
+                        output: None,
+                    });
+                }
                 continue;
-            };
+            }
             let remedy = match status.spec.on_address_change {
                 _ if old.is_cyclic => format!(
                     "a restart would change its own address and outdate others in turn; give it a stable identity with \
@@ -182,7 +213,6 @@ impl Services {
                 },
                 _ => format!("run `proffer service restart {id}`"),
             };
-            let OldAddress { source, address, .. } = old;
             instance.old_address = Some(format!("it has the outdated address {address} for {source}; {remedy}"));
         }
     }

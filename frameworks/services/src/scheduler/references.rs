@@ -10,6 +10,7 @@ use proffer_sdk::Context;
 
 use super::{Message, Services};
 use crate::catalogue::{ServiceStatus, State};
+use crate::generated::GeneratedValues;
 use crate::placeholders::{InstanceContext, Member, SERVICE_ADDRESSES_MAX, ServiceAddresses, ServicePort};
 use crate::plan::{Input, InstanceId, Launch, PortAssignment, Service, Slot};
 
@@ -21,15 +22,21 @@ const NOT_VISIBLE: &str = "that service does not exist, or is not visible to the
 /// The values that the templates of all instances of a service share.
 #[derive(Debug)]
 pub(super) struct SharedValues<'a> {
+    scheduler: &'a Services,
     service: &'a Service,
     peers: Vec<Member<'a>>,
-    generated: BTreeMap<String, String>,
+    generated: GeneratedValues,
     addresses: ServiceAddresses,
+    volume_counts: BTreeMap<String, usize>,
 }
 
 impl SharedValues<'_> {
-    pub(super) fn context<'a>(&'a self, launch: &'a Launch) -> InstanceContext<'a> {
-        InstanceContext {
+    /// Calls `expand` with the values of one instance. Each call issues new certificates, so one call must expand all
+    /// fields of a launch.
+    pub(super) fn with_context<T>(&self, launch: &Launch, expand: impl FnOnce(&InstanceContext<'_>) -> T) -> T {
+        let subject = || self.scheduler.certificate_subject(self.service, launch);
+        let generated = self.generated.for_instance(&self.service.spec.generated, subject);
+        expand(&InstanceContext {
             service: &self.service.spec.id,
             version: self.service.version,
             task: &launch.task_id,
@@ -38,9 +45,10 @@ impl SharedValues<'_> {
             agent: &launch.agent,
             ports: &launch.ports,
             peers: &self.peers,
-            generated: &self.generated,
+            generated: &generated,
             addresses: &self.addresses,
-        }
+            volume_counts: &self.volume_counts,
+        })
     }
 }
 
@@ -58,11 +66,18 @@ impl Services {
             let target = self.resolve(service, named).ok()?;
             Some((named.clone(), self.addresses(target, &named.port)))
         });
+        let volume_counts = references.volumes.iter().map(|other| {
+            let sets = self.plan.volume_sets().of_service(other);
+            let of_role = sets.filter(|set| set.role_or(self.roles.own()) == self.role_of(service));
+            (other.clone(), of_role.filter(|set| set.has_data()).count())
+        });
         SharedValues {
+            scheduler: self,
             service,
             peers,
-            generated: self.generated_values(&service.spec.id).reveal(),
+            generated: self.generated_values(&service.spec.id),
             addresses: addresses.collect(),
+            volume_counts: volume_counts.collect(),
         }
     }
 
@@ -87,7 +102,7 @@ impl Services {
     }
 
     /// The addresses of all instances if `target` keeps their addresses over restarts, otherwise of the ready ones.
-    fn addresses(&self, target: &Service, port: &str) -> Vec<(String, u16)> {
+    pub(super) fn addresses(&self, target: &Service, port: &str) -> Vec<(String, u16)> {
         if !target.has_stable_identity() {
             let ready = serving(target).filter_map(|(_, slot)| address_of(slot, port));
             return ready.take(SERVICE_ADDRESSES_MAX).collect();

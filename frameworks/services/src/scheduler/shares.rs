@@ -9,6 +9,7 @@ use proffer_sdk::{Caller, Context};
 
 use super::{Message, Services};
 use crate::claims::{DISCOVERY_BYTES_MAX, discovery_bytes};
+use crate::generated::GeneratedValues;
 use crate::per_agent::AgentList;
 use crate::spec::ServiceSpec;
 use crate::versions::{Versions, json_bytes};
@@ -61,7 +62,7 @@ const LABEL_BYTES_MAX: u64 = 64 << 10;
 /// The size to which one service's versions are trimmed. The masters store no more either.
 const HISTORY_BYTES_MAX: u64 = 2 << 20;
 
-/// The stored size of a service without its specifications.
+/// The stored size of a service without its specifications and generated values.
 const SERVICE_BYTES: u64 = 1024;
 
 /// The typical size of the record of one task.
@@ -155,7 +156,7 @@ impl Services {
                 .map_or(0, |claims| claims.bytes)
         };
         check_amount(&DISCOVERY, &published, discovery_bytes(spec))?;
-        let versions = minimum_bytes(spec);
+        let versions = minimum_bytes(spec, &self.generated_values(&spec.id));
         check_amount(&VERSIONS, &|spec| self.version_bytes(spec), versions)?;
         let state = versions + self.instances(spec) * INSTANCE_BYTES;
         check_amount(&self.state_limit(), &|spec| self.state_bytes(spec), state)
@@ -171,7 +172,8 @@ impl Services {
             .state_limit()
             .room(&self.usage(&|spec| self.state_bytes(spec)), &team, false);
         let most = self.version_bytes(spec) + room.min(state_room);
-        versions.trim_history(most.max(minimum_bytes(spec)).min(HISTORY_BYTES_MAX));
+        let least = minimum_bytes(spec, &versions.generated);
+        versions.trim_history(most.max(least).min(HISTORY_BYTES_MAX));
     }
 
     /// The masters' state, which also has the records of tasks.
@@ -209,12 +211,12 @@ impl Services {
 
 /// The size that a service's versions count as.
 pub(super) fn stored_bytes(versions: &Versions) -> u64 {
-    json_bytes(versions).max(minimum_bytes(&versions.current.spec))
+    json_bytes(versions).max(minimum_bytes(&versions.current.spec, &versions.generated))
 }
 
 /// A restart stores the specification a second time, and must never be refused.
-fn minimum_bytes(spec: &ServiceSpec) -> u64 {
-    2 * json_bytes(spec) + SERVICE_BYTES
+fn minimum_bytes(spec: &ServiceSpec, generated: &GeneratedValues) -> u64 {
+    2 * json_bytes(spec) + generated.bytes_with(&spec.generated) + SERVICE_BYTES
 }
 
 #[cfg(test)]
@@ -233,6 +235,17 @@ mod tests {
         };
         assert!(remedy("a").ends_with(ROLES.remedy));
         assert!(remedy("b").contains("an administrator"));
+    }
+
+    #[test]
+    fn generated_values_count_before_they_exist_and_after_their_declaration() {
+        let spec = |fields: &str| ServiceSpec::from_yaml(&format!("{{id: db, command: x, {fields}}}")).unwrap();
+        let (plain, with_ca) = (spec("mem: 64"), spec("mem: 64, generated: {tls: certificate}"));
+        let mut values = GeneratedValues::default();
+        let (without, admitted) = (minimum_bytes(&plain, &values), minimum_bytes(&with_ca, &values));
+        values.create_missing(&with_ca.generated);
+        assert_eq!(minimum_bytes(&with_ca, &values), admitted);
+        assert!(minimum_bytes(&plain, &values) >= without + json_bytes(&values));
     }
 
     #[test]

@@ -44,6 +44,15 @@ static NO_PORTS: BTreeSet<u16> = BTreeSet::new();
 /// A change of volumes or reservations without a launch, and the offers that it uses.
 pub(super) type Preparation = (Vec<OfferId>, VolumeChange);
 
+/// A service's wait for the offer of an agent that its preferences rank higher than the offered ones.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PlacementWait {
+    /// The start of the next instance's wait.
+    since: Option<Millis>,
+    /// The agents for which an instance has waited in vain. Later instances do not wait for them.
+    timed_out: BTreeSet<String>,
+}
+
 /// The offers for one role that no decision has used yet, by agent.
 #[derive(Debug)]
 pub(super) struct UnusedOffers<'a> {
@@ -267,6 +276,7 @@ impl Services {
         let shape = task::shape(spec);
         let total_shape = volume_affinity::shape_with(&shape, spec.persistent_volumes().map(|(_, size)| size).sum());
         let mut in_use = self.member_agents(service, &indices);
+        let mut wait = self.placement_waits.get(&spec.id).cloned().unwrap_or_default();
         for index in indices {
             // An instance without volumes would be moved off a draining agent at once.
             let stays = |offer: &Offer| spec.is_stateful() || !self.plan.draining().contains(&offer.agent_id.value);
@@ -282,19 +292,15 @@ impl Services {
                     .decide(spec, &total_shape, [index], &in_use, has_instance_on)
                     .pop()
             });
-            let Some(decision) = decision else { return };
+            let Some(decision) = decision else { break };
             let (now, instance) = (self.clock.now(), InstanceId::new(&spec.id, index));
-            let lacks_best = self.has_better_agent(service, &decision.agent, &in_use, has_instance_on);
-            decisions.lacks_best_agent.insert(spec.id.clone(), lacks_best);
-            if lacks_best
-                && self
-                    .placement_waits
-                    .get(&spec.id)
-                    .is_none_or(|since| now < since + BEST_AGENT_TIMEOUT)
-            {
+            let better = self.better_agents(service, &decision.agent, &in_use, &wait.timed_out, has_instance_on);
+            if !better.is_empty() && now < *wait.since.get_or_insert(now) + BEST_AGENT_TIMEOUT {
                 decisions.is_postponed = true;
-                return;
+                break;
             }
+            wait.timed_out.extend(better);
+            wait.since = None;
             let id = self
                 .plan
                 .volume_sets()
@@ -316,23 +322,30 @@ impl Services {
             unused.take(&decision.agent.agent_id);
             in_use.push(decision.agent);
         }
+        decisions.placement_waits.insert(spec.id.clone(), wait);
     }
 
-    /// Returns true if the service's preferences rank another agent higher. That agent may be missing from the offers
+    /// The ids of the agents that the service's preferences rank higher. Such an agent may be missing from the offers
     /// only for a moment, because another instance has just used its offer, whereas volumes stay where they are placed.
-    fn has_better_agent(
+    fn better_agents(
         &self,
         service: &Service,
         chosen: &AgentMetadata,
         in_use: &[AgentMetadata],
+        ignored: &BTreeSet<String>,
         has_instance_on: impl Fn(&str, &AgentMetadata) -> bool,
-    ) -> bool {
+    ) -> Vec<String> {
         let others = self.inventory.iter().flat_map(|inventory| inventory.active_agents());
-        let others = others.filter(|agent| agent.agent_id != chosen.agent_id);
+        let others = others.filter(|agent| agent.agent_id != chosen.agent_id && !ignored.contains(&agent.agent_id));
         let agents: Vec<AgentMetadata> = std::iter::once(chosen).chain(others).cloned().collect();
         // With equal capacities, the first agent wins a tie.
         let mut selector = AgentSelector::new(&service.spec, &agents, vec![0; agents.len()], in_use, has_instance_on);
-        selector.best().is_some_and(|best| best > 0)
+        let better = std::iter::from_fn(|| {
+            let best = selector.best().filter(|best| *best > 0)?;
+            selector.exclude(best);
+            Some(agents[best].agent_id.clone())
+        });
+        better.collect()
     }
 
     /// Starts or stops the waits for the offers of better agents.
@@ -340,13 +353,12 @@ impl Services {
         &mut self,
         context: &mut Context<Message>,
         offers: &mut Offers,
-        decisions: &OfferDecisions,
+        decisions: &mut OfferDecisions,
     ) {
-        for (service, lacks_best) in &decisions.lacks_best_agent {
-            if !lacks_best {
-                self.placement_waits.remove(service);
-            } else if !self.placement_waits.contains_key(service) {
-                self.placement_waits.insert(service.clone(), self.clock.now());
+        for (service, wait) in std::mem::take(&mut decisions.placement_waits) {
+            let since = wait.since;
+            let previous = self.placement_waits.insert(service, wait);
+            if since.is_some() && since != previous.and_then(|previous| previous.since) {
                 self.request_offers(context);
             }
         }

@@ -15,12 +15,18 @@ use crate::versions::{Change, Versions};
 /// The age at which the bounds are fetched again for automatic restarts.
 const TTL: Millis = 3_000;
 
+/// The time after a failed fetch in which only a change that the known bounds refuse causes another. A fetch blocks the
+/// event loop until its timeout.
+const FAILURE_BACKOFF: Millis = 15_000;
+
 /// The bounds that the masters last returned.
 #[derive(Debug)]
 pub(super) struct KnownBounds {
     operator: OperatorClient,
     bounds: Bounds,
+    /// The end of the last fetch, successful or not.
     fetched_at: Millis,
+    has_failed: bool,
 }
 
 impl KnownBounds {
@@ -29,7 +35,20 @@ impl KnownBounds {
             operator: Bounds::client(masters),
             bounds: Bounds::default(),
             fetched_at: 0,
+            has_failed: false,
         }
+    }
+
+    /// Records the result of a fetch. A failure keeps the known bounds.
+    fn record(&mut self, now: Millis, fetched: Option<Bounds>) {
+        (self.fetched_at, self.has_failed) = (now, fetched.is_none());
+        if let Some(bounds) = fetched {
+            self.bounds = bounds;
+        }
+    }
+
+    fn is_backing_off(&self, now: Millis) -> bool {
+        self.has_failed && now < self.fetched_at + FAILURE_BACKOFF
     }
 }
 
@@ -59,20 +78,24 @@ impl Services {
         if !has_master || spec.instances == 0 && !spec.per_agent {
             return Ok(());
         }
-        self.fetch_bounds().await;
+        if !self.task_bounds.is_backing_off(self.clock.now()) || self.check_known_bounds(spec).is_err() {
+            self.fetch_bounds().await;
+        }
         self.check_known_bounds(spec)
     }
 
     /// Keeps the bounds current while instances may be restarted for their old addresses.
     pub(super) async fn refresh_bounds(&mut self) {
-        if !self.old_addresses.is_empty() && self.task_bounds.fetched_at + TTL <= self.clock.now() {
+        let (known, now) = (&self.task_bounds, self.clock.now());
+        if !self.old_addresses.is_empty() && known.fetched_at + TTL <= now && !known.is_backing_off(now) {
             self.fetch_bounds().await;
         }
     }
 
     async fn fetch_bounds(&mut self) {
-        self.task_bounds.bounds = Bounds::fetch(&mut self.task_bounds.operator).await;
-        self.task_bounds.fetched_at = self.clock.now();
+        let fetched = self.task_bounds.operator.get_task_bounds().await;
+        let fetched = fetched.ok().map(|list| Bounds(list.by_role));
+        self.task_bounds.record(self.clock.now(), fetched);
     }
 
     pub(super) fn check_known_bounds(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
@@ -91,5 +114,25 @@ impl Services {
         }
         let shared_disk = spec.shared_disk.filter(|_| !spec.sidecars.is_empty());
         bounds.check_disk(role, "shared_disk", shared_disk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_sdk::operator::TaskBounds;
+    use proffer_sdk::testing::FakeMaster;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_fetch_keeps_the_known_bounds_and_backs_off() {
+        let mut known = KnownBounds::new(FakeMaster::start().await.masters());
+        known.record(1, Some(Bounds([("db".to_owned(), TaskBounds::default())].into())));
+        assert!(!known.is_backing_off(1));
+        known.record(2, None);
+        assert!(known.bounds.0.contains_key("db"));
+        assert!(known.is_backing_off(2) && !known.is_backing_off(2 + FAILURE_BACKOFF));
+        known.record(3, Some(Bounds::default()));
+        assert!(known.bounds.0.is_empty() && !known.is_backing_off(3));
     }
 }

@@ -162,11 +162,12 @@ impl Services {
 
     fn attempt(&self, service: &Service, launch: &Launch, id: String, template: &str, seconds: f64) -> Option<Attempt> {
         let (now, timeout_ms) = (self.clock.now(), millis(seconds));
+        let values = self.shared_values(service, &[launch]);
         Some(Attempt {
             id,
             task_id: launch.task_id.clone(),
             agent_id: launch.agent_id()?.to_owned(),
-            line: fill(template, &self.shared_values(service, &[launch]).context(launch)),
+            line: values.with_context(launch, |context| fill(template, context)),
             timeout_ms,
             send_at: now,
             deadline: now + timeout_ms + REPLY_TIMEOUT,

@@ -13,6 +13,12 @@ use crate::placeholders;
 /// The maximum number of generated values of one service.
 pub const GENERATED_MAX: usize = 32;
 
+/// The number of other values that a CA counts as. It is larger, and signs a certificate at each launch.
+pub(crate) const CERTIFICATE_WEIGHT: usize = 8;
+
+/// The maximum number of placeholders for certificates and keys in one service. Each expands to about 1 KiB.
+const PEM_PLACEHOLDERS_MAX: usize = 64;
+
 /// The format of a generated value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -25,6 +31,18 @@ pub enum GeneratedKind {
     Base64Uuid,
     /// 32 bytes as 64 hexadecimal digits.
     Hex,
+    /// A CA's certificate. Each instance gets a certificate and a key from that CA.
+    Certificate,
+}
+
+impl GeneratedKind {
+    /// The number of values that one of this kind counts as in limits.
+    pub(crate) fn weight(self) -> usize {
+        match self {
+            Self::Certificate => CERTIFICATE_WEIGHT,
+            _ => 1,
+        }
+    }
 }
 
 impl fmt::Display for GeneratedKind {
@@ -33,7 +51,7 @@ impl fmt::Display for GeneratedKind {
     }
 }
 
-pub(super) const ACCEPTED: &str = "a map from names to password, uuid, base64-uuid or hex";
+pub(super) const ACCEPTED: &str = "a map from names to password, uuid, base64-uuid, hex or certificate";
 
 impl ServiceSpec {
     pub(super) fn validate_generated(&self) -> Problems {
@@ -41,12 +59,41 @@ impl ServiceSpec {
         for name in self.generated.keys().take(GENERATED_MAX) {
             problems.push(check_label(&format!("generated.{name}"), name));
         }
+        let weight: usize = self.generated.values().map(|kind| kind.weight()).sum();
+        if self.generated.len() <= GENERATED_MAX && weight > GENERATED_MAX {
+            let accepted = format!("up to {GENERATED_MAX} values; a certificate counts as {CERTIFICATE_WEIGHT}");
+            problems.push(Rejection::new("generated", "has too many values", accepted));
+        }
+        let mut pem_count = 0;
         for (field, text) in self.templates() {
-            if let Some(name) = placeholders::generated_names(text).find(|name| !self.generated.contains_key(*name)) {
-                let problem = format!("has a placeholder for the unknown generated value `{name}`");
-                problems.push(Rejection::new(field, problem, "a name that `generated` declares"));
+            for name in placeholders::generated_names(text) {
+                let Some(kind) = self.generated_kind(name) else {
+                    let problem = format!("has a placeholder for the unknown generated value `{name}`");
+                    let accepted = "a name that `generated` declares; for the kind certificate also NAME.certificate \
+                                    and NAME.key";
+                    problems.push(Rejection::new(field, problem, accepted));
+                    break;
+                };
+                pem_count += usize::from(kind == GeneratedKind::Certificate);
+                if kind == GeneratedKind::Certificate && pem_count == PEM_PLACEHOLDERS_MAX + 1 {
+                    let problem = "has too many placeholders for certificates and keys";
+                    let accepted = format!("up to {PEM_PLACEHOLDERS_MAX} in one service");
+                    problems.push(Rejection::new(field, problem, accepted));
+                    break;
+                }
             }
         }
         problems
+    }
+
+    /// The kind of the value behind `{{generated.NAME}}`, where NAME may select a part of a certificate.
+    fn generated_kind(&self, name: &str) -> Option<GeneratedKind> {
+        match name.split_once('.') {
+            None => self.generated.get(name).copied(),
+            Some((name, "certificate" | "key")) => {
+                (self.generated.get(name).copied()).filter(|kind| *kind == GeneratedKind::Certificate)
+            }
+            Some(_) => None,
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use proffer_sdk::operations;
 use proffer_sdk::proto::v1::master::response::{GetAgents, get_agents::Agent};
-use proffer_sdk::proto::v1::{AgentInfo, Resource, master};
+use proffer_sdk::proto::v1::{AgentInfo, Attribute, Resource, master, value};
 use proffer_services::catalogue::{Catalogue, Instance};
 
 use super::*;
@@ -216,4 +216,80 @@ async fn a_placement_with_volumes_waits_for_the_agent_that_its_affinity_prefers(
     bench.master.decline().await;
     let (task, _) = bench.launch_with_volumes(&[offer("a2", &[])]).await;
     assert_eq!(task.agent_id.value, "a2");
+}
+
+#[tokio::test]
+async fn members_with_volumes_are_spread_over_the_racks_that_have_room() {
+    let rack = |host: &str| Attribute {
+        name: "rack".to_owned(),
+        r#type: value::Type::Text.into(),
+        text: Some(value::Text {
+            value: host[..1].to_owned(),
+        }),
+        ..Attribute::default()
+    };
+    let agents = ["a1", "a2", "a3", "b1", "full"].map(|host| {
+        let mut agent = agent(host, &[]);
+        agent.agent_info.attributes.push(rack(host));
+        agent
+    });
+    let bench = Bench::with_db(agents.to_vec()).await;
+    let spread = DB.replace("id: db", "spread: [{attribute: rack}], instances: 4, id: db");
+    bench.put(ServiceSpec::from_yaml(&spread).unwrap()).await;
+    let offers = ["a1", "a2", "a3", "b1"].map(|host| {
+        let mut offer = offer(host, &[]);
+        offer.attributes.push(rack(host));
+        offer
+    });
+    // A round has one instance for each agent, so the second one in rack b needs a later offer.
+    let placed = |bench: &Bench| {
+        let instances = bench.services.remote().catalogue().services["db"].instances.clone();
+        let hosts = instances.into_iter().filter_map(|instance| instance.volumes);
+        hosts.map(|volumes| volumes.host[..1].to_owned()).collect::<Vec<_>>()
+    };
+    let mut interval = tokio::time::interval(Duration::from_millis(100));
+    for _ in 0..600 {
+        if placed(&bench).len() == 4 {
+            break;
+        }
+        let renamed = offers.iter().map(|offer| Offer {
+            id: uuid::Uuid::new_v4().to_string().into(),
+            ..offer.clone()
+        });
+        bench.master.offers(renamed.collect());
+        interval.tick().await;
+    }
+    let mut racks = placed(&bench);
+    racks.sort();
+    assert_eq!(racks, ["a", "a", "b", "b"]);
+}
+
+#[tokio::test]
+async fn a_dependent_counts_the_volumes_of_a_service_and_follows_all_its_addresses() {
+    let mut bench = Bench::with_db(vec![agent("a1", &[]), agent("a2", &[]), agent("a3", &[])]).await;
+    let db = |instances: u32| {
+        let fields = format!("ports: [{{name: sql}}], instances: {instances}, id: db");
+        ServiceSpec::from_yaml(&DB.replace("id: db", &fields)).unwrap()
+    };
+    let run_on = async |bench: &mut Bench, host: &str| {
+        let (task, _) = bench.launch_with_volumes(&[offer(host, &[])]).await;
+        bench.says(&task, TaskState::TaskRunning);
+        task
+    };
+    bench.put(db(1)).await;
+    run_on(&mut bench, "a1").await;
+    let app = "{id: app, command: x, env: {DB: '{{service.db.sql.all}} {{volumes.db}} {{volumes.none}}'}}";
+    let app = ServiceSpec {
+        update: unobserved(),
+        ..ServiceSpec::from_yaml(app).unwrap()
+    };
+    bench.put(app).await;
+    assert_eq!(env(&run_on(&mut bench, "a3").await, "DB"), "a1:31000 1 0");
+
+    bench.put(db(2)).await;
+    run_on(&mut bench, "a2").await;
+    let is_pending = |catalogue: &Catalogue| !catalogue.services["app"].pending.is_empty();
+    let catalogue = bench.await_catalogue(is_pending).await;
+    assert!(catalogue.services["app"].pending[0].reason.contains("a1:31000"));
+    assert_eq!(env(&run_on(&mut bench, "a3").await, "DB"), "a1:31000,a2:31000 2 0");
 }

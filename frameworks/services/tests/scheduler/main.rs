@@ -21,9 +21,11 @@ use tokio::net::TcpStream;
 
 mod addresses;
 mod adoption;
+mod certificates;
 mod images;
 mod marathon;
 mod masters;
+mod prometheus;
 mod reservations;
 mod sidecars;
 mod silence;

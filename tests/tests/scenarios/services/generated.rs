@@ -21,12 +21,13 @@ async fn a_service_keeps_its_password_with_its_data_and_follows_its_secret() -> 
     put_secret(&masters, "db/tls", "first").await?;
     let spec = json!({
         "id": "web", "mem": "32MiB", "limits": {"mem": "64MiB"},
-        "generated": {"password": "password"},
+        "generated": {"password": "password", "tls": "certificate"},
         "env": {"PASSWORD": "{{generated.password}}"},
         "volumes": [{"persistent": {"size": "16MiB"}, "path": "data"}],
         "init": [{"name": "format", "once": "volume", "command": "echo {{generated.password}} >> data/password"}],
         "files": [
             {"path": "conf/tls/key", "secret": "db/tls", "mode": "0640", "on_change": "restart"},
+            {"path": "ca.pem", "content": "{{generated.tls}}"},
             {"path": "bin/serve", "content": "#!/bin/sh\nexec sleep 1000\n", "mode": "0755"},
         ],
         "command": "exec bin/serve",
@@ -41,6 +42,10 @@ async fn a_service_keeps_its_password_with_its_data_and_follows_its_secret() -> 
     ensure!(password.len() == 32, "{password}");
     ensure!(run("service exec web -- cat data/password").await?.trim() == password);
     ensure!(run("service exec web -- stat -L -c %a conf/tls/key").await? == "640\n");
+    let ca = run("service generated web tls").await?;
+    ensure!(ca.starts_with("-----BEGIN CERTIFICATE") && run("service exec web -- cat ca.pem").await? == ca);
+    let table = run("service generated web").await?;
+    ensure!(table.contains("`proffer service generated web tls`"), "{table}");
     let unknown = proffer(&masters, &["service", "generated", "web", "other"]).await?;
     ensure!(unknown.status.code() == Some(4), "{unknown:?}");
     let state = format!("{:?}", cluster.operator().get_state().await?);
@@ -72,6 +77,7 @@ async fn a_service_keeps_its_password_with_its_data_and_follows_its_secret() -> 
     services.put("web", &spec).await?;
     services.running(1).await?;
     ensure!(run("service generated web password").await?.trim() == password);
+    ensure!(run("service exec web -- cat ca.pem").await? == ca);
     services.stop().await?;
     cluster.stop().await
 }

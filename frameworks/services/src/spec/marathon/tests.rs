@@ -414,6 +414,7 @@ fn double_braces_are_escaped() {
         ports: &[],
         peers: &[],
         generated: &Default::default(),
+        volume_counts: &Default::default(),
         addresses: &Default::default(),
     };
     let filled = |text: &str| crate::placeholders::fill(text, &facts);

@@ -107,6 +107,12 @@ fn invalid_values_and_combinations_name_their_field() {
         ),
         ("generated: {a: number}", "generated"),
         ("generated: {A: hex}", "generated.A"),
+        ("generated: {a: hex}, env: {B: '{{generated.a.key}}'}", "env.B"),
+        ("generated: {a: certificate}, env: {B: '{{generated.a.ca}}'}", "env.B"),
+        (
+            "generated: {a: certificate, b: certificate, c: certificate, d: certificate, e: hex}",
+            "generated",
+        ),
         ("generated: {a: hex}, env: {B: '{{generated.b}}'}", "env.B"),
         ("generated: {b: number}, env: {B: '{{generated.b}}'}", "generated"),
         (
