@@ -7,15 +7,13 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::listing::wait_reasons;
+use super::run::sleep_between_polls;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::InstanceSelector;
 use crate::commands::workload::items;
 use crate::exit::Failure;
 use crate::output;
-
-/// Polling interval for the status of an instance.
-pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReplaceArgs {
@@ -131,7 +129,7 @@ pub(super) async fn wait(
                  effect{why}"
             )));
         }
-        tokio::time::sleep(INTERVAL).await;
+        sleep_between_polls(started).await;
     }
 }
 

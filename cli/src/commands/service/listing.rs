@@ -257,9 +257,10 @@ pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
         let names = abbreviated_list(names.iter().map(String::as_str)).unwrap_or_default();
         format!("{names} {verb}: {}", plain(&why))
     });
-    let of_service = service["waits_for"].as_str();
-    let of_service = of_service.map(|why| format!("{id} waits: {}", plain(why)));
-    of_service.into_iter().chain(lines).collect()
+    let actions = items(&service["pending"]).filter(|action| action["index"].is_null());
+    let of_service = std::iter::once(&service["waits_for"]).chain(actions.map(|action| &action["reason"]));
+    let of_service = of_service.filter_map(|why| Some(format!("{id} waits: {}", plain(why.as_str()?))));
+    of_service.chain(lines).collect()
 }
 
 #[derive(Serialize)]

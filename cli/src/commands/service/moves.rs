@@ -7,8 +7,9 @@ use proffer_pages::text::plain;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::instance::{INTERVAL, instance_path, missing_index, selected, wait};
+use super::instance::{instance_path, missing_index, selected, wait};
 use super::path;
+use super::run::sleep_between_polls;
 use crate::commands::volumes::{VolumeRef, copy};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::InstanceSelector;
@@ -146,7 +147,7 @@ async fn await_stop(
             output::text(&format!("{id}.{index}: {reason}\n"))?;
             last_reason = reason;
         }
-        tokio::time::sleep(INTERVAL).await;
+        sleep_between_polls(started).await;
     }
 }
 

@@ -13,17 +13,21 @@ use crate::commands::workload::items;
 use crate::exit::{Failure, FailureKind};
 use crate::output;
 
-/// Polling interval for the status of an update.
-const INTERVAL: Duration = Duration::from_millis(200);
+/// The range of the polling interval for the status of a service.
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The rollout of an accepted version.
+/// The rollout of an accepted version, or the removal of a service.
 pub(crate) struct Rollout {
     id: String,
     version: u64,
+    is_removal: bool,
     /// The observation period: how long the version's instances must stay ready (`update.min_ready_seconds`).
     min_ready: Duration,
     /// True once the user was notified that the observation period has begun.
     is_announced: bool,
+    /// True once the version was reported as rolled out.
+    has_finished: bool,
 }
 
 /// Submits a change, prints the new version, and with `--wait` waits for its rollout.
@@ -59,12 +63,7 @@ pub(super) async fn submit(
     for note in ignored_labels(&accepted) {
         eprintln!("{id}: warning: {note}");
     }
-    Ok(Rollout {
-        id: id.to_owned(),
-        version,
-        min_ready: Duration::ZERO,
-        is_announced: false,
-    })
+    Ok(Rollout::new(id, version))
 }
 
 /// If there is a timeout, waits until every rollout has finished or failed. They share that timeout.
@@ -76,28 +75,59 @@ pub(crate) async fn wait(
     let Some(timeout) = timeout_seconds.map(Duration::from_secs) else {
         return Ok(());
     };
-    let (started, mut failures) = (Instant::now(), Vec::new());
+    let (started, mut finished, mut failures) = (Instant::now(), Vec::new(), Vec::new());
     loop {
+        let earlier = finished.len();
         for mut rollout in std::mem::take(&mut pending) {
             let progress = match client.request("GET", &path(&rollout.id), None).await {
                 Ok(service) => rollout.check(&service, started.elapsed(), timeout),
+                Err(failure) if failure.kind == FailureKind::NotFound && rollout.is_removal => Ok(true),
                 Err(failure) if failure.kind == FailureKind::NotFound => Err(failure),
                 Err(failure) => return merge_failures(failures.into_iter().chain([failure]).collect()),
             };
             match progress {
-                Ok(true) => {}
+                Ok(true) => finished.push(rollout),
                 Ok(false) => pending.push(rollout),
                 Err(failure) => failures.push(failure),
             }
         }
-        if pending.is_empty() {
+        if pending.is_empty() && (earlier == 0 || !failures.is_empty()) {
             return merge_failures(failures);
         }
-        tokio::time::sleep(INTERVAL).await;
+        if pending.is_empty() {
+            // A later rollout may have changed an address that the instances of an earlier one hold.
+            pending = std::mem::take(&mut finished);
+        }
+        sleep_between_polls(started).await;
     }
 }
 
+/// Sleeps for a tenth of the time since a wait `started`, within the range of the polling interval. A status can have
+/// hundreds of kilobytes, so a long wait polls less often.
+pub(crate) async fn sleep_between_polls(started: Instant) {
+    tokio::time::sleep((started.elapsed() / 10).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+}
+
 impl Rollout {
+    pub(crate) fn new(id: &str, version: u64) -> Self {
+        Self {
+            id: id.to_owned(),
+            version,
+            is_removal: false,
+            min_ready: Duration::ZERO,
+            is_announced: false,
+            has_finished: false,
+        }
+    }
+
+    /// The removal of a deleted service, which finishes when all its instances have stopped.
+    pub(crate) fn removal(id: &str) -> Self {
+        Self {
+            is_removal: true,
+            ..Self::new(id, 0)
+        }
+    }
+
     /// Returns true if the version is rolled out, and fails if it will not be. The version's observation period extends
     /// the timeout.
     fn check(&mut self, service: &Value, elapsed: Duration, timeout: Duration) -> Result<bool, Failure> {
@@ -108,22 +138,39 @@ impl Rollout {
             .as_u64()
             .map_or(self.min_ready, Duration::from_millis);
         let timeout = timeout.saturating_add(self.min_ready);
+        let timed_out = |state: String| {
+            let why: String = wait_reasons(service).iter().map(|why| format!("; {why}")).collect();
+            failed(format!("not done after {} s: {state}{why}", timeout.as_secs()))
+        };
         match update["state"].as_str() {
+            _ if self.is_removal && service["removed"] != true => failed("it was run again".to_owned()),
+            _ if self.is_removal && elapsed >= timeout => {
+                let count = items(&service["instances"]).count();
+                timed_out(format!("it is removed, but {count} instances have not stopped"))
+            }
+            _ if self.is_removal => Ok(false),
+            // The version was rolled out before another replaced it.
+            _ if current != version && self.has_finished => Ok(true),
             _ if current != version => match update["reverts"].as_str() {
                 Some(reason) => failed(format!("version {version} was reverted: {reason}")),
                 None => failed(format!("version {version} was superseded by version {current}")),
             },
-            Some("done") if is_settled(service) && !has_pending_step(service) => {
-                output::text(&format!("{id}: {0} of {0} ready\n", service["ready"]))?;
+            Some("done") if is_settled(service) && !has_pending_changes(service) => {
+                if !std::mem::replace(&mut self.has_finished, true) {
+                    output::text(&format!("{id}: {0} of {0} ready\n", service["ready"]))?;
+                }
                 Ok(true)
             }
             Some("paused") => failed(format!("the update is paused: {}", update["reason"])),
             _ if elapsed >= timeout => {
                 let (ready, outdated) = (&service["ready"], &update["outdated"]);
-                let why: String = wait_reasons(service).iter().map(|why| format!("; {why}")).collect();
-                failed(format!(
-                    "not done after {} s: {ready} instances are ready, {outdated} still have an older version{why}",
-                    timeout.as_secs()
+                let stopping = items(&service["instances"]).filter(|instance| instance["state"] == "ending");
+                let stopping = match stopping.count() {
+                    0 => String::new(),
+                    count => format!(", {count} have not stopped"),
+                };
+                timed_out(format!(
+                    "{ready} instances are ready, {outdated} still have an older version{stopping}"
                 ))
             }
             _ => {
@@ -138,9 +185,12 @@ impl Rollout {
     }
 }
 
-/// Returns true if an `after_ready` step has not succeeded yet.
-fn has_pending_step(service: &Value) -> bool {
-    items(&service["pending"]).any(|action| action["kind"] == "after_ready")
+/// Returns true if the scheduler has yet to carry out something that it has accepted, which a finished update and ready
+/// instances do not rule out: a stop, an `after_ready` step, the growth of a volume, or a move.
+pub(crate) fn has_pending_changes(service: &Value) -> bool {
+    let waits =
+        |instance: &Value| instance["ready"] == true && instance["silent"] != true && instance["waits_for"].is_string();
+    items(&service["pending"]).next().is_some() || items(&service["instances"]).any(waits)
 }
 
 /// Returns true if exactly the wanted number of instances exist and are ready. The update's state is not enough,

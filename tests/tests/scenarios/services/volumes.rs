@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{Services, kill_instance};
-use crate::until;
+use crate::{proffer, succeed, until};
 
 const REDIS: &str = "/usr/bin/redis-server";
 const REDIS_CLI: &str = "/usr/bin/redis-cli";
@@ -100,6 +100,38 @@ async fn a_database_has_every_row_after_restarts_an_update_and_a_kill() -> anyho
     })
     .await?;
     services.ask("DELETE", "/v1/services/db", "", 202).await?;
+    services.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wait_names_a_pending_growth_and_succeeds_without_one() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("services-growth").role("db").start().await?;
+    let services = Services::start_with(&mut cluster, "services", &["--role", "db"]).await?;
+    let masters = cluster.masters().to_string();
+    let spec = json!({
+        "id": "db", "command": "exec sleep 1000", "mem": 32, "update": {"min_ready_seconds": 0},
+        "volumes": [{"persistent": {"size": 16}, "path": "data"}],
+    });
+    services.put("db", &spec).await?;
+    succeed(&masters, &["service", "scale", "db", "1", "--wait", "60"]).await?;
+    let update = async |size: &str, seconds: &str| {
+        let size = format!("volumes[0].persistent.size={size}");
+        proffer(
+            &masters,
+            &["service", "update", "db", "--set", &size, "--wait", seconds],
+        )
+        .await
+    };
+    let pending = update("100TiB", "1").await?;
+    let message = String::from_utf8_lossy(&pending.stderr);
+    ensure!(
+        pending.status.code() == Some(1) && message.contains("db.0 waits: its volume `data` has not grown"),
+        "{pending:?}"
+    );
+    let withdrawn = update("16MiB", "60").await?;
+    ensure!(withdrawn.status.success(), "{withdrawn:?}");
     services.stop().await?;
     cluster.stop().await
 }
