@@ -192,7 +192,8 @@ def test_first_commands_and_a_reinstall(start_cluster):
         cluster.run("package", "run", "hdfs", "wait")
 
         cluster.run("package", "remove", "hdfs")
-        cluster.install("hdfs", **options, datanodes=1, secondary=False)
+        options |= {"datanodes": 1, "cpus": 0.5, "secondary": False}
+        cluster.install("hdfs", **options)
         assert call("read", "/results/part-0") == "result"
         assert are_in_service(cluster)
 
@@ -212,7 +213,6 @@ def test_first_commands_and_a_reinstall(start_cluster):
 
     cluster.run("service", "replace", f"{NAMENODE}.0", "--destroy-volumes")
     wait_for("the remedy", lambda: "package remove hdfs --destroy-data" in cluster.run("why", NAMENODE))
-    cluster.options["hdfs"] = options | {"datanodes": 1, "secondary": False}
     cluster.follow(BACKUPS, "Start over")
     assert get(cluster, "/webhdfs/v1/results/part-0?op=OPEN") == "result"
 
@@ -341,7 +341,7 @@ def install_released(site):
     directory = site.workspace / "released"
     directory.mkdir()
     subprocess.run(["tar", "x"], input=archive, cwd=directory, check=True)
-    rolls = {"dfs.ha.log-roll.period": "4s", "dfs.ha.tail-edits.period": "2s"}
+    rolls = {"dfs.ha.log-roll.period": "10s", "dfs.ha.tail-edits.period": "5s"}
     site.install(directory, **SMALL | {"volume_size": 2048}, secondary=False, settings=SHORT_TIMEOUTS | rolls)
 
 

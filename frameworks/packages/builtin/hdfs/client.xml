@@ -11,5 +11,8 @@
 {% else %}
   <property><name>fs.defaultFS</name><value>hdfs://${{ namenodes[0] }}</value></property>
 {% endif %}
+{% if "dfs.blocksize" in settings or volume_size < 1024 %}
+  <property><name>dfs.blocksize</name><value>${{ settings["dfs.blocksize"] | default("16m") | e }}</value></property>
+{% endif %}
   <property><name>dfs.client.block.write.replace-datanode-on-failure.min-replication</name><value>2</value></property>
 </configuration>

@@ -3,9 +3,10 @@
   <property><name>dfs.namenode.http-address</name><value>${{ variables.NAMENODE_HTTP }}</value></property>
 {% elif server != "journal" %}
   <property><name>dfs.nameservices</name><value>${{ name }}</value></property>
-  <property><name>dfs.ha.namenodes.${{ name }}</name><value>nn0,nn1</value></property>
+  <property><name>dfs.ha.namenodes.${{ name }}</name><value>${{ "nn0,nn1" if server == "namenode" else "${env.NAMENODE_IDS}" }}</value></property>
 {% include "failover.xml" %}
 {% endif %}
+  <property><name>dfs.blocksize</name><value>${{ block_size | e }}</value></property>
   <property><name>hadoop.tmp.dir</name><value>${env.MESOS_SANDBOX}/tmp</value></property>
   <property><name>hadoop.user.group.static.mapping.overrides</name><value>dr.who=;hdfs=supergroup</value></property>
 {% if server == "namenode" %}
@@ -21,10 +22,11 @@
 {% if ha %}
   <property><name>dfs.nameservice.id</name><value>${{ name }}</value></property>
   <property><name>dfs.ha.namenode.id</name><value>nn{{instance}}</value></property>
-  <!-- A NameNode needs an address of its peer even while that one is not placed. The later property wins. -->
+  <!-- A NameNode needs an address of its peer even while that one is not placed, so it gets one that rejects it.
+       The later property wins. -->
 {% for kind in ["rpc", "http"] %}
-  <property><name>dfs.namenode.${{ kind }}-address.${{ name }}.nn0</name><value>{{host}}:1</value></property>
-  <property><name>dfs.namenode.${{ kind }}-address.${{ name }}.nn1</name><value>{{host}}:1</value></property>
+  <property><name>dfs.namenode.${{ kind }}-address.${{ name }}.nn0</name><value>{{host}}:{{port.zkfc}}</value></property>
+  <property><name>dfs.namenode.${{ kind }}-address.${{ name }}.nn1</name><value>{{host}}:{{port.zkfc}}</value></property>
   {{members "<property><name>dfs.namenode.${{ kind }}-address.${{ name }}.nn{index}</name><value>{host}:{port.${{ kind }}}</value></property>" ""}}
 {% endfor %}
   {{members "<property><name>dfs.ha.zkfc.port.${{ name }}.nn{index}</name><value>{port.zkfc}</value></property>" ""}}

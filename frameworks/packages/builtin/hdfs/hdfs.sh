@@ -36,9 +36,9 @@ if [ -n "${JOURNAL_RPC:-}" ]; then
     export JOURNAL_AUTHORITY
 fi
 case ${NAMENODE_RPC:-} in
-*,*) export NAMENODE_RPC_0="${NAMENODE_RPC%,*}" NAMENODE_RPC_1="${NAMENODE_RPC#*,}" ;;
+*,*) export NAMENODE_IDS=nn0,nn1 NAMENODE_RPC_0="${NAMENODE_RPC%,*}" NAMENODE_RPC_1="${NAMENODE_RPC#*,}" ;;
 # The other NameNode is not placed.
-?*) export NAMENODE_RPC_0="$NAMENODE_RPC" NAMENODE_RPC_1="$HOST:1" ;;
+?*) export NAMENODE_IDS=nn0 NAMENODE_RPC_0="$NAMENODE_RPC" ;;
 esac
 
 share=$HADOOP_HOME/share/hadoop

@@ -17,6 +17,8 @@ ${{ fail("ha cannot be turned off, because only the JournalNodes have the whole 
 {% elif ha and second_name_dir %}
 ${{ fail("second_name_dir cannot be combined with ha, whose JournalNodes keep copies of the edit log") }}
 {% endif %}
+# A DataNode reserves a whole block for each open file.
+{% set block_size = settings["dfs.blocksize"] if "dfs.blocksize" in settings else "16m" if volume_size < 1024 else "128m" %}
 {% if ha %}
 {% set server, scripts = "journal", ["journal.sh"] %}
 {% set variables = {"JOURNAL_HTTP": '{{members "{host}:{port.http}"}}'} %}
@@ -42,7 +44,7 @@ constraints: [[hostname, UNIQUE]]
       clientPort={{port.zookeeper}}
       {{members "server.{index+1}={host}:{port.quorum}:{port.election}" "\n"}}
 command: exec sh "$MESOS_SANDBOX/journal.sh" start
-readiness: {command: sh "$MESOS_SANDBOX/journal.sh" ready, interval_seconds: 5}
+readiness: {command: sh "$MESOS_SANDBOX/journal.sh" ready, interval_seconds: 5, timeout_seconds: 20}
 members:
   gate: |
     sh "$MESOS_SANDBOX/journal.sh" gate {{members "{host}:{port.http}" " "}}
@@ -76,6 +78,9 @@ members:
 mem: ${{ namenode_mem }}
 ports: [{name: rpc}, {name: http}]
 {% endif %}
+{% if secondary and not ha %}
+affinity: [{service: ${{ name }}-secondary, weight: -100}]
+{% endif %}
 volumes:
   - {persistent: {size: ${{ namenode_volume_size }}}, path: data}
 {% if second_name_dir %}
@@ -84,7 +89,7 @@ volumes:
 {% include "common.inc" %}
 command: exec sh "$MESOS_SANDBOX/namenode.sh" start
 # Safe mode must not count: it ends only when the DataNodes report, and they start only once a NameNode is ready.
-readiness: {command: sh "$MESOS_SANDBOX/namenode.sh" ready, interval_seconds: 5}
+readiness: {command: sh "$MESOS_SANDBOX/namenode.sh" ready, interval_seconds: 5, timeout_seconds: 20}
 after_ready:
   - {name: directories, command: sh "$MESOS_SANDBOX/namenode.sh" create_directories}
 kill_grace_seconds: 60
@@ -94,7 +99,7 @@ kill_grace_seconds: 60
 {% set variables = dict(
   {"NAMENODE_RPC": "{{service." ~ name ~ "-namenode.rpc.all}}"} if ha else {},
   NAMENODE_HTTP=namenode_http,
-  BLOCK_SIZE=(settings["dfs.blocksize"] if "dfs.blocksize" in settings else "128m") | upper,
+  BLOCK_SIZE=block_size | upper,
 ) %}
 id: ${{ name }}-datanode
 instances: ${{ datanodes }}
@@ -109,7 +114,11 @@ readiness: {command: sh "$MESOS_SANDBOX/datanode.sh" ready, interval_seconds: 5,
 members:
   # A DataNode must learn the address of a new NameNode without waiting for the replicas of a lost host.
   # The current addresses are empty while no NameNode is ready.
-  gate: case "${{ namenode_http }}" in "" | "$NAMENODE_HTTP") sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }} ;; esac
+  gate: |
+{% if ha %}
+    case "${NAMESERVICE:+,}${{ namenode_http }}" in *,*) ;; *) echo "the second NameNode is not placed"; exit 1 ;; esac
+{% endif %}
+    case "${{ namenode_http }}" in "" | "$NAMENODE_HTTP") sh "$MESOS_SANDBOX/datanode.sh" gate ${{ datanodes }} ;; esac
 before_stop: '[ "$STOP_REASON" != remove ] || sh "$MESOS_SANDBOX/datanode.sh" decommission'
 {% if revision > 1 %}
 # A DataNode is removed even if its decommission fails. The upgrade must not report success then.
