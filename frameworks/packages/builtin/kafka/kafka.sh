@@ -5,6 +5,7 @@ cd "$MESOS_SANDBOX"
 
 # The exit code for "try again later", also of plan.awk.
 readonly PENDING=75
+readonly METADATA=data/kafka/__cluster_metadata-0
 JAVA=(java -cp "$KAFKA_HOME/libs/*" -Dlog4j2.configurationFile=log4j2.properties)
 [[ $PROTOCOL != SASL_* ]] || JAVA+=(-Djava.security.auth.login.config=jaas.conf)
 
@@ -95,22 +96,38 @@ serve() {
 # usage: listens HOST PORT
 listens() {
     # shellcheck disable=SC2016
-    timeout 5 bash -c ': <"/dev/tcp/$0/$1"' "$1" "$2" 2>/dev/null
+    timeout 3 bash -c ': <"/dev/tcp/$0/$1"' "$1" "$2" 2>/dev/null
+}
+
+# usage: is-recent FILE SECONDS
+is-recent() {
+    local written now
+    written=$(stat -c %Y "$1" 2>/dev/null) || return
+    printf -v now '%(%s)T' -1
+    ((now - written <= $2))
 }
 
 # The active controller appends to the metadata log twice a second, and resigns when it has no majority. So the age of
 # the local copy shows the state of the quorum, without a JVM, a login or TLS.
 in-quorum() {
-    local segments=(data/kafka/__cluster_metadata-0/*.log) written now
-    written=$(stat -c %Y "${segments[-1]}" 2>/dev/null) || return
-    printf -v now '%(%s)T' -1
-    ((now - written <= 10))
+    local segments=("$METADATA"/*.log)
+    is-recent "${segments[-1]}" 10
+}
+
+# A broker sends its heartbeats to an address in $MEMBERS. If the active controller has moved since the broker started,
+# the broker is fenced although it still follows the metadata log. The file bridges an election.
+reaches-controller() {
+    if [[ $(<"$METADATA/quorum-state") =~ \"leaderId\":([0-9]+) && ,$MEMBERS =~ ,${BASH_REMATCH[1]}@([^,]+):([0-9]+) ]]; then
+        ! listens "${BASH_REMATCH[1]}" "${BASH_REMATCH[2]}" || touch controller-reached
+    fi
+    is-recent controller-reached 15
 }
 
 # A broker opens its port when it has caught up with the metadata log and the controller has unfenced it.
 ready() {
     in-quorum || fail "the broker has no contact with a majority of the controllers"
     { : <"/dev/tcp/$HOST/$PORT_CLIENT"; } 2>/dev/null || fail "the broker does not accept clients"
+    reaches-controller || fail "the broker cannot reach the active controller"
 }
 
 lost-brokers-are-fenced() {
