@@ -145,7 +145,7 @@ def test_a_released_installation_gets_backups_readiness_and_tls(start_site):
     database.run("alter system set default_transaction_read_only = on", "select pg_reload_conf()")
     database.wait_for_reason("it is read-only")
     database.run("alter system reset default_transaction_read_only", "select pg_reload_conf()")
-    [server] = site.wait_ready("postgres", 1)
+    site.wait_ready("postgres", 1)
 
     location = site.workspace / "backups"
     here = {LOCATION: str(location)}
@@ -184,19 +184,27 @@ def test_a_released_installation_gets_backups_readiness_and_tls(start_site):
     with pytest.raises(RuntimeError, match="add --ca-file"):
         database.refresh()
 
-    [server] = site.instances("postgres")
     fill = "fallocate -l $(($(stat -f -c '%a * %S' data/) - 8000000)) data/ballast"
     site.run("service", "exec", "postgres", "--", "sh", "-c", fill)
     database.wait_for_reason("the volume is full")
     site.follow(PAGE, "Readiness", {"4GiB": "768MiB"})
-    assert site.wait_ready("postgres", 1) == [server]
+    Database(site, tls=True).run("create table large as select generate_series(1, 500000)")
 
 
 def test_postgres_survives_the_loss_of_each_host_and_of_all(start_site):
     site = start_site(agents=4, images=[STAND_IN, EXPORTER])
-    store = site.s3()
     site.install("postgres", tls=True, metrics=True, archive=True, **MEDIUM)
     database = Database(site, tls=True)
+    store = site.s3()
+    for name, value in {"backup-token": site.token, "s3-id": store.access_key, "s3-key": store.secret_key}.items():
+        site.run("secret", "put", f"data/{name}", stdin=value)
+    # The test starts the job itself, so that no run coincides with the loss of a host.
+    rarely = {
+        "0 3 * * *": "0 3 29 2 *",
+        "* * * * *": "0 4 29 2 *",
+        "--credential": f"--proffer {site.program} --credential",
+    }
+    site.follow(BACKUPS, "Schedule both", rarely)
 
     with database.writer() as writer:
         site.follow(BACKUPS, "Back up")
@@ -204,7 +212,7 @@ def test_postgres_survives_the_loss_of_each_host_and_of_all(start_site):
         database.refresh()
         database.check(writer, "a new standby")
         assert "pg_stat_database_xact_commit" in site.scrape("postgres", count=2)
-        database.action("archive", "--to", LOCATION)
+        site.run("job", "start", "postgres-archive", "--wait")
         database.check(writer, "archive")
 
         site.lose_host(site.instances("postgres")[0].host)
@@ -223,6 +231,8 @@ def test_postgres_survives_the_loss_of_each_host_and_of_all(start_site):
         # The primary is replaced without a promotion.
         site.add_host()
         site.lose_host(site.instances("postgres")[1].host)
+        database.wait_for_reason("promote --set instance=0")
+        wait_for("the loss to be noticed", lambda: not site.instances("postgres")[1].ready)
         site.run("service", "replace", "postgres.1", "--destroy-volumes")
         database.wait_for_reason("does not start as an empty primary")
         database.action("promote", "--set=instance=0")
@@ -246,7 +256,7 @@ def test_postgres_survives_the_loss_of_each_host_and_of_all(start_site):
 
 
 @contextmanager
-def capture(site, database, index, *flags):
+def capture(site, index, *flags):
     """Runs a streaming job that follows the table `shops` of one instance, and yields a function for its output."""
     server = site.instances("postgres")[index]
     script, log = site.workspace / "shops.sql", site.workspace / "shops.log"
@@ -268,15 +278,16 @@ def capture(site, database, index, *flags):
 
 def test_a_promotion_fences_the_old_primary(start_site):
     site = start_site(agents=3)
-    site.install("postgres", home="/opt/postgresql-17", standby=True, logical=True, **MEDIUM)
+    site.install("postgres", home="/opt/postgresql-17", standby=True, **MEDIUM)
+    site.follow(PAGE, "Capture changes")
     database = Database(site)
-    url = "postgresql://postgres@{{service.postgres.sql}}/app?target_session_attrs=read-write&connect_timeout=5"
+    url = "postgresql://postgres@{{service.postgres.sql.all}}/app?target_session_attrs=read-write&connect_timeout=5"
     env = {"DATABASE_URL": url, "PGPASSWORD": site.run("service", "generated", "postgres", "password").strip()}
     client = {"id": "client", "argv": ["sleep", "100000"], "env": env}
     site.run("service", "run", "-", "--wait", TIMEOUT, stdin=json.dumps(client))
 
     database.run("create table shops (name text primary key)", "insert into shops values ('loaded')")
-    with capture(site, database, 0) as expect:
+    with capture(site, 0) as expect:
         expect("loaded")
         database.run("insert into shops values ('followed')")
         expect("followed")
@@ -296,9 +307,9 @@ def test_a_promotion_fences_the_old_primary(start_site):
         with pytest.raises(RuntimeError, match="promote --set instance=0"):
             site.upgrade("postgres", standby=False)
 
-        with capture(site, database, 1) as expect:
+        with capture(site, 1) as expect:
             expect("reload")
-        with capture(site, database, 1, "--reload", "shops") as expect:
+        with capture(site, 1, "--reload", "shops") as expect:
             expect("promoted")
 
         old_url, old_host = database.of_instance(1), site.instances("postgres")[1].host
