@@ -32,6 +32,7 @@ SHORT_TIMEOUTS = {
     "dfs.namenode.reconstruction.pending.timeout-sec": 10,
 }
 CHECKPOINT_EDITS = 100
+CHECKPOINTS = {"dfs.namenode.checkpoint.txns": CHECKPOINT_EDITS, "dfs.namenode.checkpoint.check.period": "3s"}
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -169,10 +170,36 @@ def declare_gone(site, host):
     site.add_host()
 
 
-def test_first_commands_and_a_reinstall(start_cluster):
+def make_checkpoint(cluster):
+    """Afterwards, the next checkpoint is many edits away."""
+    address = active(cluster)
+
+    def transactions():
+        found = json.loads(attribute(address, "NameNodeInfo", "JournalTransactionInfo"))
+        return int(found["MostRecentCheckpointTxId"]), int(found["LastAppliedOrWrittenTxId"])
+
+    def is_done():
+        checkpointed, written = transactions()
+        if checkpointed >= target and written - checkpointed < CHECKPOINT_EDITS / 2:
+            return True
+        for number in range(CHECKPOINT_EDITS - (written - checkpointed)):
+            webhdfs(address, "PUT", "/tmp", f"SETTIMES&modificationtime={written + number}")
+        return False
+
+    _, target = transactions()
+    wait_for("a checkpoint", is_done)
+
+
+def count_replicas(cluster):
+    query = "/jmx?get=Hadoop:service=DataNode,name=DataNodeInfo::VolumeInfo"
+    beans = (json.loads(request(address, query))["beans"][0] for address in cluster.addresses(DATANODE, "http"))
+    return sum(volume["numBlocks"] for bean in beans for volume in json.loads(bean["VolumeInfo"]).values())
+
+
+def test_first_commands_backup_and_recovery(start_cluster):
     cluster = start_cluster(agents=1, resources=None, images=[STAND_IN])
     text = "<a> & \"b\" 'c'"
-    options = SMALL | {"volume_size": 256, "settings": {"some.text": text}}
+    options = SMALL | {"volume_size": 256, "settings": CHECKPOINTS | {"some.text": text}}
     cluster.options["hdfs"] = options
     printed = cluster.follow(PAGE, "")
     assert f"fs.defaultFS=hdfs://{cluster.addresses(NAMENODE, 'rpc')[0]}" in printed
@@ -191,12 +218,6 @@ def test_first_commands_and_a_reinstall(start_cluster):
         # The blocks lack two of their three replicas, which must not close the gate.
         cluster.run("package", "run", "hdfs", "wait")
 
-        cluster.run("package", "remove", "hdfs")
-        options |= {"datanodes": 1, "cpus": 0.5, "secondary": False}
-        cluster.install("hdfs", **options)
-        assert call("read", "/results/part-0") == "result"
-        assert are_in_service(cluster)
-
         # This prevents a snapshot of the root.
         webhdfs(active(cluster), "PUT", "/results", "ALLOWSNAPSHOT")
         cluster.follow(BACKUPS, "")
@@ -204,17 +225,43 @@ def test_first_commands_and_a_reinstall(start_cluster):
         with tarfile.open(archive) as files:
             assert files.extractfile("./results/part-0").read() == b"result"
 
-        call("write", "/results/part-0", 3, "changed")
         call("write", "/results/part-1", 3, "newer")
-        with pytest.raises(RuntimeError, match="HDFS has files; add `--set overwrite=true`"):
-            cluster.follow(BACKUPS, "Restore")
-        cluster.follow(BACKUPS, "Restore", {"restore": "restore --set overwrite=true"})
-        assert [call("read", f"/results/part-{number}") for number in range(2)] == ["result", "newer"]
+        make_checkpoint(cluster)
+        replicas = count_replicas(cluster)
+        call("delete", "/results/part-0")
+        wait_for("the deletion of the replica", lambda: count_replicas(cluster) < replicas)
+        call("write", "/too-late", 3, "x")
 
-    cluster.run("service", "replace", f"{NAMENODE}.0", "--destroy-volumes")
-    wait_for("the remedy", lambda: "package remove hdfs --destroy-data" in cluster.run("why", NAMENODE))
+    with pytest.raises(RuntimeError, match="nothing to recover"):
+        cluster.run("package", "run", "hdfs", "recover")
+    cluster.follow(BACKUPS, "Recover a single NameNode")
+    await_refusal_to_format(cluster)
+    assert "/results/part-0: MISSING" in cluster.follow(BACKUPS, "Use the last checkpoint")
+    assert {"/results/part-0", "/too-late"}.isdisjoint(tree(active(cluster)))
+
+    with pytest.raises(RuntimeError, match="HDFS has files; add `--set overwrite=true`"):
+        cluster.follow(BACKUPS, "Restore")
+    cluster.follow(BACKUPS, "Restore", {"restore": "restore --set overwrite=true"})
+    blocks = json.loads(webhdfs(active(cluster), "GET", "/results/part-0", "GET_BLOCK_LOCATIONS"))
+    block = blocks["LocatedBlocks"]["locatedBlocks"][0]["block"]
+    # The ids of blocks that are newer than the checkpoint are not used again.
+    assert min(block["blockId"], block["generationStamp"]) > 2**40
+
+    cluster.run("package", "remove", "hdfs")
+    options |= {"datanodes": 1, "cpus": 0.5, "secondary": False}
+    cluster.install("hdfs", **options)
+    assert [get(cluster, f"/webhdfs/v1/results/part-{number}?op=OPEN") for number in range(2)] == ["result", "newer"]
+    assert are_in_service(cluster)
+
     cluster.follow(BACKUPS, "Start over")
     assert get(cluster, "/webhdfs/v1/results/part-0?op=OPEN") == "result"
+    assert "/results/part-1" not in tree(active(cluster))
+
+
+def await_refusal_to_format(cluster):
+    wait_for("the remedy", lambda: "proffer package run hdfs recover" in cluster.run("why", NAMENODE))
+    wait_for("unready DataNodes", lambda: not any(one.ready for one in cluster.instances(DATANODE)))
+    assert not cluster.instances(NAMENODE)[0].ready
 
 
 def lose_namenode(site):
@@ -227,36 +274,9 @@ def lose_namenode(site):
         site.run("service", "replace", f"{DATANODE}.{index}", "--destroy-volumes")
 
 
-def make_checkpoint(site):
-    """Afterwards, the next checkpoint is many edits away."""
-    address = active(site)
-
-    def transactions():
-        found = json.loads(attribute(address, "NameNodeInfo", "JournalTransactionInfo"))
-        return int(found["MostRecentCheckpointTxId"]), int(found["LastAppliedOrWrittenTxId"])
-
-    def is_done():
-        checkpointed, written = transactions()
-        if checkpointed >= target and written - checkpointed < CHECKPOINT_EDITS / 2:
-            return True
-        for number in range(CHECKPOINT_EDITS - (written - checkpointed)):
-            webhdfs(address, "PUT", "/tmp", f"SETTIMES&modificationtime={written + number}")
-        return False
-
-    _, target = transactions()
-    wait_for("a checkpoint", is_done)
-
-
-def count_replicas(site):
-    query = "/jmx?get=Hadoop:service=DataNode,name=DataNodeInfo::VolumeInfo"
-    beans = (json.loads(request(address, query))["beans"][0] for address in site.addresses(DATANODE, "http"))
-    return sum(volume["numBlocks"] for bean in beans for volume in json.loads(bean["VolumeInfo"]).values())
-
-
 def test_a_single_namenode(start_site):
     site = start_site(agents=4)
-    checkpoints = {"dfs.namenode.checkpoint.txns": CHECKPOINT_EDITS, "dfs.namenode.checkpoint.check.period": "3s"}
-    site.install("hdfs", **small(settings=SHORT_TIMEOUTS | checkpoints))
+    site.install("hdfs", **small(settings=SHORT_TIMEOUTS | CHECKPOINTS))
     assert len(live(site)) == 3
     assert are_in_service(site)
     assert site.instances(SECONDARY)[0].host != site.instances(NAMENODE)[0].host
@@ -275,29 +295,17 @@ def test_a_single_namenode(start_site):
             site.wait_ready(NAMENODE, 1, without=victim)
             early.progress("a killed NameNode", 3)
 
-        call("write", "/deleted", 3, "x")
         site.run("package", "run", "hdfs", "wait")
         make_checkpoint(site)
-        with pytest.raises(RuntimeError, match="nothing to recover"):
-            site.run("package", "run", "hdfs", "recover")
-        replicas = count_replicas(site)
-        call("delete", "/deleted")
-        wait_for("the deletion of the replicas", lambda: count_replicas(site) <= replicas - 3)
-        call("write", "/too-late", 3, "x")
         lose_namenode(site)
-        wait_for("the remedy", lambda: "proffer package run hdfs recover" in site.run("why", NAMENODE))
-        wait_for("unready DataNodes", lambda: not any(one.ready for one in site.instances(DATANODE)))
-        assert not site.instances(NAMENODE)[0].ready
-        assert "/deleted: MISSING" in site.follow(BACKUPS, "Use the last checkpoint")
+        await_refusal_to_format(site)
+        site.follow(BACKUPS, "Use the last checkpoint")
         call.reconnect()
         assert call.lost("/early", early.acknowledged) == []
-        assert {"/deleted", "/too-late"}.isdisjoint(tree(active(site)))
+        assert site.instances(SECONDARY)[0].host != site.instances(NAMENODE)[0].host
 
         site.run("package", "run", "hdfs", "wait")
         call("write", "/four-replicas", 4, "x")
-        blocks = json.loads(webhdfs(active(site), "GET", "/four-replicas", "GET_BLOCK_LOCATIONS"))
-        block = blocks["LocatedBlocks"]["locatedBlocks"][0]["block"]
-        assert min(block["blockId"], block["generationStamp"]) > 2**40
         before = tasks(site)
         site.run("service", "restart", f"{DATANODE}.2")
         wait_for("the gate", lambda: tasks(site) != before or "under-replicated blocks" in explain(site, DATANODE))

@@ -4,3 +4,4 @@
   <property><name>ipc.client.rpc-timeout.ms</name><value>${{ 15000 if server is undefined else 60000 }}</value></property>
   <property><name>dfs.client.failover.sleep.max.millis</name><value>2000</value></property>
   <property><name>dfs.client.failover.max.attempts</name><value>60</value></property>
+  <property><name>dfs.client.retry.max.attempts</name><value>60</value></property>

@@ -102,6 +102,7 @@ run_with_failover() {
         sync -f data/name
     fi
     control_failover &
+    controller=$!
     fail_back &
     ./hdfs namenode &
     server=$!
@@ -113,6 +114,7 @@ run_with_failover() {
     done
     # The controller gives up its lock when it notices the exit. Otherwise the standby would wait for the session's timeout.
     sleep 3
+    kill -KILL $controller "$(cat zkfc.pid)" 2>/dev/null || true
     exit $status
 }
 
@@ -125,7 +127,9 @@ control_failover() {
             ./hdfs zkcli -server "$ZOOKEEPER" delete "/hadoop-ha/$NAMESERVICE/ActiveBreadCrumb" >/dev/null 2>&1 || true
         fi
         status=0
-        ./hdfs zkfc || status=$?
+        ./hdfs zkfc &
+        echo $! >zkfc.pid
+        wait $! || status=$?
         # With this exit code, the directory in ZooKeeper is missing.
         if [ $status != 3 ] || ! ./hdfs zkfc -formatZK -nonInteractive; then
             sleep 3
