@@ -65,25 +65,42 @@ each_job() {
     list_jobs
     for id in $(printf '%s\n' "$jobs" | sed -E '/ (FINISHED|FAILED|CANCELED)$/d; s/ .*//'); do
         config=$(rest "jobs/$id/config")
-        name=$(word "$(field name "$config")")
+        name=$(word "$(field name "$config" | sed 's/\\\(.\)/\1/g')")
         is_selected "$selector" "$id" "${name:=-}" || continue
         found=yes
         if [ "$endpoint" = stop ]; then
             # A job without checkpoints has no such page, or the largest interval.
             interval=$(field interval "$(rest "jobs/$id/checkpoints/config" 2>/dev/null)")
             [ -n "$interval" ] && [ ${#interval} -lt 19 ] || interval=0
-            # From this note, a repeated action records a job that an interrupted one has stopped.
+            # The note precedes the request, so that a repeated action records a job that an interrupted one has stopped.
             mkdir -p stopping
             echo "$name $(field job-parallelism "$config") $interval" >"stopping/$id"
         fi
         if location=$(take_savepoint "$endpoint" "$id"); then
             printf '%s\n' "$id $name $location"
+            [ "$endpoint" != stop ] || printf '%s\n' "$location" >>"stopping/$id"
         else
             failed="$failed $id ($name)"
         fi
     done
     [ -z "$failed" ] || die "failed to take a savepoint of:$failed"
     [ -n "$found" ] || [ "$endpoint$selector" = stop ] || die "no such job is running"
+}
+
+# Prints the savepoint with which the job $1 has finished, if it has.
+final_savepoint() {
+    list_jobs
+    printf '%s\n' "$jobs" | grep -qx "$1 FINISHED" || return 0
+    # The statistics are cached for a few seconds.
+    for _ in $(seq 15); do
+        latest=$(rest "jobs/$1/checkpoints")
+        latest=$(printf '%s\n' "$latest" | sed -n 's/.*"savepoint":{\([^}]*}[^}]*\)}.*/\1/p')
+        if [ "$(field checkpoint_type "$latest")" = SYNC_SAVEPOINT ]; then
+            field external_path "$latest"
+            return
+        fi
+        sleep 1
+    done
 }
 
 # Prints STOPPED, with the jobs that have been stopped since.
@@ -93,21 +110,10 @@ record() {
         id=${note#*/}
         case $stopped in *"$id "*) continue ;; esac
         [ -f "$note" ] || continue
-        # The statistics are cached for a few seconds.
-        for _ in $(seq 60); do
-            list_jobs
-            printf '%s\n' "$jobs" | grep -qx "$id FINISHED" || continue 2
-            latest=$(rest "jobs/$id/checkpoints")
-            latest=$(printf '%s\n' "$latest" | sed -n 's/.*"savepoint":{\([^}]*}[^}]*\)}.*/\1/p')
-            if [ "$(field checkpoint_type "$latest")" = SYNC_SAVEPOINT ]; then
-                location=$(field external_path "$latest" | sed 's/;/\\u003b/g; s/{/\\u007b/g')
-                stopped="${stopped:+$stopped;}$id $(cat "$note") $location"
-                continue 2
-            fi
-            sleep 1
-        done
-        echo "job $id has finished without a savepoint" >&2
-        rm "$note"
+        location=$(sed -n 2p "$note")
+        [ -n "$location" ] || location=$(final_savepoint "$id")
+        location=$(printf '%s' "$location" | sed 's/;/\\u003b/g; s/{/\\u007b/g')
+        [ -z "$location" ] || stopped="${stopped:+$stopped;}$id $(head -n 1 "$note") $location"
     done
     printf '%s\n' "$stopped"
 }
@@ -176,6 +182,9 @@ resume() {
     # The new id is derived from the savepoint, so that a repeated action finds the job instead of starting a second one.
     prefix=$(printf '%s' "$savepoint" | sha256sum | cut -c 1-24)
     list_jobs
+    if printf '%s\n' "$jobs" | grep "^$stopped_id " | grep -qvE ' (FINISHED|FAILED|CANCELED)$'; then
+        die "job $stopped_id still runs"
+    fi
     id=$(printf '%s\n' "$jobs" | sed -En "/ (FAILED|CANCELED)\$/d; s/^(${prefix}[0-9a-f]*) .*/\\1/p")
     if [ -z "$id" ]; then
         defaults="\"parallelism.default\":\"$parallelism\""

@@ -60,6 +60,8 @@ actions:
         output: STOPPED
         always: true
       - {set: {stopped_jobs: $STOPPED}, when: STOPPED, always: true}
+      - service: ${{ name }}
+        command: rm -rf stopping
   resume:
     description: start a stopped job from its savepoint
     parameters:
