@@ -128,6 +128,11 @@ impl Rollout {
         }
     }
 
+    /// The id and the version of the service. `None` for a removal.
+    pub(crate) fn target(&self) -> Option<(&str, u64)> {
+        (!self.is_removal).then_some((self.id.as_str(), self.version))
+    }
+
     /// Returns true if the version is rolled out, and fails if it will not be. The version's observation period extends
     /// the timeout.
     fn check(&mut self, service: &Value, elapsed: Duration, timeout: Duration) -> Result<bool, Failure> {
