@@ -33,10 +33,9 @@ actions:
       arguments: {type: string, description: "name and arguments of the tool, separated by spaces, such as `topics --list`"}
       input: {type: string, default: "", description: a line for its standard input}
     steps: |
+      {% set pipe = "printf '%s\\n' " ~ input | shell ~ " | " if input else "" %}
       - service: ${{ name }}
-        command: >-
-          {% if input %}printf '%s\n' ${{ input | shell }} | {% endif %}bash kafka.sh run
-          {%- for word in arguments | split %} ${{ word | shell }}{% endfor +%}
+        command: ${{ pipe ~ "bash kafka.sh run " ~ arguments | split | map("shell") | join(" ") }}
 connect: |
   bootstrap.servers=${{ address(name, "client") }}
   {% if auth or tls %}
