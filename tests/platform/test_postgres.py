@@ -102,6 +102,8 @@ def test_postgres_keeps_its_data_until_it_is_destroyed(start_site):
 
         # An unlogged table survives only a clean stop, which an idle session must not prevent.
         database.run("create unlogged table unlogged as select 1")
+        # Nor may the killed orphan of a session cause a crash recovery.
+        site.run("service", "exec", "postgres", "--", "sh", "-c", "sleep 1000 &")
         idle = connect(password)
         site.upgrade("postgres", volume_size="320MiB", settings={"app.text": text})
         database.check(writer, "update")

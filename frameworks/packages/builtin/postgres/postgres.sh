@@ -222,6 +222,17 @@ watch() {
   done
 }
 
+# As process 1, PostgreSQL would adopt the orphans of checks and actions, and treat a killed one as a crashed backend.
+serve() {
+  local server
+  (trap - INT && exec postgres -D "$PWD/data/postgres" -c config_file="$PWD/postgresql.conf") &
+  server=$!
+  trap 'kill -INT "$server" || true' INT TERM
+  # A signal interrupts `wait`.
+  while kill -0 "$server" 2>/dev/null; do wait "$server" || true; done
+  wait "$server"
+}
+
 start() {
   trap 'exit 1' INT
   if [[ -e data/restored ]]; then
@@ -245,7 +256,7 @@ start() {
     standby_settings off >standby.conf
     watch &
   fi
-  exec postgres -D "$PWD/data/postgres" -c config_file="$PWD/postgresql.conf"
+  serve
 }
 
 ready() {
