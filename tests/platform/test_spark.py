@@ -1,13 +1,11 @@
 """Spark on Proffer. In client mode the test process is the PySpark driver."""
 
-import hashlib
-import io
 import json
 import re
 import shutil
+import ssl
 import subprocess
 import sys
-import tarfile
 import time
 import uuid
 from collections import Counter
@@ -15,10 +13,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from operator import add
 from pathlib import Path
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import pytest
+import release
 from cluster import FAST_JVM, ROLE, TIMEOUT, wait_for
 from homes import build, home
+from manual import DOCS
+from stand_ins.spark import STAND_IN
 
 PYTHON = f"/usr/bin/python3.{sys.version_info.minor}"
 DEFAULTS = f"""
@@ -210,6 +212,8 @@ def test_an_application_that_cannot_run_fails_with_the_cause(start_cluster, star
     for settings, cause in [
         ({"spark.proffer.role": "web"}, "failed to register with Proffer: .*web"),
         ({"spark.proffer.roel": ROLE}, "unknown setting spark.proffer.roel"),
+        ({"spark.proffer.executor.volumes": "data:rw"}, r"expected HOST_PATH.*`data:rw`"),
+        ({"spark.proffer.executor.volumes": "/etc"}, "rejected: .*/etc"),
         ({"spark.proffer.program": "/missing/proffer"}, "/missing/proffer"),
         ({"spark.proffer.executor.secrets.KEY": f"{ROLE}/missing"}, f"rejected: .*{ROLE}/missing"),
         ({"spark.proffer.home": "/missing"}, "has no Spark in /missing"),
@@ -279,8 +283,7 @@ def test_a_driver_in_a_service_survives_a_drain_and_leaves_no_executor_when_kill
     assert second not in tasks(cluster)
 
 
-def submit_to_cluster(cluster, directory, *arguments):
-    environment = install(cluster)
+def submit_to_cluster(cluster, environment, directory, *arguments):
     command = [f"{environment['SPARK_HOME']}/bin/spark-class", "proffer.spark.ClusterSubmit"]
     command += [f"--master=spark-proffer://{cluster.masters}", "--num-executors=1", *arguments]
     return subprocess.run(
@@ -313,7 +316,8 @@ def test_cluster_mode_uploads_local_files_and_returns_the_exit_code(start_cluste
     options = ["--py-files=helper.py", "--files=*.txt", "--properties-file=secrets.conf", "--load-spark-defaults"]
     options += ["--conf=spark.authenticate=true", "--conf=spark.proffer.driver.env.GREETING=hello"]
     arguments = ["it's $HOME", "--num-executors", "9"]
-    job = in_background(lambda: submit_to_cluster(cluster, tmp_path, *options, "my app.py", *arguments))
+    environment = install(cluster)
+    job = in_background(lambda: submit_to_cluster(cluster, environment, tmp_path, *options, "my app.py", *arguments))
 
     wait_for("the driver and its executor", lambda: job.done() or len(tasks(cluster)) == 2)
     exposed = exposed_text(cluster)
@@ -326,6 +330,31 @@ def test_cluster_mode_uploads_local_files_and_returns_the_exit_code(start_cluste
     assert not tasks(cluster)
 
 
+def test_first_commands_of_the_page(start_cluster):
+    dev = start_cluster(agents=1, resources=None)
+    target = dev.directory / "pyspark"
+    # The same layout as pip's, from the cached download.
+    download = f"mkdir {target} && cp -Rs {home('spark')} {target}/pyspark"
+    dev.env |= {"PATH": f"/usr/bin:{dev.env['PATH']}", "SPARK_LOCAL_IP": "127.0.0.1", "JAVA_TOOL_OPTIONS": FAST_JVM}
+    replacements = {
+        "pip install --target /opt/pyspark pyspark==4.3.0": download,
+        "/opt/pyspark": str(target),
+        "/usr": str(release.unpack(dev)),
+    }
+    assert "Pi is roughly 3.1" in dev.follow("spark.md", "", replacements)
+
+
+WRITING_APPLICATION = """
+import sys
+from pyspark.sql import SparkSession
+
+spark = SparkSession.builder.getOrCreate()
+rows = spark.range(100, numPartitions=1)
+rows.write.csv(sys.argv[1])
+rows.write.csv(sys.argv[2])
+print(spark.sparkContext.applicationId)
+"""
+
 JAVA_APPLICATION = """
 import java.util.List;
 import org.apache.spark.api.java.JavaSparkContext;
@@ -334,6 +363,8 @@ public class Where {
     public static void main(String[] arguments) {
         try (var context = new JavaSparkContext()) {
             var users = context.parallelize(List.of(1, 2), 2).map(n -> n + System.getProperty("user.name")).repartition(1);
+            users.saveAsTextFile(arguments[0]);
+            users.saveAsTextFile("/tmp/private");
             System.out.println(users.collect().stream().sorted().toList() + " " + System.getenv("SPARK_HOME"));
         }
     }
@@ -341,63 +372,74 @@ public class Where {
 """
 
 
-def write_image(path):
-    """Writes an image with the user, paths and variables of the official one, from this host's programs."""
-    jdk = Path(shutil.which("java")).resolve().parents[1]
-    tools = ["sh", "bash", "env", "chmod", "dirname", "head", "id", "mkdir", "mktemp", "rm", "tar"]
-    files = {f"bin/{name}": Path(shutil.which(name)) for name in tools} | {"usr/bin/env": Path(shutil.which("env"))}
-    java = [file for part in ("bin/java", "conf/**/*", "lib/**/*") for file in jdk.glob(part) if file.suffix != ".zip"]
-    linked = [*files.values(), *(jdk / "lib" / f"{name}.so" for name in ("server/libjvm", "libzip", "libnet"))]
-    libraries = subprocess.run(["ldd", *linked], capture_output=True, text=True, check=True).stdout
-    libraries = [Path(name) for name in re.findall(r"(/\S+) \(0x", libraries) if not name.startswith(str(jdk))]
-    # The native libraries in Spark's jars also link to these.
-    libc = next(library for library in libraries if "libc.so" in library.name)
-    libraries += [libc.with_name(name) for name in ("libdl.so.2", "libpthread.so.0", "librt.so.1")]
-    files |= {str(library.relative_to("/")): library for library in libraries}
-    files |= {f"opt/java/openjdk/{file.relative_to(jdk)}": file for file in java if file.is_file()}
-    unused = re.compile(
-        "rocksdb|hive|breeze|spire|parquet|kubernetes|scala-compiler|spark-(catalyst|connect|mllib|sql)"
-    )
-    spark = [*home("spark").glob("bin/*"), *home("spark").glob("jars/*")]
-    files |= {f"opt/spark/{file.relative_to(home('spark'))}": file for file in spark if not unused.search(file.name)}
-
-    def write(archive, name, content):
-        entry = tarfile.TarInfo(name)
-        entry.size = len(content)
-        archive.addfile(entry, io.BytesIO(content))
-
-    layer = io.BytesIO()
-    with tarfile.open(fileobj=layer, mode="w", dereference=True) as archive:
-        temporary = tarfile.TarInfo("tmp")
-        temporary.type, temporary.mode = tarfile.DIRTYPE, 0o1777
-        archive.addfile(temporary)
-        for name, file in files.items():
-            archive.add(file, name)
-        write(archive, "etc/passwd", b"spark:x:185:185::/nonexistent:/bin/sh\n")
-        write(archive, "etc/group", b"spark:x:185:\n")
-    variables = ["PATH=/opt/java/openjdk/bin:/bin", "JAVA_HOME=/opt/java/openjdk", "SPARK_HOME=/opt/spark"]
-    config = {
-        "os": "linux",
-        "config": {"User": "spark", "Env": variables, "WorkingDir": "/opt/spark/work-dir"},
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer.getbuffer()).hexdigest()}"]},
-    }
-    with tarfile.open(path, "w") as archive:
-        write(archive, "layer.tar", layer.getvalue())
-        write(archive, "config.json", json.dumps(config).encode())
-        write(archive, "manifest.json", json.dumps([{"Config": "config.json", "Layers": ["layer.tar"]}]).encode())
+def lost_outputs(log):
+    return set(re.findall(r"WARN OutputCheck: Output to (.*?) may be lost", log))
 
 
-def test_the_driver_and_executors_run_in_an_image(start_cluster, tmp_path, request):
-    write_image(tmp_path / "local-spark:4.tar")
-    request.addfinalizer((tmp_path / "local-spark:4.tar").unlink)
-    cluster = start_cluster(agents=1, flags=["--no-schedulers", f"--image-dir={tmp_path}"])
+def test_output_logs_and_history_on_separate_hosts(start_site, tmp_path):
+    # Only a volume makes the shared directory writable.
+    site = start_site(agents=2, resources="cpus:1.5;mem:4096", images=[STAND_IN], agent_flags=["--writable=/dev/shm"])
+    shared = {"/mnt/shared": str(site.shared)}
+    site.follow("spark.md", "History server", shared | {"env:\n": f"env:\n  JAVA_TOOL_OPTIONS: {FAST_JVM}\n"})
+    site.env = install(site) | {"SPARK_LOCAL_IP": site.network.client}
+    spark = Path(site.env["SPARK_HOME"])
+    (events,) = re.findall(r"```properties\n(.*?)```", (DOCS / "spark.md").read_text(), re.DOTALL)
+    with (spark / "conf/spark-defaults.conf").open("a") as defaults:
+        defaults.write(events.replace("/mnt/shared", str(site.shared)) + "spark.executor.instances 1\n")
+        defaults.write(f"spark.driver.host {site.network.client}\n")
+
+    # Client mode, without an image.
+    (site.workspace / "job.py").write_text(WRITING_APPLICATION)
+    private = tmp_path / "private"
+    replacements = {"spark-submit": f"{spark}/bin/spark-submit", "/out": f"/out {private} 2>driver.log"}
+    try:
+        application = site.follow("spark.md", "Where jobs can write", shared | replacements).strip()
+    except RuntimeError as error:
+        error.add_note((site.workspace / "driver.log").read_text()[-5000:])
+        raise
+    assert [len(part.read_text().split()) for part in site.shared.glob("out/part-*")] == [100]
+    assert not list(private.glob("part-*"))
+    assert lost_outputs((site.workspace / "driver.log").read_text()) == {f"file:{private}"}
+
+    # Cluster mode, in the image.
     (tmp_path / "Where.java").write_text(JAVA_APPLICATION)
     subprocess.run(["javac", "-proc:none", "-cp", home("spark") / "jars/*", "Where.java"], cwd=tmp_path, check=True)
     subprocess.run(["jar", "cfe", "where.jar", "Where", "Where.class"], cwd=tmp_path, check=True)
-    cluster.run("secret", "put", f"{ROLE}/token", stdin=cluster.token)
-
-    image = "--conf=spark.proffer.image=local-spark:4"
-    token = f"--conf=spark.proffer.driver.secrets.PROFFER_CREDENTIAL={ROLE}/token"
-    result = submit_to_cluster(cluster, tmp_path, image, token, "--conf=spark.task.maxFailures=1", "where.jar")
+    site.run("secret", "put", f"{ROLE}/token", stdin=site.token)
+    settings = {
+        "spark.proffer.image": STAND_IN.name,
+        "spark.proffer.driver.secrets.PROFFER_CREDENTIAL": f"{ROLE}/token",
+        "spark.proffer.executor.volumes": f"{site.shared}:/data:rw",
+        "spark.eventLog.dir": "/data/spark-events",
+        "spark.task.maxFailures": 1,
+    }
+    options = [f"--conf={name}={value}" for name, value in settings.items()]
+    result = submit_to_cluster(site, site.env, tmp_path, *options, "where.jar", "/data/users")
     assert "[1spark, 2spark] /opt/spark" in result.stdout
     assert result.returncode == 0
+    assert sorted((site.shared / "users/part-00000").read_text().split()) == ["1spark", "2spark"]
+
+    (history,) = site.addresses("spark-history", "http")
+    trust = ssl.create_default_context(cadata=site.operator("access", "ca"))
+    opener = build_opener(ProxyHandler({}), HTTPSHandler(context=trust))
+
+    def get(path):
+        with opener.open(f"http://{history}/api/v1/applications{path}", timeout=TIMEOUT) as response:
+            return json.load(response)
+
+    def page(link):
+        with opener.open(Request(link, headers={"Authorization": f"Bearer {site.token}"}), timeout=60) as response:
+            return response.read().decode()
+
+    finished = wait_for("both applications", lambda: len(found := get("?status=completed")) == 2 and found)
+    (in_cluster,) = {row["id"] for row in finished} - {application}
+    wait_for("the frameworks' removal", lambda: in_cluster not in site.run("frameworks", "-o", "json"))
+    for name in (application, in_cluster):
+        assert name not in site.run("frameworks", "-o", "json")
+        links = {row["id"]: row["executorLogs"] for row in get(f"/{name}/allexecutors")}
+        driver = links.pop("driver")
+        assert links
+        for executor in links.values():
+            assert "Finished task" in page(executor["stderr"])
+            assert "There is no task" not in page(executor["stdout"])
+    assert lost_outputs(page(driver["stderr"])) == {"file:/tmp/private"}
