@@ -135,11 +135,12 @@ def test_first_use_settings_and_a_switch_to_tls(start_cluster):
     settings = ["log.retention.huors=1", "message.max.bytes=3000000", "log.roll.hours=1", "log.roll.ms=9000000"]
     cluster.run("package", "upgrade", "kafka", *(f"--set=settings.{one}" for one in settings))
     wait_for("the check", lambda: "has no broker setting" in cluster.run("service", "show", "kafka"))
-    with pytest.raises(RuntimeError) as failure:
+    problems = cluster.run("service", "show", "kafka")
+    with pytest.raises(RuntimeError, match="settings-"):
         cluster.run("package", "upgrade", "kafka", "--wait", 1)
-    assert "log.roll.hours has no effect, because log.roll.ms is set" in str(failure.value)
-    cluster.run(*shlex.split(re.findall(r"`proffer (package run .*?)`", str(failure.value))[0]))
-    unset = re.findall(r"`(--unset settings.log.retention.huors)`", str(failure.value))[0].split()
+    assert "log.roll.hours has no effect, because log.roll.ms is set" in problems
+    cluster.run(*shlex.split(re.findall(r"`proffer (package run .*?)`", problems)[0]))
+    unset = re.findall(r"`(--unset settings.log.retention.huors)`", problems)[0].split()
     cluster.upgrade("kafka", *unset, "--unset=settings.log.roll.hours")
     assert topic_config(cluster, "events", "max.message.bytes") == "3000000"
 
