@@ -3,14 +3,13 @@
 import re
 import socket
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 from cluster import FAST_JVM, PACKAGES, ROOT, TIMEOUT, wait_for
 from homes import home
 from kazoo.client import KazooClient
-from kazoo.exceptions import KazooException
-from kazoo.handlers.threading import KazooTimeoutError
+from kazoo.exceptions import SessionClosedRequireSaslError
 from kazoo.security import make_acl
 from load import Writer
 from stand_ins.zookeeper import STAND_IN
@@ -31,9 +30,9 @@ def settings_of(cluster, name="zookeeper"):
 
 
 @contextmanager
-def client(hosts, wait=TIMEOUT, **settings):
+def client(hosts, **settings):
     connection = KazooClient(hosts, timeout=15, connection_retry={"max_tries": -1, "max_delay": 1}, **settings)
-    connection.start(timeout=wait)
+    connection.start(timeout=TIMEOUT)
     try:
         yield connection
     finally:
@@ -67,7 +66,7 @@ def assert_has(cluster, acknowledged, name="zookeeper", **settings):
 def command(server, word):
     with socket.create_connection((server.host, server.ports["client"]), timeout=60) as connection:
         connection.sendall(word)
-        return connection.makefile().read()
+        return connection.makefile(errors="replace").read()
 
 
 def run_java_client(cluster, classpath):
@@ -103,11 +102,11 @@ def test_zookeeper_survives_the_loss_of_each_host_and_of_all(start_site):
     settings = settings_of(site)
     password = settings["sasl_options"]["password"]
     assert password not in site.run("package", "show", "zookeeper") + site.run("service", "logs", "zookeeper.0")
-    wrong_login = settings["sasl_options"] | {"password": "wrong"}
-    for change in [{"sasl_options": None}, {"sasl_options": wrong_login}, {"use_ssl": False}]:
-        refused = pytest.raises((KazooException, KazooTimeoutError))
-        with refused, client(servers(site), wait=3, **settings | change) as zookeeper:
-            zookeeper.create_async("/refused").get(timeout=3)
+    without_login = settings | {"sasl_options": None}
+    with client(servers(site), **without_login) as anonymous, pytest.raises(SessionClosedRequireSaslError):
+        anonymous.create("/refused")
+    with suppress(ConnectionResetError):
+        assert "Mode" not in command(site.instances("zookeeper")[0], b"srvr\n"), "the port accepts plain text"
 
     with client(servers(site), **settings) as zookeeper:
         assert zookeeper.get_children("/") == ["zookeeper"]

@@ -63,6 +63,11 @@ files:
       # In KiB. With the default, each start adds a log of 64 MiB.
       preAllocSize=4096
       autopurge.purgeInterval=1
+{% if tls %}
+      # Closing a TLS connection to a lost host would delay the election by another timeout.
+      learner.closeSocketAsync=true
+      leader.closeSocketAsync=true
+{% endif %}
 {% for key, value in settings | items %}
       ${{ key }}=${{ value | replace("\\", "\\\\") }}
 {% endfor %}
