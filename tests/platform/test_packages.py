@@ -373,45 +373,44 @@ def test_backups_in_a_directory(start_site, store):
 
 def test_schedules_and_a_restore_from_s3_on_another_cluster(start_site, store):
     site = start_site(agents=2)
-    bucket = site.s3()
-    location = f"{bucket.url}/postgres"
     site.install(store, "--name=postgres")
-    # One archive needs several parts, and the other one request.
-    shell(site, "postgres", "head -c $((INSTANCE_INDEX * 20000000 + 1)) /dev/urandom > data/file")
-    sums = shell(site, "postgres", "sha256sum data/file")
 
-    def fails(code, message, *args, env=None):
+    def backup(code, message, *args, env=None):
         finish(start(site, "run", "postgres", "backup", *args, env=env), code, message)
 
     def schedules():
         return [(row["action"], row["last_run"]) for row in site.json("package", "show", "postgres")["schedules"]]
 
-    fails(1, "403", "--to", location, env=site.env | {"AWS_SECRET_ACCESS_KEY": "wrong"})
-    fails(1, "no backup was written", "--to", location, "--set=then=test $INSTANCE_INDEX = 0")
-    assert backup_ids(site, location) == []
-
-    nightly = ["--schedule=@daily", "--credential=data/backup-token", f"--proffer={site.program}"]
-    fails(2, "add --credential", "--to", location, nightly[0])
-    fails(2, "add --secret AWS_ACCESS_KEY_ID=", "--to", location, *nightly)
-    fails(2, "would be in the job's sandbox", "--to=backups", *nightly)
+    program = f"--proffer={site.program}"
+    often = ["--schedule=*/5 * * * * *", "--credential=data/backup-token", program, "--attribute=hostname=a2"]
+    backup(2, "add --credential", "--to", site.shared, often[0])
+    backup(2, "would be in the job's sandbox", "--to=backups", *often)
     site.env["TOKEN"] = site.operator("access", "add", "backups", "--role", ROLE).strip()
-    site.follow("packages-actions.md", "Schedules", {"--keep 7": f"--keep 1 {nightly[2]}"})
-    [first] = backup_ids(site, location)
-    site.run("job", "start", "postgres-backup", "--wait")
-    assert len(kept := backup_ids(site, location)) == 1
-    assert kept != [first]
-    assert schedules() == [("backup", "succeeded")]
-
-    # The schedule starts runs by itself.
-    often = ["--schedule=*/2 * * * * *", *nightly[1:], "--attribute=hostname=a2"]
-    site.run("package", "run", "postgres", "backup", "--to", site.shared, "--keep=1", *often)
+    site.run("secret", "put", "data/backup-token", stdin=site.env["TOKEN"])
+    backup(0, "tries it now", "--to", site.shared, "--keep=1", *often)
     wait_for("a backup in the directory", lambda: backup_ids(site, site.shared))
-    site.run("package", "run", "postgres", "backup", "--to=/tmp", *often)
+    backup(0, "replaced the schedule", "--to=/tmp", *often)
     wait_for("a run that may not mount its directory", lambda: schedules() == [("backup", "failed")])
     wait_for("the finding", lambda: "batch-failed" in status(site))
-    finish(start(site, "remove", "postgres"), 0, "`proffer job cancel postgres-backup` deletes it")
     site.run("job", "cancel", "postgres-backup")
-    assert not any(row["schedule"] for row in site.json("job", "ls"))
+    assert schedules() == []
+
+    bucket = site.s3()
+    location = f"{bucket.url}/postgres"
+    # One archive needs several parts, and the other one request.
+    shell(site, "postgres", "head -c $((INSTANCE_INDEX * 20000000 + 1)) /dev/urandom > data/file")
+    sums = shell(site, "postgres", "sha256sum data/file")
+    backup(1, "403", "--to", location, env=site.env | {"AWS_SECRET_ACCESS_KEY": "wrong"})
+    backup(1, "no backup was written", "--to", location, "--set=then=test $INSTANCE_INDEX = 0")
+    assert backup_ids(site, location) == []
+    backup(2, "add --secret AWS_ACCESS_KEY_ID=", "--to", location, *often)
+    backup(0, "is complete", "--to", location)
+    [first] = backup_ids(site, location)
+    site.follow("packages-actions.md", "Schedules", {"--keep 7": f"--keep 1 {program}"})
+    [second] = backup_ids(site, location)
+    assert second > first
+    assert schedules() == [("backup", "succeeded")]
+    finish(start(site, "remove", "postgres"), 0, "`proffer job cancel postgres-backup` deletes it")
 
     other = start_site(agents=2)
     other.use_s3(bucket)

@@ -176,7 +176,7 @@ pub(super) async fn set_options(
     existing: &Installation,
     options: Overrides,
     allows_new_privileges: bool,
-) -> Result<(), Failure> {
+) -> Result<Vec<Rollout>, Failure> {
     let previous = existing.record()?;
     let overrides = previous.overrides.clone().into_iter().chain(options).collect();
     let mut deployment = Deployment::render(existing.name.clone(), previous.package()?, overrides, Some(&previous))?;
@@ -189,7 +189,7 @@ pub(super) async fn set_options(
         BTreeSet::new,
     )
     .await?;
-    deployment.submit(client, Some(existing), false).await.map(drop)
+    deployment.submit(client, Some(existing), false).await
 }
 
 impl UpgradeArgs {

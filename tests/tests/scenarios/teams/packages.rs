@@ -139,7 +139,7 @@ async fn an_action_stays_within_the_privileges_and_services_of_its_installation(
         .succeed(&["package", "run", "tool", "grow", "--allow-new-privileges"])
         .await?;
     assert_eq!(spec(&teams, "tool").await?["mem"], 41.0);
-    Ok(())
+    teams.stop().await
 }
 
 #[tokio::test]

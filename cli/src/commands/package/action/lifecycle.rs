@@ -37,13 +37,10 @@ impl<'a> Lifecycle<'a> {
             allows_new_privileges,
             ..
         } = *self.context;
-        let before = Installation::get(client, scheduler, name, Some(role)).await?;
-        deploy::set_options(client, scheduler, &before, options, allows_new_privileges).await?;
-        let after = Installation::get(client, scheduler, name, Some(role)).await?;
-        self.versions = after
-            .services()
-            .map(|(id, _)| (id.clone(), after.version_of(id)))
-            .collect();
+        let existing = Installation::get(client, scheduler, name, Some(role)).await?;
+        let rollouts = deploy::set_options(client, scheduler, &existing, options, allows_new_privileges).await?;
+        let targets = rollouts.iter().filter_map(Rollout::target);
+        self.versions = targets.map(|(id, version)| (id.to_owned(), version)).collect();
         Ok(())
     }
 
