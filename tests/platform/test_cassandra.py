@@ -3,10 +3,10 @@
 import re
 import ssl
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
-from cassandra import ConsistencyLevel
+from cassandra import ConsistencyLevel, DriverException
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
 from cassandra.policies import ConstantReconnectionPolicy, ConstantSpeculativeExecutionPolicy, RoundRobinPolicy
@@ -149,7 +149,9 @@ def wait_for_ring(cluster, session):
     addresses = {(cluster.network.address(node.host), node.ports["cql"]) for node in cluster.instances("cassandra")}
 
     def is_discovered():
-        session.cluster.refresh_nodes()
+        # The driver's control connection may still lead to a lost host.
+        with suppress(DriverException):
+            session.cluster.refresh_nodes()
         return {host.endpoint.resolve() for host in session.cluster.metadata.all_hosts()} == addresses
 
     wait_for(f"the ring {addresses}", is_discovered)
@@ -186,14 +188,37 @@ def lose(site, index):
     return re.search(r"^DN .* (\S{36}) ", nodetool(site, peer, "status"), re.MULTILINE)[1]
 
 
-def test_the_first_commands_of_the_page(start_cluster):
+def test_the_first_commands_and_the_actions_on_one_node(start_cluster):
     dev = start_cluster(agents=1, resources=None, images=[STAND_IN])
-    dev.options["cassandra"] = {"java_options": JAVA_OPTIONS}
+    dev.options["cassandra"] = {"java_options": JAVA_OPTIONS, "settings": SETTINGS}
     assert re.search(r"^UN ", dev.follow(PAGE, ""), re.MULTILINE)
     dev.follow(PAGE, "Connect", {" --ca-file ca.pem": ""})
+
+    backups = dev.workspace / "backups"
+    with connect(dev) as session:
+        session.execute(f"ALTER KEYSPACE shop WITH {replication(1)}")
+        session.execute("CREATE TABLE shop.numbers (n int PRIMARY KEY)")
+        insert(session, 1, 2)
+        dev.follow(PAGE, "Back up", {"s3://backups/cassandra": str(backups)})
+        session.execute("DELETE FROM shop.numbers WHERE n = 1")
+        insert(session, 3)
+
+        # A backup that could not be restored fails, and leaves no snapshot.
+        session.execute("CREATE TABLE shop.legacy (n int PRIMARY KEY, m int) WITH COMPACT STORAGE")
+        with pytest.raises(RuntimeError, match="cannot export the schema"):
+            dev.run("package", "run", "cassandra", "backup", "--to", backups)
+        assert "backup-" not in nodetool(dev, 0, "listsnapshots")
+
+        restore = ["package", "run", "cassandra", "restore", "--from", backups]
+        with pytest.raises(RuntimeError, match="overwrite=true"):
+            dev.run(*restore)
+        assert stored(session) == {2, 3}
+        dev.run(*restore, "--set", "overwrite=true")
+        assert stored(session) == {1, 2}
+
     dev.env["TOKEN"] = dev.token
     dev.follow(PAGE, "Repair")
-    assert "0 1 * * SUN" in dev.run("package", "show", "cassandra")
+    assert "cassandra-repair" in dev.run("package", "show", "cassandra")
 
 
 def test_a_ring_outlives_each_host_and_is_restored_elsewhere(start_site):
@@ -242,7 +267,7 @@ def test_a_ring_outlives_each_host_and_is_restored_elsewhere(start_site):
                     assert set(writer.acknowledged) <= stored(other)
                 steps = {"cassandra.2": f"cassandra.{index}", "cassandra.0": f"cassandra.{peer}", "HOST_ID": host_id}
                 if index == 0:
-                    with pytest.raises(RuntimeError, match="Repair job has failed"):
+                    with pytest.raises(RuntimeError, match="not alive"):
                         nodetool(site, peer, "repair", "--full", "shop")
                     # The first node must not found a second ring when it gets an empty volume.
                     site.run("service", "replace", "cassandra.0", "--destroy-volumes")
@@ -258,7 +283,7 @@ def test_a_ring_outlives_each_host_and_is_restored_elsewhere(start_site):
         store = site.s3()
         location = {"s3://backups/cassandra": f"{store.url}/cassandra"}
         site.follow(PAGE, "Back up", location)
-        assert not list(site.directory.glob("state/**/snapshots/backup-*"))
+        assert "backup-" not in nodetool(site, 2, "listsnapshots")
 
         for statement in [
             "DELETE FROM shop.users WHERE id = 1",
@@ -268,11 +293,7 @@ def test_a_ring_outlives_each_host_and_is_restored_elsewhere(start_site):
             "CREATE ROLE later",
         ]:
             session.execute(statement)
-        restore = ["package", "run", "cassandra", "restore", "--from", f"{store.url}/cassandra"]
-        with pytest.raises(RuntimeError, match="overwrite=true"):
-            site.run(*restore)
-        assert -1 in stored(session)
-    site.run(*restore, "--set", "overwrite=true")
+    site.run("package", "run", "cassandra", "restore", "--from", f"{store.url}/cassandra", "--set", "overwrite=true")
     assert_restored(site, numbers)
     with pytest.raises(RuntimeError, match="missing"):
         site.run("package", "run", "cassandra", "repair", "--set", "keyspace=missing")

@@ -47,9 +47,10 @@ public class Node {
             System.setProperty("cassandra.start_native_transport", "false");
         }
         CassandraDaemon.main(arguments);
-        boolean isSetUp = !HAS_LOGIN;
+        boolean isReplicated = !HAS_LOGIN, isSetUp = !HAS_LOGIN;
         while (true) {
             try {
+                isReplicated = isReplicated || replicateLogins();
                 if (!isSetUp) {
                     setUpLogin();
                     StorageService.instance.startNativeTransport();
@@ -57,7 +58,7 @@ public class Node {
                 }
                 report(status());
             } catch (Exception error) {
-                report((isSetUp ? "" : "failed to set up the login: ") + error);
+                report((isReplicated && isSetUp ? "" : "failed to set up the login: ") + error);
             }
             Thread.sleep(1000);
         }
@@ -90,7 +91,6 @@ public class Node {
     }
 
     private static void setUpLogin() throws Exception {
-        replicateLogins();
         // Cassandra writes its default password at the timestamp 0, and users write in microseconds. Seconds lie in
         // between, so a password that a user has changed stays.
         String timestamp = " USING TIMESTAMP " + System.currentTimeMillis() / 1000;
@@ -100,11 +100,14 @@ public class Node {
         QueryProcessor.process("DELETE salted_hash FROM system_auth.roles" + timestamp + " WHERE role = 'cassandra'", ONE);
     }
 
-    /** Raises system_auth to three replicas as the ring grows. In steps of one, each quorum has a replica with data. */
-    private static void replicateLogins() {
+    /**
+     * Raises system_auth to three replicas as the ring grows. In steps of one, each quorum has a replica with data.
+     * Returns false while a replica is missing.
+     */
+    private static boolean replicateLogins() {
         int members = members().size();
         if (liveMembers() < members || loginReplicas() > members) {
-            return;
+            return false;
         }
         int target = Math.min(3, Math.min(members, Integer.parseInt(System.getenv("NODES"))));
         String datacenter = column("SELECT data_center FROM system.local", "data_center", ONE).get(0);
@@ -115,7 +118,7 @@ public class Node {
                 QueryProcessor.process("SELECT * FROM system_auth." + table, ALL).forEach(row -> {});
             }
             if (loginReplicas() >= target) {
-                return;
+                return true;
             }
             QueryProcessor.process("ALTER KEYSPACE system_auth WITH replication = {'class': 'NetworkTopologyStrategy', '"
                     + datacenter.replace("'", "''") + "': " + (loginReplicas() + 1) + "}", ONE);
