@@ -58,7 +58,7 @@ actions:
     steps: |
       - service: ${{ name }}
         instance: all
-        command: ./nodetool repair --full --partitioner-range{% if keyspace %} -- ${{ keyspace | shell }}{% endif +%}
+        command: ./nodetool repair --full --partitioner-range --ignore-unreplicated-keyspaces{% if keyspace %} -- ${{ keyspace | shell }}{% endif +%}
   backup:
     description: save the schema, the roles and a snapshot of every node
     backup: write
