@@ -182,7 +182,8 @@ def make_checkpoint(cluster):
         checkpointed, written = transactions()
         if checkpointed >= target and written - checkpointed < CHECKPOINT_EDITS / 2:
             return True
-        for number in range(CHECKPOINT_EDITS - (written - checkpointed)):
+        # The Secondary NameNode counts from its first checkpoint, which the NameNode may have rejected as too early.
+        for number in range(max(CHECKPOINT_EDITS - (written - checkpointed), 2)):
             webhdfs(address, "PUT", "/tmp", f"SETTIMES&modificationtime={written + number}")
         return False
 
