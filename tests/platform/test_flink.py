@@ -131,6 +131,16 @@ def start_hosts(start_site, agents, images=()):
     return site, site.s3()
 
 
+def mapped_files(task):
+    """Returns the memory map of a TaskManager's JVM."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            words = (process / "cmdline").read_text(errors="replace").split("\0")
+            if words[0] == "java" and f"-Dtaskmanager.resource-id={task}" in words:
+                return (process / "maps").read_text()
+    raise LookupError(f"task {task} has no JVM")
+
+
 def assert_hidden(site, secret):
     """Checks the specifications, the command lines, and the files of the tasks."""
     assert secret not in site.run("package", "upgrade", "flink", "--print") + site.run("package", "show", "flink")
@@ -207,7 +217,7 @@ def test_job_on_s3_continues_exactly_once_over_lost_hosts_and_an_upgrade(start_s
     flink.connect()
     taskmanagers = site.instances("flink-taskmanager")
     assert flink.taskmanagers() == {instance.task for instance in taskmanagers}
-    assert "libjemalloc" in site.run("service", "exec", "flink", "--", "sh", "-c", "cat /proc/[0-9]*/maps || true")
+    assert "libjemalloc" in mapped_files(taskmanagers[0].task)
     flink.submit(jar)
     assert "flink_jobmanager_numRunningJobs" in site.scrape("flink", count=1)
     assert "flink_taskmanager_job_task_numRecordsIn" in site.scrape("flink-taskmanager", count=2)
