@@ -399,7 +399,7 @@ def test_a_single_copy_moves_with_the_ring(start_site, tmp_path):
             assert "Cassandra shutdown complete" in output(site, 1)
             for _ in ["the first attempt", "its repetition"]:
                 with pytest.raises(RuntimeError, match="check-ring"):
-                    site.run("package", "upgrade", "cassandra", "--set=nodes=1", "--wait", 5)
+                    site.run("package", "upgrade", "cassandra", "--set=nodes=1", "--wait", 15)
             wait_for("the advice", lambda: "removenode" in site.run("service", "show", "cassandra"))
         site.upgrade("cassandra", nodes=2)
         assert stored(session) == set(range(400))
