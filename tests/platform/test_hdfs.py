@@ -260,7 +260,7 @@ def test_first_commands_backup_and_recovery(start_cluster):
 
 
 def await_refusal_to_format(cluster):
-    wait_for("the remedy", lambda: "proffer package run hdfs recover" in cluster.run("why", NAMENODE))
+    wait_for("the remedy", lambda: "proffer package run hdfs recover" in explain(cluster, NAMENODE))
     wait_for("unready DataNodes", lambda: not any(one.ready for one in cluster.instances(DATANODE)))
     assert not cluster.instances(NAMENODE)[0].ready
 
