@@ -287,7 +287,7 @@ def test_steps_overrides_and_permissions(start_site, store):
     password = site.run("service", "generated", "store", "password").strip()
     assert site.run("package", "connect", "store").startswith(f"password={password}\nservers=")
     assert password not in shown
-    fails(5, "`run`", "connect", "store", env=reader)
+    fails(5, "reader may not run the role", "connect", "store", env=reader)
     fails(2, "leave out --ca-file", "connect", "store", "--ca-file=ca.pem")
     site.upgrade("store", "--unset=store:env.A", tls=True, key_size=384)
     assert shell(site, "store", "echo $A$KEY_SIZE", where="ready") == "384\n"
