@@ -246,7 +246,7 @@ def test_first_commands_backup_and_recovery(start_cluster):
     blocks = json.loads(webhdfs(active(cluster), "GET", "/results/part-0", "GET_BLOCK_LOCATIONS"))
     block = blocks["LocatedBlocks"]["locatedBlocks"][0]["block"]
     # The ids of blocks that are newer than the checkpoint are not used again.
-    assert min(block["blockId"], block["generationStamp"]) > 2**40
+    assert block["blockId"] > 2**40
 
     cluster.run("package", "remove", "hdfs")
     options |= {"datanodes": 1, "cpus": 0.5, "secondary": False}

@@ -39,8 +39,8 @@ import_checkpoint() {
     mv -T data/importing data/name
 }
 
-# The DataNodes have blocks that are newer than the checkpoint. A new block with the id and generation stamp of one of them
-# would be taken for it, so this adds edits that move both counters beyond any earlier value.
+# The DataNodes have blocks that are newer than the checkpoint. A new block with the id of one of them could be taken
+# for it, so this adds an edit that moves the counter beyond any earlier value.
 # usage: skip_block_ids TRANSACTION DIRECTORY
 skip_block_ids() {
     counter=$(date +%s)0000
@@ -49,11 +49,10 @@ skip_block_ids() {
 <EDITS><EDITS_VERSION>$(sed -n 's/^layoutVersion=//p' "$2/VERSION")</EDITS_VERSION>
 <RECORD><OPCODE>OP_START_LOG_SEGMENT</OPCODE><DATA><TXID>$(($1 + 1))</TXID></DATA></RECORD>
 <RECORD><OPCODE>OP_ALLOCATE_BLOCK_ID</OPCODE><DATA><TXID>$(($1 + 2))</TXID><BLOCK_ID>$counter</BLOCK_ID></DATA></RECORD>
-<RECORD><OPCODE>OP_SET_GENSTAMP_V2</OPCODE><DATA><TXID>$(($1 + 3))</TXID><GENSTAMPV2>$counter</GENSTAMPV2></DATA></RECORD>
-<RECORD><OPCODE>OP_END_LOG_SEGMENT</OPCODE><DATA><TXID>$(($1 + 4))</TXID></DATA></RECORD>
+<RECORD><OPCODE>OP_END_LOG_SEGMENT</OPCODE><DATA><TXID>$(($1 + 3))</TXID></DATA></RECORD>
 </EDITS>
 XML
-    ./hdfs oev -p binary -i skip.xml -o "$2/$(printf edits_%019d-%019d $(($1 + 1)) $(($1 + 4)))"
+    ./hdfs oev -p binary -i skip.xml -o "$2/$(printf edits_%019d-%019d $(($1 + 1)) $(($1 + 3)))"
 }
 
 # Files that were deleted after the checkpoint have no blocks, and would keep the NameNode in safe mode.
