@@ -55,7 +55,7 @@ class StandIn:
         if self.name:
             return self.name
         manifest = (PACKAGES / self.package / "package.yaml").read_text()
-        return re.findall(r'^  image:.*?default: "?([^",\s]+)', manifest, re.MULTILINE | re.DOTALL)[0]
+        return str(re.findall(r'^  image:.*?default: "?([^",\s]+)', manifest, re.MULTILINE | re.DOTALL)[0])
 
     def add_to(self, image_dir: Path) -> None:
         """Links the image into an agent's `--image-dir`. It is built only if its description has changed."""
