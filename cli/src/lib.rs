@@ -211,7 +211,8 @@ pub fn main() -> ExitCode {
     }
     match cli.command {
         Command::Program(program) => programs::run(program, origins),
-        command => block_on(run_async(command)),
+        // An unoptimized build copies the future in each frame, which can overflow the stack.
+        command => block_on(Box::pin(run_async(command))),
     }
 }
 

@@ -88,7 +88,7 @@ pub(crate) async fn run(command: PackageCommand) -> Result<ExitCode, Failure> {
         PackageCommand::Upgrade(OnScheduler { scheduler, args }) => deploy::upgrade(&scheduler, &args).await,
         PackageCommand::Remove(OnScheduler { scheduler, args }) => remove::run(&scheduler, &args).await,
         PackageCommand::Connect(OnScheduler { scheduler, args }) => connect::run(&scheduler, &args).await,
-        PackageCommand::Run(run) => return action::run(&run.scheduler, &run.args).await,
+        PackageCommand::Run(run) => return Box::pin(action::run(&run.scheduler, &run.args)).await,
         PackageCommand::Backups(args) => backups::list(&args).await,
     };
     result.map(|()| ExitCode::SUCCESS)
