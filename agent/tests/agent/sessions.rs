@@ -8,6 +8,7 @@ use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::agent::call::{self, Type, attach_container_input};
 use proffer_proto::v1::agent::process_io::{self, data};
 use proffer_proto::v1::agent::{Call, ProcessIo};
+use proffer_skip::wait::Wait;
 
 use crate::support::{AgentProcess, FakeMaster, PATIENCE, can_contain, read_file, shell, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -353,6 +354,12 @@ async fn a_task_with_a_terminal_is_attached_to_also_after_a_restart() -> anyhow:
     task.container = Some(Box::new(container));
     master.launch(task).await?;
     let id = running(&master, "t").await?;
+    // Earlier input would be echoed before this output.
+    let has_printed = async || {
+        let file = agent.call(read_file("t", "stdout")).await?.read_file;
+        Ok(file.filter(|file| file.data.ends_with(b"30 90\r\n")))
+    };
+    Wait::up_to(PATIENCE).until("the terminal's size", has_printed).await?;
     let mut operator = Operator::new(&agent).await?;
     // Two readers. One reads nothing until the end, which does not affect the other.
     let mut slow = operator.output(attach_output(&id)).await?;
