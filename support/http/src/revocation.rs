@@ -3,12 +3,16 @@
 //! A *revocation* is a future that repeats the request's authorization, and completes with the refusal once that fails.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::response::Response;
+use futures_util::future::{FutureExt as _, Shared};
 use http::HeaderMap;
 use hyper::body::{Frame, SizeHint};
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
 use tonic::Status;
 
 use crate::BoxFuture;
@@ -38,20 +42,40 @@ pub fn request_body(body: Body, revocation: impl Future<Output = Status> + Send 
 }
 
 struct RevocableBody {
-    body: Body,
-    /// `None` once it has completed.
-    revocation: Option<BoxFuture<'static, Status>>,
+    /// `None` after the revocation.
+    body: Arc<Mutex<Option<Body>>>,
+    /// `None` once its refusal has been sent.
+    revocation: Option<Shared<BoxFuture<'static, Status>>>,
+    /// The Tokio task that drops `body`, which ends the work behind it. A peer that stops reading stops all polls.
+    watcher: Option<AbortHandle>,
     /// True if the refusal is sent as gRPC trailers. Otherwise the body fails, so that it cannot pass for complete.
     has_trailers: bool,
 }
 
 impl RevocableBody {
     fn wrap(body: Body, revocation: BoxFuture<'static, Status>, has_trailers: bool) -> Body {
+        let is_stream = body.size_hint().exact().is_none();
+        let (body, revocation) = (Arc::new(Mutex::new(Some(body))), revocation.shared());
+        let watcher = is_stream.then(|| {
+            let (body, revocation) = (Arc::downgrade(&body), revocation.clone());
+            let watcher = tokio::spawn(async move {
+                revocation.await;
+                drop(body.upgrade().and_then(|body| body.lock().take()));
+            });
+            watcher.abort_handle()
+        });
         Body::new(Self {
             body,
             revocation: Some(revocation),
+            watcher,
             has_trailers,
         })
+    }
+}
+
+impl Drop for RevocableBody {
+    fn drop(&mut self) {
+        self.watcher.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -63,11 +87,18 @@ impl HttpBody for RevocableBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let revoked = self.revocation.as_mut().map(|future| future.as_mut().poll(context));
-        let Some(Poll::Ready(refusal)) = revoked else {
-            return Pin::new(&mut self.body).poll_frame(context);
+        let Some(revocation) = &mut self.revocation else {
+            return Poll::Ready(None);
         };
-        (self.revocation, self.body) = (None, Body::empty());
+        let Poll::Ready(refusal) = revocation.poll_unpin(context) else {
+            // Without a body, the revocation has just completed, and wakes this task.
+            let mut body = self.body.lock();
+            return body
+                .as_mut()
+                .map_or(Poll::Pending, |body| Pin::new(body).poll_frame(context));
+        };
+        self.revocation = None;
+        *self.body.lock() = None;
         let mut trailers = HeaderMap::new();
         match self.has_trailers && refusal.add_header(&mut trailers).is_ok() {
             true => Poll::Ready(Some(Ok(Frame::trailers(trailers)))),
@@ -76,11 +107,11 @@ impl HttpBody for RevocableBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.revocation.is_none() || self.body.lock().as_ref().is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.body.lock().as_ref().map(Body::size_hint).unwrap_or_default()
     }
 }
 
@@ -91,7 +122,7 @@ mod tests {
     use futures_util::{StreamExt as _, stream};
     use http::header::CONTENT_TYPE;
     use http_body_util::BodyExt as _;
-    use tokio::sync::oneshot;
+    use tokio::sync::{mpsc, oneshot};
     use tonic::Code;
 
     use super::*;
@@ -118,5 +149,17 @@ mod tests {
         let trailers = last_frame("application/grpc").await.unwrap().into_trailers().unwrap();
         let status = Status::from_header_map(&trailers).unwrap();
         assert_eq!((status.code(), status.message()), (Code::Unauthenticated, "expired"));
+    }
+
+    #[tokio::test]
+    async fn a_revocation_ends_the_source_of_a_stream_that_is_not_read() {
+        let (source, mut output) = mpsc::channel::<Result<Bytes, Status>>(1);
+        let body = Body::from_stream(stream::poll_fn(move |context| output.poll_recv(context)));
+        let (revoke, revoked) = oneshot::channel();
+        let response = run(ready(Response::new(body)), async { revoked.await.unwrap() }).await;
+        revoke.send(Status::unauthenticated("expired")).unwrap();
+        source.closed().await;
+        let mut body = response.unwrap().into_body();
+        assert!(!body.is_end_stream() && body.frame().await.unwrap().is_err());
     }
 }
