@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 
 use proffer_proto::internal::link::master_message::Body;
 use proffer_proto::internal::link::{AgentMessage, agent_message};
-use proffer_proto::v1;
 use proffer_units::unix_time;
+use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::{
     Core, Effect, ExecutorCall, FailureKind, IdGenerator, Input, LaunchFailure, LaunchRequest, Rejection, Timestamp,
 };
-use crate::event::{Event, Stream};
+use crate::event::{Event, ExecutorStream, Stream};
 use crate::faults;
 use crate::launch::launcher::queues::{Cleanup, CleanupQueue, ResizeQueue, VolumeQueue};
 use crate::launch::launcher::{self, Launcher};
@@ -41,6 +41,8 @@ use full_disk::FullDisk;
 const EVENTS_MAX: usize = 256;
 /// Optional messages (see [`is_droppable`]) are dropped once the queue to the master has this length.
 const LOAD_SHEDDING_QUEUE_LENGTH: usize = 4096;
+/// A larger message is dropped sooner: when the queue would have this size if all its messages were as large.
+const LOAD_SHEDDING_BYTES: usize = 64 << 20;
 /// How long a leaving agent waits for the cleanup of its containers.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -504,7 +506,7 @@ impl Driver {
             return;
         };
         let queued = stream.outbound.max_capacity() - stream.outbound.capacity();
-        if queued >= LOAD_SHEDDING_QUEUE_LENGTH && is_droppable(&message) {
+        if is_shed(&message, queued) {
             tracing::debug!("dropped a message, because the master reads too slowly");
         } else if stream.outbound.try_send(message).is_err() && self.core.is_registered() {
             // Reconnect, so that the next registration conveys what the message would have.
@@ -516,7 +518,7 @@ impl Driver {
     fn executor_request(
         &mut self,
         reply: oneshot::Sender<Result<(), Rejection>>,
-        events: Option<mpsc::Sender<v1::executor::Event>>,
+        events: Option<ExecutorStream>,
     ) -> (u64, Option<u64>) {
         self.executors.last_request_id += 1;
         let number = self.executors.last_request_id;
@@ -531,6 +533,12 @@ impl Driver {
         });
         (number, stream)
     }
+}
+
+/// Returns true if a message is dropped instead of following `queued` others to the master.
+fn is_shed(message: &AgentMessage, queued: usize) -> bool {
+    is_droppable(message)
+        && (queued >= LOAD_SHEDDING_QUEUE_LENGTH || queued * message.encoded_len() > LOAD_SHEDDING_BYTES)
 }
 
 /// Returns true for messages that are repeated, implied by a later one, or delivered at most once.
@@ -591,5 +599,25 @@ impl IdGenerator for RandomIds {
 
     fn token(&mut self) -> String {
         format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::internal::link::ExecutorMessage;
+
+    use super::*;
+
+    #[test]
+    fn large_messages_of_executors_do_not_pile_up_behind_a_slow_master() {
+        let message = |bytes| AgentMessage {
+            body: Some(agent_message::Body::ExecutorMessage(ExecutorMessage {
+                data: vec![0; bytes],
+                ..ExecutorMessage::default()
+            })),
+        };
+        let accepted = |bytes| (0..).position(|queued| is_shed(&message(bytes), queued));
+        assert_eq!(accepted(15 << 20), Some(5));
+        assert_eq!(accepted(100), Some(LOAD_SHEDDING_QUEUE_LENGTH));
     }
 }

@@ -1,5 +1,6 @@
 //! The events that other components send to the driver, the event loop that runs the agent's state machine (the core).
 
+use proffer_http::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 use proffer_proto::internal::link::AgentMessage;
 use proffer_proto::v1;
 use tokio::sync::{mpsc, oneshot};
@@ -18,7 +19,7 @@ pub(crate) enum Event {
         container: Option<ContainerId>,
         call: Box<v1::executor::Call>,
         reply: oneshot::Sender<Result<(), Rejection>>,
-        events: Option<mpsc::Sender<v1::executor::Event>>,
+        events: Option<ExecutorStream>,
     },
     /// The oldest pending change of an executor container's resource limits has completed.
     Resized,
@@ -50,4 +51,25 @@ pub(crate) struct Stream {
     pub(crate) outbound: mpsc::Sender<AgentMessage>,
     /// The connection task closes the stream as soon as this sender is dropped.
     pub(crate) open: oneshot::Sender<()>,
+}
+
+/// The sending end of a custom executor's event stream.
+pub(crate) struct ExecutorStream {
+    pub(crate) events: Outbox<v1::executor::Event>,
+    /// Completes when the reader is dropped.
+    pub(crate) disconnected: oneshot::Receiver<()>,
+}
+
+impl ExecutorStream {
+    /// The unread events at which the stream is closed.
+    const LIMITS: QueueLimits = QueueLimits {
+        messages: 1024,
+        bytes: 64 << 20,
+    };
+
+    pub(crate) fn new() -> (Self, Reader<v1::executor::Event>) {
+        let (guard, disconnected) = oneshot::channel();
+        let (events, reader) = outbox(Self::LIMITS, move || drop(guard));
+        (Self { events, disconnected }, reader)
+    }
 }

@@ -32,7 +32,6 @@ mod program;
 pub mod reply_queue;
 pub mod secrets;
 pub mod server;
-pub mod stream_queue;
 mod team_lanes;
 pub mod transport;
 pub mod view;

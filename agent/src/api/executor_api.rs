@@ -17,6 +17,7 @@ use axum::http::{Extensions, HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::{Stream, StreamExt};
 use proffer_http::Encoding;
+use proffer_http::stream_queue::Reader;
 use proffer_network::Networks;
 use proffer_proto::api::Accepted;
 use proffer_proto::api::executor_server::{Executor, ExecutorServer, SERVICE_NAME};
@@ -35,8 +36,6 @@ use crate::core::executors::RejectionKind;
 use crate::event;
 use crate::spec::ContainerId;
 
-/// The number of unread events at which an executor's stream is closed.
-const EVENTS_MAX: usize = 1024;
 /// The heartbeat interval of an idle stream.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -110,7 +109,7 @@ impl Api {
         &self,
         caller: Credentials,
         call: Call,
-        events: Option<mpsc::Sender<Event>>,
+        events: Option<event::ExecutorStream>,
     ) -> Result<(), CallError> {
         let (reply, response) = oneshot::channel();
         let event = event::Event::Executor {
@@ -128,17 +127,17 @@ impl Api {
     }
 
     async fn subscribe(&self, caller: Credentials, call: Call) -> Result<impl Stream<Item = Event> + use<>, CallError> {
-        let (events, receiver) = mpsc::channel(EVENTS_MAX);
+        let (events, receiver) = event::ExecutorStream::new();
         self.call(caller, call, Some(events)).await?;
         Ok(with_heartbeats(receiver))
     }
 }
 
-/// Adds a heartbeat after each idle interval.
-fn with_heartbeats(receiver: mpsc::Receiver<Event>) -> impl Stream<Item = Event> {
+/// Adds a heartbeat after each idle interval. An overflow of the queue ends the stream.
+fn with_heartbeats(receiver: Reader<Event>) -> impl Stream<Item = Event> {
     futures_util::stream::unfold(receiver, async |mut receiver| {
-        let event = match tokio::time::timeout(HEARTBEAT_INTERVAL, receiver.recv()).await {
-            Ok(event) => event?,
+        let event = match tokio::time::timeout(HEARTBEAT_INTERVAL, receiver.next()).await {
+            Ok(event) => event?.ok()?,
             Err(_elapsed) => Event {
                 r#type: Some(Heartbeat.into()),
                 ..Event::default()

@@ -2,21 +2,25 @@
 
 use std::collections::HashMap;
 
+use proffer_http::stream_queue::Outbox;
 use proffer_proto::v1::executor::Event;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
-/// The sender of each stream by its ID, with a guard that stops the stream's watcher when it is dropped.
+use crate::event::ExecutorStream;
+
+/// The queue of each stream by its ID, with a guard that stops the stream's watcher when it is dropped.
 #[derive(Default)]
-pub(super) struct ExecutorStreams(HashMap<u64, (mpsc::Sender<Event>, oneshot::Sender<()>)>);
+pub(super) struct ExecutorStreams(HashMap<u64, (Outbox<Event>, oneshot::Sender<()>)>);
 
 impl ExecutorStreams {
     /// Adds a stream. Returns its watcher, which completes when either side closes the stream.
-    pub(super) fn open(&mut self, id: u64, events: mpsc::Sender<Event>) -> impl Future<Output = ()> + use<> {
+    pub(super) fn open(&mut self, id: u64, stream: ExecutorStream) -> impl Future<Output = ()> + use<> {
+        let ExecutorStream { events, disconnected } = stream;
         let (guard, removed) = oneshot::channel();
-        self.0.insert(id, (events.clone(), guard));
+        self.0.insert(id, (events, guard));
         async move {
             tokio::select! {
-                () = events.closed() => {}
+                _ = disconnected => {}
                 _ = removed => {}
             }
         }
@@ -25,11 +29,8 @@ impl ExecutorStreams {
     /// Sends an event. Closes the stream of an executor that reads too slowly, which gets the missed events when it
     /// resubscribes.
     pub(super) fn send(&mut self, id: u64, event: Event) {
-        if self
-            .0
-            .get(&id)
-            .is_some_and(|(events, _)| events.try_send(event).is_err())
-        {
+        let stream = self.0.get(&id);
+        if stream.is_some_and(|(events, _)| events.side_sender().send(event).is_err()) {
             self.close(id);
         }
     }
@@ -41,27 +42,34 @@ impl ExecutorStreams {
 
 #[cfg(test)]
 mod tests {
+    use proffer_proto::v1::executor::event::Message;
+
     use super::*;
 
     #[tokio::test]
-    async fn a_slow_reader_gets_its_queued_events_and_then_the_end_of_the_stream() {
+    async fn large_messages_for_a_slow_reader_close_its_stream_and_are_freed() {
         let mut streams = ExecutorStreams::default();
-        let (sender, mut receiver) = mpsc::channel(1);
-        let watcher = streams.open(1, sender);
-        streams.send(1, Event::default());
-        streams.send(1, Event::default());
-        assert!(streams.0.is_empty());
+        let (stream, reader) = ExecutorStream::new();
+        let watcher = streams.open(1, stream);
+        let event = || Event {
+            message: Some(Message {
+                data: vec![0; 15 << 20],
+            }),
+            ..Event::default()
+        };
+        (0..4).for_each(|_| streams.send(1, event()));
+        assert!(streams.0.contains_key(&1) && reader.queued_bytes() > 60 << 20);
+        streams.send(1, event());
+        assert_eq!((streams.0.len(), reader.queued_bytes()), (0, 0));
         watcher.await;
-        assert_eq!(receiver.recv().await, Some(Event::default()));
-        assert_eq!(receiver.recv().await, None);
     }
 
     #[tokio::test]
     async fn nothing_is_kept_for_an_executor_that_disconnected() {
         let mut streams = ExecutorStreams::default();
-        let (sender, receiver) = mpsc::channel(1);
-        let watcher = streams.open(1, sender);
-        drop(receiver);
+        let (stream, reader) = ExecutorStream::new();
+        let watcher = streams.open(1, stream);
+        drop(reader);
         watcher.await;
         streams.close(1);
         assert!(streams.0.is_empty());

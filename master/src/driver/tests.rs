@@ -15,8 +15,8 @@ use crate::applied::AppliedRegistry;
 use crate::log::snapshots::Snapshots;
 use crate::log::{self, Batch, LogStore, Position, WriteError};
 use crate::reply_queue::reply_queue;
-use crate::stream_queue::{QueueLimits, outbox};
 use crate::work_directory::Storage;
+use proffer_http::stream_queue::{QueueLimits, outbox};
 
 fn subscribe() -> Call {
     Call {

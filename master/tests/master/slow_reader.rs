@@ -1,7 +1,7 @@
 //! Tests that a gRPC scheduler that does not read uses bounded memory and is disconnected, without affecting others.
 
+use proffer_http::stream_queue::QueueLimits;
 use proffer_master::Server;
-use proffer_master::stream_queue::QueueLimits;
 use proffer_proto::v1;
 use proffer_proto::v1::scheduler::{Call, call};
 use tonic::Code;

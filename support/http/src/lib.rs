@@ -39,6 +39,8 @@ pub mod pool;
 pub mod proxy;
 pub mod revocation;
 mod serve;
+#[doc(hidden)]
+pub mod stream_queue;
 mod timeout;
 pub mod tls;
 

@@ -23,8 +23,8 @@ use super::responses::{reject, rejected, stopping};
 use super::subscriptions::Subscription;
 use super::{Api, ConnectionCloser};
 use crate::driver::{self, ClosedStream};
-use crate::stream_queue::outbox;
 use crate::transport::{CALL_BYTES_MAX, STREAM_ID, authentication};
+use proffer_http::stream_queue::outbox;
 
 /// Mesos schedulers compare this text to learn that they must discard their framework id.
 const REMOVED: &str = "Framework has been removed";

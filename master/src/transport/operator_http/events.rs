@@ -28,9 +28,9 @@ use tonic::Status;
 use super::{Context, core_requests, responses};
 use crate::driver::{ClosedStream, Request};
 use crate::encoded_event::{EncodedEvent, QUEUED_BYTES_MAX};
-use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 use crate::transport::http::ConnectionCloser;
 use crate::view::{SharedResponse, reader_permit, subscribed};
+use proffer_http::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 
 /// The heartbeat interval. It matches the interval that the SUBSCRIBED event announces.
 const HEARTBEAT: Duration = Duration::from_secs(15);

@@ -1,4 +1,4 @@
-//! The master's Prometheus metrics. `docs/reference/metrics.md` lists them.
+//! The master's Prometheus metrics. `docs/reference/metrics/masters.md` lists them.
 
 use proffer_http::metrics::{Page, process};
 use proffer_master_core::metrics::ClusterMetrics as Cluster;

@@ -1,18 +1,18 @@
-//! A bounded queue from the master's event loop to one outgoing stream. The event loop never blocks: a reader that lets
+//! A bounded queue from an event loop to one outgoing stream. The event loop never blocks: a reader that lets
 //! the queue fill up is disconnected, and its messages are freed immediately, even if its connection is never read
 //! again.
 //!
-//! The stream is the connection of one agent, scheduler or operator, and its reader is the Tokio task that writes to
-//! that connection.
+//! The stream is the connection of one agent, scheduler, executor or operator, and its reader is the Tokio task that
+//! writes to that connection.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use futures_util::Stream;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio_stream::Stream;
 use tonic::Status;
 
 /// The limits of a queue.
@@ -304,7 +304,7 @@ impl<T> State<T> {
 mod tests {
     use std::sync::mpsc;
 
-    use tokio_stream::StreamExt as _;
+    use futures_util::StreamExt as _;
 
     use super::*;
 
