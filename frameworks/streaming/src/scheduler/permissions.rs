@@ -50,14 +50,7 @@ impl Streaming {
         let spec: &JobSpec = match (change, &existing) {
             (Change::Run(spec) | Change::Update(spec), _) => {
                 spec.validate().map_err(ChangeError::from)?;
-                // A caller without a name is the administrator, or the cluster does not require authentication. In both
-                // cases the caller may choose any Unix user.
-                let inherited = match caller.name() {
-                    Some(_) if spec.image.is_none() => {
-                        Some(self.roles.user(context).await.map_err(RequestError::Masters)?)
-                    }
-                    _ => None,
-                };
+                let inherited = self.inherited_user(context, caller, spec).await?;
                 fill_in_role_and_user(spec, existing.as_ref(), caller, &default_role, inherited.as_deref())?;
                 caller.record_change(name, spec.role_or(&default_role));
                 if is_taken && existing.is_none() {
@@ -68,12 +61,31 @@ impl Streaming {
                 spec
             }
             (_, None) => return Err(ChangeError::Unknown(name.to_owned()).into()),
-            (Change::Restart(_) | Change::Rescale(_), Some(existing)) => existing,
+            (Change::Restart(_) | Change::Rescale(_), Some(existing)) => {
+                let inherited = self.inherited_user(context, caller, existing).await?;
+                let user = existing.user.as_deref().or(inherited.as_deref());
+                caller.run_as(existing.role_or(&default_role), user, inherited.as_deref())?;
+                existing
+            }
             (Change::Drain | Change::Stop | Change::Cancel | Change::Forget, Some(_)) => return Ok(()),
         };
         let user = spec.user.as_deref().filter(|_| spec.image.is_none());
         let authorized = self.roles.authorize(spec.role_or(&default_role), user).await;
         authorized.map_err(RequestError::SchedulerForbidden)
+    }
+
+    /// Returns the framework's user, or `None` if the job's user needs no check. A caller without a name is the
+    /// administrator, or the cluster does not require authentication. In both cases it may choose any Unix user.
+    async fn inherited_user(
+        &mut self,
+        context: &mut Context<Message>,
+        caller: &Caller,
+        spec: &JobSpec,
+    ) -> Result<Option<String>, RequestError> {
+        match caller.name() {
+            Some(_) if spec.image.is_none() => self.roles.user(context).await.map(Some).map_err(RequestError::Masters),
+            _ => Ok(None),
+        }
     }
 }
 

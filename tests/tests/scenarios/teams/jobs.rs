@@ -120,6 +120,13 @@ async fn each_team_has_only_its_jobs(teams: &Teams, control: &str) -> anyhow::Re
         "grant anna --user www-data",
     )
     .await?;
+    let colleague = teams.admin.add("carl", &["--role=a", "--user=www-data"]).await?;
+    for change in [
+        &["stream", "restart", "clicks"][..],
+        &["stream", "rescale", "clicks", "2"],
+    ] {
+        refused(&colleague, change, "grant carl --user daemon").await?;
+    }
     refused(anna, &["stream", "cancel", "clicks?"], "no job `clicks?`").await?;
     teams
         .admin
