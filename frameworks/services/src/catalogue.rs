@@ -192,6 +192,7 @@ fn update_status(service: &Service) -> Update {
         outdated: service.outdated(),
         reason,
         rollback_reason: rollout.rollback_reason.clone(),
+        rollback_version: service.rollback_version.filter(|_| rollout.rollback_reason.is_some()),
     }
 }
 

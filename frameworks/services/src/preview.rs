@@ -153,7 +153,7 @@ pub fn preview<'a>(
         quota,
         preemptions: impact::preemptions(&cluster.revocable, agents, role, &shape, &changes.starts),
         version: current.map(|versions| versions.current.version),
-        unchanged: after.is_some_and(|(before, after)| after.repeats(before)),
+        unchanged: after.is_some_and(|(before, after)| after.current.is_equivalent_to(&before.current)),
         differences: differences(current.map(|versions| &versions.current.spec), spec),
         replaced: if replaces_instances { changes.retained } else { 0 },
         min_ready: UpdateBounds::of(&counted).min_available,

@@ -40,6 +40,13 @@ pub struct Version {
     pub spec: ServiceSpec,
 }
 
+impl Version {
+    /// Returns true if both have the same specification and the same instances.
+    pub(crate) fn is_equivalent_to(&self, other: &Self) -> bool {
+        (&self.spec, self.instance_version) == (&other.spec, other.instance_version)
+    }
+}
+
 /// The current version and history of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Versions {
@@ -203,9 +210,7 @@ impl Versions {
     /// does: it confirms the specification.
     pub(crate) fn repeats(&self, before: &Self) -> bool {
         let (old, new) = (&before.current, &self.current);
-        (&old.spec, old.instance_version) == (&new.spec, new.instance_version)
-            && old.rollback_reason.is_none()
-            && new.rollback_reason.is_none()
+        new.is_equivalent_to(old) && old.rollback_reason.is_none() && new.rollback_reason.is_none()
     }
 
     /// Returns true if instances of the current version may have an earlier value of a watched secret.

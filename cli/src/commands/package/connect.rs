@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use proffer_packages::Revealed;
 
-use super::installation::Installation;
+use super::installation::InstallationArgs;
 use crate::commands::service::path;
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
@@ -13,19 +13,16 @@ use crate::output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConnectArgs {
-    /// Name of the installation.
-    name: String,
-    /// Role of the installation, if several roles have one of this name.
-    #[arg(long)]
-    role: Option<String>,
+    #[command(flatten)]
+    installation: InstallationArgs,
     /// File to write the CA's certificate to, for clients that take its path.
     #[arg(long, value_name = "PATH")]
     ca_file: Option<PathBuf>,
 }
 
 pub(super) async fn run(scheduler: &SchedulerArgs, args: &ConnectArgs) -> Result<(), Failure> {
-    let (client, name) = (SchedulerClient::find(scheduler).await?, &args.name);
-    let installation = Installation::get(&client, scheduler, name, args.role.as_deref()).await?;
+    let (client, name) = (SchedulerClient::find(scheduler).await?, &args.installation.name);
+    let installation = args.installation.get(&client).await?;
     let ca_file = args.ca_file.as_ref().map(std::path::absolute).transpose()?;
     let mut revealed = Revealed::default();
     if let Some(file) = &ca_file {

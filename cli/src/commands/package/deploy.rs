@@ -8,7 +8,7 @@ use proffer_packages::{Overrides, Package, Services};
 use proffer_proto::permissions::shell_word;
 use proffer_services::ServiceSpec;
 
-use super::installation::Installation;
+use super::installation::{Installation, InstallationArgs};
 use super::plan::Plan;
 use super::privileges::confine;
 use super::{is_path, load, with_hint};
@@ -39,11 +39,8 @@ pub(crate) struct InstallArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Name of the installation.
-    name: String,
-    /// Role of the installation, if several roles have one of this name.
-    #[arg(long)]
-    role: Option<String>,
+    #[command(flatten)]
+    installation: InstallationArgs,
     /// Take the templates and defaults from this built-in package or directory; by default the installed ones stay.
     #[arg(long, value_name = "NAME|DIRECTORY")]
     from: Option<String>,
@@ -173,19 +170,19 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
 
 pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Result<Verdict, Failure> {
     let client = SchedulerClient::find(scheduler).await?;
-    let existing = Installation::get(&client, scheduler, &args.name, args.role.as_deref()).await?;
+    let existing = args.installation.get(&client).await?;
     let previous = existing.record()?;
     let package = match &args.from {
         Some(from) => load(from)?,
         None => previous.package()?,
     };
     if package.name != existing.package() {
-        let (name, installed) = (&args.name, existing.package());
+        let (name, installed) = (&existing.name, existing.package());
         let text = format!("`{name}` is an installation of {installed}, not of {}", package.name);
         return Err(Failure::rejected(text));
     }
     let overrides = args.overrides(previous.overrides.clone(), &package)?;
-    let mut deployment = Deployment::render(args.name.clone(), package, overrides, Some(&previous))?;
+    let mut deployment = Deployment::render(existing.name.clone(), package, overrides, Some(&previous))?;
     deployment.check_effect(Some(&previous))?;
     deployment.set_role(Some(existing.role()));
     if args.deploy.print {
@@ -230,8 +227,7 @@ pub(super) async fn plan(scheduler: &SchedulerArgs, args: PlanArgs) -> Result<Ve
         return upgrade(
             scheduler,
             &UpgradeArgs {
-                name,
-                role,
+                installation: InstallationArgs { name, role },
                 from,
                 unset,
                 deploy,
@@ -304,8 +300,13 @@ impl UpgradeArgs {
             return None;
         }
         let (previous, current) = (existing.record().ok()?, existing.specs(None));
-        let unchanged =
-            Deployment::render(self.name.clone(), package, previous.overrides.clone(), Some(&previous)).ok()?;
+        let unchanged = Deployment::render(
+            existing.name.clone(),
+            package,
+            previous.overrides.clone(),
+            Some(&previous),
+        )
+        .ok()?;
         let mut requested = &privileges::of(specs, &current) - &privileges::of(&unchanged.specs, &current);
         // The stored options would decide what runs as that user.
         requested.retain(|privilege| !matches!(privilege, Privilege::HostUser(_)));

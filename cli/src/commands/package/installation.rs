@@ -23,6 +23,22 @@ pub(super) struct Installation {
     services: BTreeMap<String, ServiceStatus>,
 }
 
+/// The arguments that select an installation.
+#[derive(Debug, clap::Args)]
+pub(super) struct InstallationArgs {
+    /// Name of the installation.
+    pub(super) name: String,
+    /// Role of the installation, if several roles have one of this name.
+    #[arg(long)]
+    pub(super) role: Option<String>,
+}
+
+impl InstallationArgs {
+    pub(super) async fn get(&self, client: &SchedulerClient) -> Result<Installation, Failure> {
+        Installation::get(client, client.scheduler(), &self.name, self.role.as_deref()).await
+    }
+}
+
 impl Installation {
     /// Returns the installations that the caller may list, by name and role.
     pub(super) async fn all(client: &SchedulerClient) -> Result<Vec<Self>, Failure> {
@@ -154,6 +170,17 @@ impl Installation {
         let services = services.filter(|service| record.is_none() || record_of(service).as_ref() == record);
         let specs = services.map(|service| ServiceSpec::from_value(service.spec.document.clone()));
         specs.flatten().collect()
+    }
+
+    /// Describes an incomplete installation, with the remedy.
+    pub(super) fn check_complete(&self) -> Result<(), String> {
+        let name = &self.name;
+        match self.is_incomplete() {
+            true => Err(format!(
+                "not all services of `{name}` have its latest options; `proffer package upgrade {name}` applies them"
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Returns true if an install or upgrade has reached only some of the services.

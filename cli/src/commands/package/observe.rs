@@ -1,6 +1,6 @@
 //! `proffer package logs` and `wait`.
 
-use super::installation::Installation;
+use super::installation::{Installation, InstallationArgs};
 use crate::commands::logs::LogOptions;
 use crate::commands::service::run::{self, Rollout};
 use crate::commands::workload::client::SchedulerClient;
@@ -8,15 +8,6 @@ use crate::commands::workload::flags::WithinArgs;
 use crate::commands::workload::instances::{IndexArgs, InstanceSelector, SidecarArgs};
 use crate::commands::workload::{SchedulerArgs, logs};
 use crate::exit::Failure;
-
-#[derive(Debug, clap::Args)]
-struct InstallationArgs {
-    /// Name of the installation.
-    name: String,
-    /// Role of the installation, if several roles have one of this name.
-    #[arg(long)]
-    role: Option<String>,
-}
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LogsArgs {
@@ -36,18 +27,17 @@ pub(crate) struct WaitArgs {
     within: WithinArgs,
 }
 
-impl InstallationArgs {
-    async fn get(&self, client: &SchedulerClient) -> Result<Installation, Failure> {
-        let installation = Installation::get(client, client.scheduler(), &self.name, self.role.as_deref()).await?;
-        match installation.is_removed() {
-            true => Err(Failure::not_found(format!("`{}` is being removed", self.name))),
-            false => Ok(installation),
-        }
+/// Returns the installation, unless it is being removed.
+async fn current(client: &SchedulerClient, args: &InstallationArgs) -> Result<Installation, Failure> {
+    let installation = args.get(client).await?;
+    match installation.is_removed() {
+        true => Err(Failure::not_found(format!("`{}` is being removed", args.name))),
+        false => Ok(installation),
     }
 }
 
 pub(super) async fn logs(scheduler: &SchedulerArgs, args: &LogsArgs) -> Result<(), Failure> {
-    let installation = args.installation.get(&SchedulerClient::find(scheduler).await?).await?;
+    let installation = current(&SchedulerClient::find(scheduler).await?, &args.installation).await?;
     let (name, index) = (&installation.name, args.index.index);
     let services = installation
         .services()
@@ -79,13 +69,8 @@ pub(super) async fn logs(scheduler: &SchedulerArgs, args: &LogsArgs) -> Result<(
 
 pub(super) async fn wait(scheduler: &SchedulerArgs, args: &WaitArgs) -> Result<(), Failure> {
     let client = SchedulerClient::find(scheduler).await?;
-    let installation = args.installation.get(&client).await?;
-    if installation.is_incomplete() {
-        let name = &installation.name;
-        return Err(Failure::failed(format!(
-            "not all services of `{name}` have its latest options; `proffer package upgrade {name}` applies them"
-        )));
-    }
+    let installation = current(&client, &args.installation).await?;
+    installation.check_complete().map_err(Failure::failed)?;
     let removals = installation.removed_services().map(|(id, _)| Rollout::removal(id));
     let rollouts = installation.services().map(|(id, _)| Rollout::latest(id));
     run::wait(&client, rollouts.chain(removals).collect(), Some(args.within.within)).await

@@ -17,6 +17,8 @@ pub(super) struct Plan<'a> {
     name: String,
     manifests: Manifests,
     previews: Vec<Preview>,
+    /// The verdict on the secrets that the services use.
+    secrets: Verdict,
     existing: Option<&'a Installation>,
 }
 
@@ -32,8 +34,10 @@ impl<'a> Plan<'a> {
         for preview in &mut previews {
             (preview.differences).retain(|difference| !difference.field.starts_with("annotations"));
         }
+        let secrets = plan::check_secrets(&client.scheduler().cluster, &manifests, &previews).await;
         let plan = Self {
             name,
+            secrets,
             manifests,
             previews,
             existing,
@@ -79,8 +83,7 @@ impl<'a> Plan<'a> {
             .iter()
             .map(plan::verdict)
             .chain(removals)
-            .max()
-            .unwrap_or_default()
+            .fold(self.secrets, Verdict::max)
     }
 
     pub(super) fn print(&self, format: Format) -> Result<(), Failure> {
@@ -90,7 +93,12 @@ impl<'a> Plan<'a> {
             let document = json!({ "name": self.name, "services": services, "removes": removes });
             return Ok(output::document(format, &document)?);
         }
-        self.services().try_for_each(|(id, preview)| plan::print(id, preview))?;
+        for (id, preview) in self.services() {
+            plan::print(id, preview)?;
+            if preview.version.is_some() && !preview.unchanged && preview.differences.is_empty() {
+                output::lines(["records the options and templates of the installation".to_owned()])?;
+            }
+        }
         output::lines(
             self.obsolete()
                 .map(|(id, _)| format!("removes {id}, and keeps its data")),

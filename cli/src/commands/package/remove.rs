@@ -4,7 +4,7 @@ use proffer_control_api::services::{ServiceStatus, StoredSpec};
 use proffer_proto::permissions::shell_word;
 use tokio::time::Instant;
 
-use super::installation::Installation;
+use super::installation::{Installation, InstallationArgs};
 use super::{schedules, with_hint};
 use crate::commands::service::path;
 use crate::commands::service::run::sleep_between_polls;
@@ -16,11 +16,8 @@ use crate::output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
-    /// Name of the installation.
-    name: String,
-    /// Role of the installation, if several roles have one of this name.
-    #[arg(long)]
-    role: Option<String>,
+    #[command(flatten)]
+    installation: InstallationArgs,
     /// Also destroy the persistent volumes, with their data.
     #[arg(long)]
     destroy_data: bool,
@@ -29,9 +26,9 @@ pub(crate) struct RemoveArgs {
 }
 
 pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<(), Failure> {
-    let (client, name) = (SchedulerClient::find(scheduler).await?, &args.name);
+    let (client, name) = (SchedulerClient::find(scheduler).await?, &args.installation.name);
     let reinstall = "to destroy the data of a removed package, install it again under the same name and role first";
-    let installation = match Installation::get(&client, scheduler, name, args.role.as_deref()).await {
+    let installation = match args.installation.get(&client).await {
         Err(failure) if args.destroy_data && failure.kind == FailureKind::NotFound => {
             Err(with_hint(failure, reinstall))
         }

@@ -1,6 +1,5 @@
 //! `proffer service run` and `plan`: apply the services of a file or a directory, or preview the changes.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use proffer_control_api::services::Preview;
@@ -115,16 +114,8 @@ pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, format:
         (_, Some(_)) => output::document(format, &json!(plans[0]))?,
         (_, None) => output::document(format, &plan_documents(&manifests, &plans))?,
     }
-    let mut verdict = plans.iter().map(plan::verdict).max().unwrap_or_default();
-    for (Service { spec, .. }, plan) in manifests.services.iter().zip(&plans) {
-        for secret in BTreeSet::from_iter(spec.secrets()) {
-            if let Err(problem) = plan::check_secret(&scheduler.cluster, &plan.role, secret).await {
-                eprintln!("{}: warning: {problem}", spec.id);
-                verdict = Verdict::Blocked;
-            }
-        }
-    }
-    Ok(verdict)
+    let secrets = plan::check_secrets(&scheduler.cluster, &manifests, &plans).await;
+    Ok(plans.iter().map(plan::verdict).fold(secrets, Verdict::max))
 }
 
 /// The plans with the ids of their services.

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use proffer_control_api::services::{Instance, InstanceAccepted, ServiceStatus};
+use proffer_control_api::services::{self, Instance, InstanceAccepted, ServiceStatus};
 use proffer_pages::text::plain;
 use tokio::time::Instant;
 
 use super::listing::appended_reasons;
-use super::run::{loopback_only, sleep_between_polls};
+use super::run::{loopback_only, print_evidence, sleep_between_polls};
 use super::{ChangeArgs, path, status};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::InstanceSelector;
-use crate::commands::workload::last_output;
 use crate::exit::Failure;
 use crate::output;
 
@@ -127,15 +126,9 @@ pub(super) async fn wait(
         }
         if started.elapsed() >= Duration::from_secs(seconds) {
             let why = appended_reasons(&service);
-            let mut failures = service.recent_failures.iter();
-            let failed = failures.find(|failure| index.is_none_or(|index| failure.index == index));
-            let mut unready = selected(&service, index).filter(|instance| !instance.ready);
-            let task = unready.next().and_then(|instance| {
-                let failed = failed.filter(|_| instance.failures > 0).map(|failure| &failure.task_id);
-                failed.or(instance.task_id.as_ref())
-            });
-            if let Some(task) = task {
-                last_output::print(client.scheduler(), task).await;
+            if let Some(unready) = selected(&service, index).find(|instance| !instance.ready) {
+                let is_own = |failure: &services::Failure| unready.failures > 0 && failure.index == unready.index;
+                print_evidence(client, &service, is_own, unready.task_id.as_deref()).await;
             }
             return Err(Failure::failed(format!(
                 "{name}: timed out after {seconds} s waiting for the new task to be ready; the request stays in \

@@ -1,21 +1,19 @@
 //! The text and the verdict of `proffer service plan`.
 
+use std::collections::BTreeSet;
+
 use proffer_control_api::services::{PlannedStart, Preemption, Preview, QuotaUse};
 use proffer_proto::permissions::ALL;
 use proffer_proto::{roles, secrets};
 use proffer_services::diff;
 
 use super::history::diff_lines;
+use super::manifests::{Manifests, Service};
 use crate::commands::ClusterArgs;
 use crate::commands::secret::is_missing;
 use crate::commands::workload::flags::Verdict;
 use crate::exit::Failure;
 use crate::output;
-
-/// A run after an automatic rollback stores a version, but changes nothing else.
-fn is_unchanged(plan: &Preview) -> bool {
-    plan.unchanged || plan.version.is_some() && plan.differences.is_empty() && plan.replaced == 0
-}
 
 /// Describes a secret that would fail the launches.
 pub(crate) async fn check_secret(cluster: &ClusterArgs, role: &str, name: &str) -> Result<(), String> {
@@ -31,8 +29,22 @@ pub(crate) async fn check_secret(cluster: &ClusterArgs, role: &str, name: &str) 
     }
 }
 
+/// Warns of each secret that would fail the launches, which blocks the plans.
+pub(crate) async fn check_secrets(cluster: &ClusterArgs, manifests: &Manifests, plans: &[Preview]) -> Verdict {
+    let mut verdict = Verdict::Unchanged;
+    for (Service { spec, .. }, plan) in manifests.services.iter().zip(plans) {
+        for secret in BTreeSet::from_iter(spec.secrets()) {
+            if let Err(problem) = check_secret(cluster, &plan.role, secret).await {
+                eprintln!("{}: warning: {problem}", spec.id);
+                verdict = Verdict::Blocked;
+            }
+        }
+    }
+    verdict
+}
+
 pub(crate) fn verdict(plan: &Preview) -> Verdict {
-    match is_unchanged(plan) {
+    match plan.unchanged {
         true => Verdict::Unchanged,
         false if plan.unplaceable > 0 || plan.quota.iter().any(|quota| quota.beyond_limit) => Verdict::Blocked,
         false => Verdict::Changed,
@@ -45,7 +57,7 @@ pub(crate) fn print(id: &str, plan: &Preview) -> Result<(), Failure> {
         None => format!("{id} is new"),
     }];
     text.extend((!plan.role.is_empty()).then(|| format!("role {}", plan.role)));
-    text.extend(is_unchanged(plan).then(|| "unchanged".to_owned()));
+    text.extend(plan.unchanged.then(|| "unchanged".to_owned()));
     let differences = plan
         .differences
         .iter()
@@ -64,7 +76,11 @@ pub(crate) fn print(id: &str, plan: &Preview) -> Result<(), Failure> {
         (count, Some(reason)) => Some(format!("cannot place {count} instances now: {reason}")),
         (count, None) => Some(format!("cannot place {count} instances now")),
     });
-    text.extend(plan.quota.iter().map(describe_quota));
+    let quotas = plan
+        .quota
+        .iter()
+        .filter(|quota| quota.additional > 0.0 || quota.beyond_limit);
+    text.extend(quotas.map(describe_quota));
     text.extend(plan.preemptions.iter().map(describe_preemption));
     text.extend(plan.removed_indices.iter().map(|index| format!("stops {id}.{index}")));
     output::sentences(text)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proffer_control_api::services::{Accepted, Instance, ServiceStatus, State, UpdateState};
+use proffer_control_api::services::{self, Accepted, Instance, ServiceStatus, State, UpdateState};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -130,7 +130,7 @@ pub(crate) async fn wait(
         for mut rollout in std::mem::take(&mut pending) {
             let progress = match status(client, &rollout.id).await {
                 Ok(service) => {
-                    rollout.follow(client, &service).await?;
+                    rollout.follow(&service);
                     let progress = rollout.check(&service, started.elapsed(), timeout);
                     if progress.is_err() && !rollout.is_removal {
                         rollout.print_evidence(client, &service).await;
@@ -181,14 +181,12 @@ impl Rollout {
         }
     }
 
-    async fn follow(&mut self, client: &SchedulerClient, service: &ServiceStatus) -> Result<(), Failure> {
+    fn follow(&mut self, service: &ServiceStatus) {
         if self.follows_changes && self.version != service.version {
-            // The status keeps the reason of a rollback over later changes.
-            let is_rollback = service.update.rollback_reason.is_some()
-                && versions::of(client, &self.id).await?.current.reverts.is_some();
-            (self.version, self.has_finished) = (service.version - u64::from(is_rollback), false);
+            let previous = service.version.saturating_sub(1);
+            let latest = service.rollback_after(previous).map_or(service.version, |_| previous);
+            (self.version, self.has_finished) = (latest, false);
         }
-        Ok(())
     }
 
     /// The removal of a deleted service, which finishes when all its instances have stopped.
@@ -235,7 +233,7 @@ impl Rollout {
             _ if self.follows_changes && service.awaits_new_version() && elapsed < timeout => Ok(false),
             // The version was rolled out before another replaced it.
             _ if current != version && self.has_finished => Ok(true),
-            _ if current != version => match &update.rollback_reason {
+            _ if current != version => match service.rollback_after(version) {
                 Some(reason) => failed(format!("version {version} was reverted: {reason}")),
                 None => failed(format!("version {version} was superseded by version {current}")),
             },
@@ -278,17 +276,26 @@ impl Rollout {
         }
     }
 
-    /// Prints the last output of the task that has failed since the version was accepted, or else of an unready one.
     async fn print_evidence(&self, client: &SchedulerClient, service: &ServiceStatus) {
         let history = versions::of(client, &self.id).await.unwrap_or_default();
         let accepted = history.newest_first().find(|other| other.version == self.version);
-        let failure = service.recent_failures.first();
-        let failure = failure.filter(|failure| accepted.is_some_and(|accepted| failure.at_ms >= accepted.at_ms));
-        if let Some(task) = failure.map(|failure| &failure.task_id).or(self.unready_task.as_ref()) {
-            last_output::print(client.scheduler(), task).await;
-        }
-        check_outputs(service).iter().for_each(|line| eprintln!("{line}"));
+        let is_new = |failure: &services::Failure| accepted.is_some_and(|accepted| failure.at_ms >= accepted.at_ms);
+        print_evidence(client, service, is_new, self.unready_task.as_deref()).await;
     }
+}
+
+/// Explains a failed wait with the output of checks, and that of the latest relevant failure or else of an unready task.
+pub(super) async fn print_evidence(
+    client: &SchedulerClient,
+    service: &ServiceStatus,
+    is_relevant: impl Fn(&services::Failure) -> bool,
+    unready_task: Option<&str>,
+) {
+    let failure = service.recent_failures.iter().find(|failure| is_relevant(failure));
+    if let Some(task) = failure.map(|failure| failure.task_id.as_str()).or(unready_task) {
+        last_output::print(client.scheduler(), task).await;
+    }
+    check_outputs(service).iter().for_each(|line| eprintln!("{line}"));
 }
 
 /// Describes an instance that clients cannot reach at its published address.
@@ -319,5 +326,22 @@ mod tests {
         assert_eq!(check(true, 4), Ok(false));
         assert!(check(true, 5).unwrap_err().contains("1 instances have not stopped"));
         assert_eq!(check(false, 0), Err("a: it was run again".to_owned()));
+    }
+
+    #[test]
+    fn only_a_version_before_the_rollback_was_reverted() {
+        let check = |mut rollout: Rollout, current: u64| {
+            let update = json!({"state": "done", "reverts": "it crashed", "rollback_version": 3});
+            let service = ServiceStatus::from_value(json!({"version": current, "update": update})).unwrap();
+            rollout.is_quiet = true;
+            rollout.follow(&service);
+            (rollout.check(&service, Duration::ZERO, Duration::MAX)).map_err(|failure| failure.message)
+        };
+        let reverted = Err("a: version 2 was reverted: it crashed".to_owned());
+        assert_eq!(check(Rollout::new("a", 2), 5), reverted);
+        assert_eq!(check(Rollout::latest("a"), 3), reverted);
+        assert_eq!(check(Rollout::latest("a"), 4), Ok(true));
+        let superseded = Err("a: version 4 was superseded by version 5".to_owned());
+        assert_eq!(check(Rollout::new("a", 4), 5), superseded);
     }
 }

@@ -44,6 +44,8 @@ pub struct Service {
     pub version: u64,
     /// The version that instances should run: the last version that changed more than the number of instances.
     pub instance_version: u64,
+    /// The last version that was an automatic rollback.
+    pub rollback_version: Option<u64>,
     /// True if the service is being removed.
     pub removed: bool,
     /// The instances by index.
@@ -93,6 +95,7 @@ impl Service {
             spec: desired.spec.clone(),
             version: desired.version,
             instance_version: desired.instance_version,
+            rollback_version: desired.rollback_reason.as_ref().map(|_| desired.version),
             removed: false,
             slots: BTreeMap::new(),
             restarts: 0,
@@ -273,6 +276,9 @@ impl Service {
         let progress_timeout = progress_timeout(&desired.spec);
         let min_ready = min_ready(&desired);
         let is_unproven = self.rollout.state == RolloutState::Done && !desired.is_stable;
+        if desired.rollback_reason.is_some() {
+            self.rollback_version = Some(desired.version);
+        }
         if updated || is_unproven || self.removed || self.rollout.is_rolling() || desired.rollback_reason.is_some() {
             self.rollout = Rollout::begin(now, progress_timeout, desired.rollback_reason);
         } else if let RolloutState::Failed { .. } = self.rollout.state {

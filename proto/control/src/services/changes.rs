@@ -46,7 +46,7 @@ pub struct Preview {
     pub role: String,
     /// The current version; `None` for a new service.
     pub version: Option<u64>,
-    /// True if applying it would store nothing.
+    /// True if applying it would change neither the specification nor an instance.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unchanged: bool,
     pub differences: Vec<Difference>,

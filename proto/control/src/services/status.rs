@@ -143,6 +143,9 @@ pub struct Update {
     /// The reason for an automatic rollback, in progress or complete.
     #[serde(skip_serializing_if = "Option::is_none", rename = "reverts")]
     pub rollback_reason: Option<String>,
+    /// The version that is this rollback. Later changes of the number of instances keep it and its reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_version: Option<u64>,
 }
 
 /// The state of a rolling update.
@@ -414,6 +417,13 @@ impl<S> ServiceStatus<S> {
         let is_current =
             |instance: &Instance| instance.state == State::Running && instance.version == Some(self.instance_version);
         self.running == desired && self.instances.iter().all(is_current)
+    }
+
+    /// The reason for an automatic rollback that came after `version`.
+    pub fn rollback_after(&self, version: u64) -> Option<&str> {
+        // Older schedulers do not name the version.
+        let rollback = self.update.rollback_version.unwrap_or(self.version);
+        self.update.rollback_reason.as_deref().filter(|_| rollback > version)
     }
 
     /// Returns true if the scheduler may be about to make a new version, because a secret has changed.

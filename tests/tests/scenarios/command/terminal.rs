@@ -60,6 +60,9 @@ async fn every_list_fits_80_columns_and_the_groups_share_their_verbs() -> anyhow
     std::fs::create_dir(teams.data.join("store-package"))?;
     teams.file("store-package/package.yaml", PACKAGE)?;
     teams.file("store-package/services.yaml", SERVICES)?;
+    std::fs::create_dir(teams.data.join("reworded"))?;
+    teams.file("reworded/package.yaml", &PACKAGE.replace("A store", "A shop"))?;
+    teams.file("reworded/services.yaml", SERVICES)?;
     teams.file(
         "web.yaml",
         &format!("{{id: {NAME}-waiting, command: x, cpus: 512, role: {ROLE}}}"),
@@ -82,6 +85,16 @@ async fn every_list_fits_80_columns_and_the_groups_share_their_verbs() -> anyhow
         ("package install DATA/store-package --name=NAME --role=ROLE", 0, ""),
         ("package wait NAME --within=1m", 0, "NAME: 2 of 2 ready"),
         (plan, 0, "unchanged"),
+        (
+            "package plan NAME --from=DATA/reworded --detailed-exitcode",
+            8,
+            "records the options and templates",
+        ),
+        (
+            "package plan DATA/store-package --role=a --set=env.KEY={{secret.a/key}} --detailed-exitcode",
+            9,
+            "there is no secret `a/key`",
+        ),
         (
             "package plan NAME --set=mem=40 -o json --detailed-exitcode",
             8,

@@ -16,10 +16,7 @@ use crate::exit::Failure;
 /// Rejects steps for other services, and a backup whose manifest would have options that some services lack.
 pub(super) fn check_installation(installation: &Installation, action: &Action, steps: &[Step]) -> Result<(), Failure> {
     let name = &installation.name;
-    if installation.is_incomplete() {
-        let text = format!(
-            "not all services of `{name}` have its latest options; `proffer package upgrade {name}` applies them"
-        );
+    if let Err(text) = installation.check_complete() {
         match action.backup {
             Some(BackupAccess::Write) => return Err(Failure::rejected(text)),
             _ => eprintln!("warning: {text}"),

@@ -121,7 +121,9 @@ impl<'a> Lifecycle<'a> {
         let is_replaced = |service: &ServiceStatus| {
             let update = &service.update;
             if version.is_some_and(|version| service.version != version || update.state == UpdateState::Paused) {
-                let reason = update.rollback_reason.as_deref().or(update.reason.as_deref());
+                let reason = version
+                    .and_then(|version| service.rollback_after(version))
+                    .or(update.reason.as_deref());
                 let reason = reason.unwrap_or("another version has superseded it");
                 return Err(Failure::failed(format!("the restart of `{id}` has stopped: {reason}")));
             }

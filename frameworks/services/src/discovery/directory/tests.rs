@@ -62,6 +62,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
             observed_until_ms: None,
             reason: None,
             rollback_reason: None,
+            rollback_version: None,
         },
         removed: false,
         wanted: 1,
