@@ -218,12 +218,15 @@ impl SchedulerClient {
                 match request_through_masters(&mut operator, framework, timeout, method, path, body.as_ref()).await {
                     // A standby scheduler may be taking over. A GET request is safe to repeat.
                     Err(CallError::Rejected(_)) if method == "GET" => self.relocate_and_get(timeout, path).await?,
+                    Err(error) if method != "GET" && !error.is_rejection() => {
+                        return Err(unconfirmed(method, Failure::unreachable(error)));
+                    }
                     response => response.or_fail(&self.args.cluster)?,
                 }
             }
             Route::Control(address) => {
-                self.request_control_port(address, timeout, method, path, body.as_ref())
-                    .await?
+                let response = self.request_control_port(address, timeout, method, path, body.as_ref());
+                response.await.map_err(|failure| unconfirmed(method, failure))?
             }
         };
         let request = format!("{method} {path}");
@@ -400,6 +403,16 @@ async fn no_scheduler_failure(args: &SchedulerArgs, is_registered: bool) -> Fail
         }
     };
     Failure::not_found(text)
+}
+
+/// Warns that a request without a response may have taken effect. Repeating it could start a second run of a job.
+fn unconfirmed(method: &str, failure: Failure) -> Failure {
+    match failure.kind {
+        FailureKind::Unreachable if method != "GET" => Failure::unreachable(format!(
+            "{failure}\nthe request was not confirmed, but may have taken effect; check that before you repeat it"
+        )),
+        _ => failure,
+    }
 }
 
 async fn request_through_masters(
