@@ -46,6 +46,7 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
         let install = format!("dpkg --install {}", systems.build_package()?);
         let before = run(FILES)?;
         run(&install)?;
+        run("test -s /usr/share/proffer/monitoring/alerts.yml")?;
         run(CLEAN_UP)?;
         start_as_released(systems)?;
         upgrade(systems, &install)?;
