@@ -169,11 +169,9 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
     if config.policy.rootless {
         write_not_enforced(&config, not_enforced, &disk)?;
     }
-    let persistent = PersistentVolumes::open(&layout, config.disk, saved.volumes.as_ref());
-    let (persistent, found_volumes) = persistent.map_err(system_error(format!(
-        "set up persistent volumes in {}",
-        layout.work_dir().display()
-    )))?;
+    let volumes = PersistentVolumes::open(&layout, config.disk, saved.volumes.as_ref());
+    let action = format!("set up persistent volumes in {}", layout.work_dir().display());
+    let (persistent, found_volumes) = volumes.map_err(system_error(action))?;
     let (listener, address) = listen(&config)?;
 
     let layers = layout.image_store();
@@ -243,32 +241,16 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
             .map_err(system_error(format!("write {}", path.display())))?;
     }
     tracing::info!(%address, "listening");
-    let collector = housekeeping::collect_garbage(Arc::clone(&launcher), history.clone(), events.clone());
+    let mut background = start_housekeeping(&launcher, &events, &history, discovered);
     let history = HistoryService::new(history, events.clone());
-    let link = link::run(
-        config.masters.clone(),
-        identity,
-        cluster,
-        events.clone(),
-        history.clone(),
-        private_ports.clone(),
-    );
-    let mut link = tokio::spawn(link);
-    let mut background = JoinSet::new();
-    background.spawn(private_ports.run());
-    background.spawn(history.remove_old_records());
-    spawn_monitors(&mut background, &launcher, &events, discovered);
-    background.spawn(collector);
-    background.spawn(forward_stop_requests(stop, events));
+    background.spawn(history.clone().remove_old_records());
+    background.spawn(forward_stop_requests(stop, events.clone()));
+    let masters = config.masters.clone();
+    let mut link = tokio::spawn(link::run(masters, identity, cluster, events, history, private_ports));
     let outcome = driver.run(inbox, commits, initial_effects).await;
     launcher.cancel_all();
     if let Ok(Some(_departure)) = &outcome {
-        // The link exits once its last messages are sent and the master has closed the stream.
-        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
-        launcher.persistent.release_mounts();
-        if let Err(error) = launcher.networks.tear_down() {
-            tracing::warn!(%error, "failed to remove the default network's nftables rules and links");
-        }
+        leave_cluster(&launcher, &mut link).await;
     }
     background.abort_all();
     link.abort();
@@ -421,17 +403,34 @@ fn start_servers(
     Ok((server, socket_server))
 }
 
-/// Spawns the monitors of the host's disks, volumes, network and resources.
-fn spawn_monitors(
-    background: &mut JoinSet<()>,
+fn start_housekeeping(
     launcher: &Arc<Launcher>,
     events: &mpsc::Sender<Event>,
+    history: &History,
     discovered: BTreeMap<String, f64>,
-) {
+) -> JoinSet<()> {
+    let mut background = JoinSet::new();
+    background.spawn(launcher.private_ports.clone().run());
+    background.spawn(housekeeping::collect_garbage(
+        Arc::clone(launcher),
+        history.clone(),
+        events.clone(),
+    ));
     background.spawn(housekeeping::watch_disks(Arc::clone(launcher), events.clone()));
     background.spawn(housekeeping::inspect_volumes(Arc::clone(launcher)));
     background.spawn(network::run(Arc::clone(launcher), events.clone()));
     background.spawn(discovery::run(Arc::clone(launcher), events.clone(), discovered));
+    background
+}
+
+/// Releases what only a running agent needs, after all its tasks have stopped.
+async fn leave_cluster(launcher: &Launcher, link: &mut JoinHandle<()>) {
+    // The link exits once its last messages are sent and the master has closed the stream.
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, link).await;
+    launcher.persistent.release_mounts();
+    if let Err(error) = launcher.networks.tear_down() {
+        tracing::warn!(%error, "failed to remove the default network's nftables rules and links");
+    }
 }
 
 /// Passes stop requests to the driver.

@@ -4,7 +4,7 @@
 //! - A call that requires a capability is allowed if the task has that capability.
 //! - New namespaces are denied, because a user namespace grants every capability.
 //! - `clone3`, whose arguments a filter cannot read, fails with `ENOSYS`, so programs fall back to `clone`.
-//! - Only Unix, internet and netlink sockets are allowed. SCTP is denied because it bypasses the `ports` isolator.
+//! - Only Unix, internet, netlink and packet sockets are allowed. SCTP would bypass the `ports` isolator.
 //! - `ioctl`s that would take files out of the sandbox's disk quota are denied.
 //! - 32-bit programs do not run.
 
