@@ -154,78 +154,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use clap::Arg;
-
     use super::*;
-
-    /// If this variable is set, the test regenerates `docs/reference/settings.md`.
-    const WRITE: &str = "PROFFER_WRITE_DOCS";
-
-    fn cell(text: &str) -> String {
-        text.replace('|', "\\|")
-    }
-
-    /// Returns the conventional environment variable of a flag.
-    fn usual_variable(program: &str, flag: &str) -> String {
-        format!("PROFFER_{program}_{flag}").replace('-', "_").to_uppercase()
-    }
-
-    fn row(program: &str, flag: &Arg) -> String {
-        let name = flag.get_long().expect("settings have names");
-        let value = flag.get_value_names().and_then(|names| names.first());
-        let value = value.expect("settings have named values");
-        let is_switch = *value == "BOOL";
-        let value = if is_switch { "" } else { value };
-        let defaults = flag.get_default_values().iter().map(|value| value.to_string_lossy());
-        let default = defaults.collect::<Vec<_>>().join(",");
-        let default = Some(default)
-            .filter(|text| !text.is_empty())
-            .map(|text| format!("`{text}`"));
-        let help = flag
-            .get_long_help()
-            .or_else(|| flag.get_help())
-            .expect("settings are explained");
-        let help = help.to_string();
-        let paragraphs = help.split("\n\n").map(|text| text.replace('\n', " "));
-        let mut sentences: Vec<String> = paragraphs.map(|text| text.trim_end_matches('.').to_owned()).collect();
-        let accepted = flag.get_possible_values();
-        if !accepted.is_empty() && !is_switch {
-            let names: Vec<String> = accepted.iter().map(|value| format!("`{}`", value.get_name())).collect();
-            sentences.push(format!("Values: {}", names.join(", ")));
-        }
-        let variable = flag
-            .get_env()
-            .and_then(|name| name.to_str())
-            .expect("settings have variables");
-        if variable != usual_variable(program, name) {
-            sentences.push(format!("Variable: `{variable}`"));
-        }
-        let aliases = flag.get_visible_aliases().unwrap_or_default();
-        sentences.extend(aliases.iter().map(|alias| format!("Other name: `{alias}`")));
-        let row = format!(
-            "| `{}` | {} | {} |\n",
-            cell(format!("{name} {value}").trim_end()),
-            cell(&default.unwrap_or_default()),
-            cell(&sentences.join(". "))
-        );
-        row.replace("|  |", "| |")
-    }
-
-    /// Returns the page with regenerated tables.
-    fn page(text: &str) -> String {
-        PROGRAMS.iter().copied().fold(text.to_owned(), |text, name| {
-            let begin = format!("<!-- table: {name} -->\n");
-            let (before, rest) = text.split_once(&begin).expect("the page has a table for each program");
-            let (_, after) = rest.split_once("<!-- end -->").expect("the table has an end");
-            let program = program(name);
-            let rows: String = proffer_settings::settings(&program)
-                .map(|flag| row(name, flag))
-                .collect();
-            format!("{before}{begin}| setting | default | meaning |\n|---|---|---|\n{rows}<!-- end -->{after}")
-        })
-    }
 
     #[test]
     fn a_daemon_has_the_same_command_without_the_others() {
@@ -239,21 +168,6 @@ mod tests {
                 };
                 assert_eq!(said(command_for(Some(name))), said(command()));
             }
-        }
-    }
-
-    #[test]
-    fn the_page_of_settings_says_what_the_programs_say() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/settings.md");
-        let text = std::fs::read_to_string(&path).expect("the page is there");
-        let expected = page(&text);
-        if std::env::var_os(WRITE).is_some() {
-            std::fs::write(&path, &expected).expect("the page can be written");
-        } else {
-            assert!(
-                text == expected,
-                "regenerate docs/reference/settings.md: {WRITE}=1 cargo test --workspace --lib settings"
-            );
         }
     }
 }

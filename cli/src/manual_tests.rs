@@ -1,33 +1,25 @@
 //! Tests of the manual. `PROFFER_WRITE_DOCS=1` makes them rewrite the generated pages.
 
 mod commands;
+mod constants;
 mod contents;
 #[cfg(feature = "services")]
 mod fields;
+mod limits;
 mod links;
+#[cfg(all(feature = "services", feature = "jobs", feature = "streaming"))]
+mod settings;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-const REGENERATE: &str = "PROFFER_WRITE_DOCS=1 cargo test --workspace --lib manual_tests";
-
-fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
+use proffer_skip::manual::{self, repository};
 
 fn read(page: &Path) -> String {
     std::fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()))
 }
 
-/// Fails if a page below `docs` does not have this content.
 fn assert_is_current(page: &str, content: &str) {
-    let (path, expected) = (
-        repository().join("docs").join(page),
-        format!("<!-- generated: {REGENERATE} -->\n{content}"),
-    );
-    if std::env::var_os("PROFFER_WRITE_DOCS").is_some() {
-        return std::fs::write(path, expected).unwrap();
-    }
-    assert!(read(&path) == expected, "{page} is stale; run `{REGENERATE}`");
+    manual::assert_is_current(page, "--lib manual_tests", content);
 }
 
 /// Formats a table row. Outside code spans, `<` would begin an HTML tag.

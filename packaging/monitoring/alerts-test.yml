@@ -1,6 +1,6 @@
 # promtool test rules alerts-test.yml
 #
-# Each test is healthy for 20 minutes and then has its fault. Series have the labels that the configuration in docs/reference/metrics.md gives them.
+# Each test is healthy for 20 minutes and then has its fault. Series have the labels that the configuration in docs/reference/metrics/README.md gives them.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:

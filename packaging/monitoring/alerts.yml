@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/reference/metrics.md explains the metrics, and alerts-test.yml tests each rule.
+# Alert rules for Prometheus. docs/reference/metrics/README.md explains the metrics, and alerts-test.yml tests each rule.
 groups:
   - name: proffer
     rules:

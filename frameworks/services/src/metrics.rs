@@ -226,17 +226,8 @@ mod tests {
             ..AutoscaleStatus::default()
         });
         let page = page(&catalogue);
-        let labelled: String = proffer_http::metrics::table(page.as_str())
-            .split_inclusive('\n')
-            .filter(|row| !row.starts_with("| `process_"))
-            .collect();
-        let text = file("docs/reference/metrics.md");
-        let expected =
-            format!("<!-- table: services -->\n| metric | type | meaning |\n|---|---|---|\n{labelled}<!-- end -->");
-        assert!(
-            text.contains(&expected),
-            "docs/reference/metrics.md has another table than:\n{expected}"
-        );
+        let rows = proffer_http::metrics::table(page.as_str());
+        proffer_skip::manual::assert_metrics_are_current("services", "--lib all_metrics", "services", &rows);
         for path in ["packaging/monitoring/alerts.yml", "packaging/monitoring/dashboard.json"] {
             let text = file(path);
             let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

@@ -8,9 +8,6 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::plain::{ask, get};
 
-/// Set this variable to regenerate `docs/reference/metrics.md`.
-const WRITE: &str = "PROFFER_WRITE_DOCS";
-
 /// Returns the metrics page of a master that has objects of every kind.
 async fn page() -> anyhow::Result<String> {
     let cluster = Cluster::start().await?;
@@ -83,27 +80,9 @@ async fn names_follow_the_rules_of_prometheus() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn the_page_about_metrics_has_those_that_a_master_serves() -> anyhow::Result<()> {
-    let (begin, end) = ("<!-- table: master -->\n", "<!-- end -->");
-    let text = file("docs/reference/metrics.md")?;
-    let (before, rest) = text
-        .split_once(begin)
-        .ok_or_else(|| anyhow::anyhow!("there is no table"))?;
-    let (_, after) = rest
-        .split_once(end)
-        .ok_or_else(|| anyhow::anyhow!("the table has no end"))?;
+async fn all_metrics_are_documented() -> anyhow::Result<()> {
     let rows = proffer_http::metrics::table(&page().await?);
-    let expected = format!("{before}{begin}| metric | type | meaning |\n|---|---|---|\n{rows}{end}{after}");
-    if std::env::var_os(WRITE).is_some() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
-        std::fs::write(path, expected)?;
-    } else {
-        let how = "cargo test --workspace --test master metrics";
-        assert!(
-            text == expected,
-            "write docs/reference/metrics.md anew: {WRITE}=1 {how}"
-        );
-    }
+    proffer_skip::manual::assert_metrics_are_current("masters", "--test master all_metrics", "masters", &rows);
     Ok(())
 }
 

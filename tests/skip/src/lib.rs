@@ -1,11 +1,12 @@
-//! Test support that all crates share: polling, reference results, and reporting of tests that are skipped because the
-//! machine lacks a prerequisite.
+//! Test support that all crates share: polling, reference results, generated pages, and reporting of tests that are
+//! skipped because the machine lacks a prerequisite.
 //!
 //! A skipped test returns early and counts as passed, so the skip must be visible. `skip!` prints the reason, and
 //! appends it to the file that `PROFFER_SKIPS` names. If `CI` is set, it fails the test unless `allowed.txt` lists the
 //! reason.
 
 pub mod bids;
+pub mod manual;
 pub mod wait;
 
 use std::fmt::Display;

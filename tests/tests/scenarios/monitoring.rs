@@ -1,4 +1,4 @@
-//! Debian's Prometheus scrapes an authenticated cluster from another host, with the configuration of `docs/reference/metrics.md`.
+//! Debian's Prometheus scrapes an authenticated cluster from another host, with the configuration of `docs/reference/metrics/README.md`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -9,7 +9,7 @@ use proffer_tests::{DEADLINE, until};
 use serde_json::Value;
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
-const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
+const PAGE: &str = include_str!("../../../docs/reference/metrics/README.md");
 const RULES: &str = include_str!("../../../packaging/monitoring/alerts.yml");
 const RULE_TESTS: &str = include_str!("../../../packaging/monitoring/alerts-test.yml");
 const DASHBOARD: &str = include_str!("../../../packaging/monitoring/dashboard.json");

@@ -208,15 +208,10 @@ fn label(state: TaskState) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
-    /// If this variable is set, the test regenerates `docs/reference/metrics.md`.
-    const WRITE: &str = "PROFFER_WRITE_DOCS";
-
     #[test]
-    fn the_page_about_metrics_has_those_that_an_agent_serves() {
+    fn all_metrics_are_documented() {
         let mut page = Page::default();
         let snapshot = MetricsSnapshot {
             workloads: vec![Default::default()],
@@ -224,20 +219,6 @@ mod tests {
         };
         snapshot.write(&mut page, &LaunchMetrics::default());
         let rows = proffer_http::metrics::table(page.as_str());
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
-        let text = std::fs::read_to_string(&path).unwrap();
-        let (begin, end) = ("<!-- table: agent -->\n", "<!-- end -->");
-        let (before, rest) = text.split_once(begin).expect("the page has a table for agents");
-        let (_, after) = rest.split_once(end).expect("the table has an end");
-        let expected = format!("{before}{begin}| metric | type | meaning |\n|---|---|---|\n{rows}{end}{after}");
-        if std::env::var_os(WRITE).is_some() {
-            std::fs::write(path, expected).unwrap();
-        } else {
-            let how = "cargo test --workspace --lib prometheus";
-            assert!(
-                text == expected,
-                "write docs/reference/metrics.md anew: {WRITE}=1 {how}"
-            );
-        }
+        proffer_skip::manual::assert_metrics_are_current("agents", "--lib all_metrics", "agents", &rows);
     }
 }

@@ -558,14 +558,6 @@ fn all_metrics_are_documented() {
     ] {
         assert!(page.lines().any(|known| known == line), "{line}: {page}");
     }
-    let table = proffer_http::metrics::table(&page);
-    let rows = table
-        .split_inclusive('\n')
-        .filter(|row| !row.starts_with("| `process_"));
-    let expected = format!("|---|---|---|\n{}<!-- end -->", rows.collect::<String>());
-    let documented = include_str!("../../../../docs/reference/metrics.md");
-    assert!(
-        documented.contains(&expected),
-        "docs/reference/metrics.md lacks:\n{expected}"
-    );
+    let rows = proffer_http::metrics::table(&page);
+    proffer_skip::manual::assert_metrics_are_current("jobs", "--lib metrics", "batch jobs", &rows);
 }

@@ -16,6 +16,8 @@ mod time_of_day;
 
 pub(crate) use self::datetime::{unit, unit_names};
 pub(super) use self::predicate::float_bits;
+#[cfg(test)]
+pub(crate) use self::signature::describe_signature;
 pub(super) use self::signature::signature_name;
 
 use self::arithmetic::rounding;

@@ -23,6 +23,8 @@ mod zone;
 use arrow_array::{Array, ArrayRef, new_null_array};
 
 use self::budget::MemoryReservation;
+#[cfg(test)]
+pub(crate) use self::call::describe_signature;
 pub use self::call::library::{Library, UrlPart};
 pub use self::call::nested::Nested;
 pub(crate) use self::call::nested::{list_of, percentile};

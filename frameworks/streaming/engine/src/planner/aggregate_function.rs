@@ -4,7 +4,7 @@ use crate::batch::DataType;
 use crate::expr::{Expr, Value, compat, type_name};
 use crate::plan::{Function, Statistic};
 
-const NAMES: [&str; 33] = [
+pub(super) const NAMES: [&str; 33] = [
     "ANY_VALUE",
     "APPROX_COUNT_DISTINCT",
     "APPROX_PERCENTILE",

@@ -34,6 +34,8 @@ mod drain;
 mod error;
 mod flink_options;
 mod from;
+#[cfg(test)]
+mod function_index;
 mod function_registry;
 mod group_by;
 mod insert;

@@ -20,7 +20,7 @@ use crate::expr::{Expr, Value, common_type, compat};
 use crate::plan::{Bound, Descending, Frame, Function, Kind, OverCall, OverFunction, OverTrigger};
 
 /// The functions that require OVER.
-const NAMES: [&str; 9] = [
+pub(super) const NAMES: [&str; 9] = [
     "ROW_NUMBER",
     "RANK",
     "DENSE_RANK",

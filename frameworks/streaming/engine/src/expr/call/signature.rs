@@ -211,6 +211,29 @@ pub(in crate::expr) fn signature_name(function: &Function) -> Option<&'static st
     signature.map(|signature| signature.name)
 }
 
+/// The parameters and the result of a function with a fixed signature, and the first of its names.
+#[cfg(test)]
+pub(crate) fn describe_signature(name: &str) -> Option<(String, &'static str)> {
+    let signature = SIGNATURES.iter().find(|signature| signature.name == name)?;
+    let mut parameters = String::new();
+    for (index, parameter) in signature.parameters.iter().enumerate() {
+        let text = format!("{}{}", if index == 0 { "" } else { ", " }, parameter.name());
+        parameters += &if index < signature.arguments_min {
+            text
+        } else {
+            format!(" [{text}]")
+        };
+    }
+    let (variadic, returns) = (
+        if signature.variadic { ", ..." } else { "" },
+        type_name(&signature.returns),
+    );
+    Some((
+        format!("`({parameters}{variadic})` → {returns}"),
+        signature_name(&signature.function)?,
+    ))
+}
+
 impl Signature {
     pub(super) fn call(&self, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         let arguments_max = if self.variadic {
