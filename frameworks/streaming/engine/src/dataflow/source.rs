@@ -75,6 +75,8 @@ pub(super) struct SourceVertex {
     is_failing: bool,
     /// The last reported message about missing input.
     missing_input: Option<String>,
+    /// True if the last discovery failed. Reads of the known splits may still succeed.
+    is_discovery_failing: bool,
     /// The last reported message about a stalled watermark.
     stall: Option<String>,
     stall_check_at: Instant,
@@ -190,6 +192,7 @@ impl SourceVertex {
             idle_backoff: IDLE_BACKOFF_MIN,
             is_failing: false,
             missing_input: None,
+            is_discovery_failing: false,
             stall: None,
             stall_check_at: Instant::now(),
             draining: false,
@@ -350,7 +353,8 @@ impl SourceVertex {
     /// Reports recovery after a success, unless another problem remains.
     fn report_recovery(&mut self) {
         let all_healthy = || self.splits.iter().all(|split| split.retry_at.is_none());
-        if self.is_failing && self.waiting_since.is_none() && self.missing_input.is_none() && all_healthy() {
+        let has_input = self.missing_input.is_none() && !self.is_discovery_failing;
+        if self.is_failing && self.waiting_since.is_none() && has_input && all_healthy() {
             self.is_failing = false;
             self.shared.report_problem(&self.name, None);
         }
@@ -490,10 +494,11 @@ impl SourceVertex {
             }
             Err(error) => {
                 self.discover_at = now + RETRY_BACKOFF * 5;
+                (self.is_discovery_failing, self.missing_input) = (true, None);
                 return self.handle_error(&error);
             }
         };
-        self.has_discovered = true;
+        (self.has_discovered, self.is_discovery_failing) = (true, false);
         let missing = self.source.missing();
         if missing != self.missing_input {
             self.shared.report_problem(&self.name, missing.clone());

@@ -362,6 +362,43 @@ fn what_is_missing_or_cannot_be_made_is_told_before_the_first_row_comes() {
 }
 
 #[test]
+fn a_vanished_directory_is_a_problem_until_it_returns() {
+    let dir = tempfile::tempdir().unwrap();
+    let (input, output, handle) = (dir.path().join("in"), dir.path().join("out"), Handle::default());
+    let create = || {
+        fs::create_dir(dir.path().join("new")).unwrap();
+        fs::write(dir.path().join("new/a.csv"), "id,name\n1,a\n").unwrap();
+        fs::rename(dir.path().join("new"), &input).unwrap();
+    };
+    let wait = |what: &str, condition: &dyn Fn() -> bool| {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !condition() {
+            assert!(Instant::now() < deadline, "{what}: {:?}", handle.problems());
+            thread::yield_now();
+        }
+    };
+    create();
+    let job = {
+        let (pattern, output, handle) = (input.join("*.csv"), output.clone(), handle.clone());
+        thread::spawn(move || copy(&pattern, "", &output, &handle))
+    };
+    let is_shown = |entry: fs::DirEntry| !entry.file_name().as_encoded_bytes().starts_with(b".");
+    wait("output", &|| {
+        fs::read_dir(&output).into_iter().flatten().flatten().any(is_shown)
+    });
+    fs::rename(&input, dir.path().join("old")).unwrap();
+    // The open file is still read without errors, which must not count as a recovery.
+    wait("three listings", &|| handle.problems().len() >= 3);
+    assert!(handle.problems().iter().all(|(_, problem)| problem.is_some()));
+    create();
+    wait("the recovery", &|| {
+        handle.problems().last() == Some(&("a".to_owned(), None))
+    });
+    handle.stop();
+    assert_eq!(job.join().unwrap().unwrap(), Outcome::Stopped);
+}
+
+#[test]
 #[ignore = "run by .ci/run long"]
 fn three_hundred_stops_lose_and_double_no_line() {
     let (mut stops, mut seed) = (0, 100);

@@ -261,9 +261,13 @@ impl FileSource {
                 self.last_warning = error;
             }
         }
-        self.missing = match paths_by_split.is_empty() && self.restored_splits.is_empty() {
-            true => self.describe_no_match(directory)?,
-            false => None,
+        let root = self.config.pattern.directory();
+        self.missing = match paths_by_split.is_empty() {
+            true if self.restored_splits.is_empty() => self.describe_no_match(directory)?,
+            true if !self.config.bounded && !root.is_dir() => {
+                Some(format!("directory {} no longer exists", root.display()))
+            }
+            _ => None,
         };
         let restored = self.restored_splits.iter();
         let unlisted = restored.filter(|split| !paths_by_split.contains_key(*split));

@@ -265,8 +265,13 @@ fn missing_input_is_reported_and_does_not_end_the_source() {
     let positions = reader.positions;
     let mut reader = Reader::new(&[("path", &path), ("bounded", "true")], positions.clone());
     assert!(reader.read().unwrap_err().to_string().contains("no longer exists"));
+    let mut reader = Reader::new(&[("path", &path)], positions.clone());
+    assert!(reader.read().unwrap().is_empty());
+    fs::remove_dir(&inner).unwrap();
     let mut reader = Reader::new(&[("path", &path)], positions);
     assert!(reader.read().unwrap().is_empty());
+    let gone = format!("directory {} no longer exists", inner.display());
+    assert_eq!(reader.source.missing(), Some(gone));
 }
 
 #[test]
