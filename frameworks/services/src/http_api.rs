@@ -422,7 +422,10 @@ fn parse_spec(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
 
 fn not_found(id: &str, catalogue: &Catalogue) -> Response {
     let existing: Vec<_> = catalogue.services.keys().take(20).map(String::as_str).collect();
-    let error = format!("no service `{id}`; existing services: {}", existing.join(", "));
+    let error = match existing.is_empty() {
+        true => format!("no service `{id}`"),
+        false => format!("no service `{id}`; existing services: {}", existing.join(", ")),
+    };
     field_error_response(StatusCode::NOT_FOUND, &error, "id")
 }
 

@@ -142,7 +142,13 @@ pub fn preview<'a>(
     let unplaceable = u32::try_from(changes.missing - changes.starts.len()).unwrap_or(u32::MAX);
     let mut quota = impact::quota(&cluster.snapshot.quota, role, &shape, changes.missing);
     quota.retain(|quota| !scope.hides(&quota.role));
-    let explain = || pending_reasons::explain_placement(spec, catalogue, cluster, scope, false);
+    let explain = || match (changes.starts.len(), spec.constraints.is_empty()) {
+        (0, _) => pending_reasons::explain_placement(spec, catalogue, cluster, scope, false),
+        (count, true) => format!("once {count} have started, no agent has room for another one"),
+        (count, false) => {
+            format!("once {count} have started, no agent within the constraints has room for another one")
+        }
+    };
     let counted = ServiceSpec {
         instances: changes.instances,
         ..spec.clone()

@@ -71,11 +71,15 @@ struct DeployArgs {
     /// The format of a dry run.
     #[arg(skip)]
     format: Format,
+    /// True for `package plan`, which reports a missing secret in its verdict instead of failing.
+    #[arg(skip)]
+    is_plan: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PlanArgs {
-    /// Installation to upgrade, or else the built-in package or the path with a `/` to install.
+    /// Installation, built-in package, or path with a `/`. If it is installed, the plan is that of `upgrade`, with
+    /// `--from` for a path.
     #[arg(value_name = "NAME|DIRECTORY")]
     package: String,
     /// Name of the installation; by default the package's name.
@@ -195,7 +199,9 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
     };
     let is_allowed = args.deploy.allow_new_privileges;
     confine(scheduler, &existing, &mut deployment.specs, is_allowed, requested).await?;
-    check_new_secrets(scheduler, &existing, &deployment.specs).await?;
+    if !args.deploy.is_plan {
+        check_new_secrets(scheduler, &existing, &deployment.specs).await?;
+    }
     deployment
         .apply(&client, scheduler, Some(&existing), &args.deploy)
         .await
@@ -218,6 +224,7 @@ pub(super) async fn plan(scheduler: &SchedulerArgs, args: PlanArgs) -> Result<Ve
         dry_run: true,
         allow_new_privileges: args.allow_new_privileges,
         format: args.format.output,
+        is_plan: true,
     };
     let all = Installation::all(&SchedulerClient::find(scheduler).await?).await?;
     let mut installed = all.iter().filter(|found| found.name == name && !found.is_removed());

@@ -284,6 +284,9 @@ impl Service {
         } else if let RolloutState::Failed { .. } = self.rollout.state {
             // The change may have fixed the cause, so retry.
             self.rollout = Rollout::begin(now, progress_timeout, self.rollout.rollback_reason.take());
+        } else if desired.version != self.version && desired.spec.instances == self.spec.instances {
+            // This confirms the specification. Scaling does not, because it may be automatic.
+            self.rollout.rollback_reason = None;
         }
         self.rollout.min_ready = min_ready;
         self.spec = desired.spec;

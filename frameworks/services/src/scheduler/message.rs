@@ -173,7 +173,7 @@ pub enum ChangeError {
     #[error("no service `{0}`")]
     Unknown(String),
     /// A service with this id exists in a role that the caller may not list.
-    #[error("the name `{0}` is taken; choose another `id`")]
+    #[error("the name `{0}` is taken; choose another `id`, or for a package another --name")]
     Taken(String),
     /// A host name, listener, name or port belongs to another role.
     #[error("{message}")]

@@ -91,7 +91,7 @@ async fn every_list_fits_80_columns_and_the_groups_share_their_verbs() -> anyhow
             "records the options and templates",
         ),
         (
-            "package plan DATA/store-package --role=a --set=env.KEY={{secret.a/key}} --detailed-exitcode",
+            "package plan DATA/store-package --role=a --set=secrets.KEY=a/key --detailed-exitcode",
             9,
             "there is no secret `a/key`",
         ),
@@ -99,6 +99,11 @@ async fn every_list_fits_80_columns_and_the_groups_share_their_verbs() -> anyhow
             "package plan NAME --set=mem=40 -o json --detailed-exitcode",
             8,
             "\"replaces\": 2",
+        ),
+        (
+            "package plan NAME --set=secrets.KEY=ROLE/key --allow-new-privileges --detailed-exitcode",
+            9,
+            "there is no secret",
         ),
         ("package logs NAME --index=0", 0, "NAME-tools.0 | helping"),
         ("package ls --role=a", 0, "NAME"),

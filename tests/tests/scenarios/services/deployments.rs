@@ -53,6 +53,8 @@ async fn a_pipeline_plans_applies_and_removes_a_service() -> anyhow::Result<()> 
 
     service(&teams, "web", &json!({"command": "exec sleep 1000", "cpus": 512}))?;
     expect(anna, &plan, 9, &["cannot place"]).await?;
+    service(&teams, "web", &json!({"command": "exec sleep 1000", "instances": 5000}))?;
+    expect(anna, &plan, 9, &["no agent has room for another one"]).await?;
     let update = json!({"min_ready_seconds": 1});
     service(
         &teams,
@@ -66,10 +68,13 @@ async fn a_pipeline_plans_applies_and_removes_a_service() -> anyhow::Result<()> 
     ];
     expect(anna, &run, 1, &evidence).await?;
     expect(anna, "service wait web", 1, &evidence).await?;
+    expect(anna, "service show web", 0, &["reverted because"]).await?;
     service(&teams, "web", &json!({"command": "exec sleep 1000"}))?;
     expect(anna, &plan, 0, &["unchanged"]).await?;
     expect(anna, &run, 0, &["version 4"]).await?;
     expect(anna, "service wait web", 0, &[]).await?;
+    let shown = expect(anna, "service show web", 0, &[]).await?;
+    ensure!(!shown.contains("reverted because"), "{shown}");
 
     let mut fields = json!({"command": "echo got $KEY; exec sleep 1000", "env": {"KEY": "{{secret.a/key}}"}});
     service(&teams, "web", &fields)?;
