@@ -5,6 +5,9 @@ use proffer_skip::manual::{assert_is_current, repository};
 use super::{aggregate_function, over};
 use crate::expr::{describe_signature, function_names};
 
+/// The functions whose arguments are separated by keywords, so that their signature would mislead.
+const WITH_KEYWORDS: [&str; 2] = ["POSITION", "TRIM"];
+
 /// The heading of each kind of function, its names, and the pages that may describe them, in order of preference.
 fn kinds() -> [(&'static str, Vec<&'static str>, &'static [&'static str]); 3] {
     [
@@ -21,7 +24,7 @@ fn kinds() -> [(&'static str, Vec<&'static str>, &'static [&'static str]); 3] {
 /// Returns a link to the first section with a code span that begins with the function.
 fn link(name: &str, page: &str) -> Option<String> {
     let text = std::fs::read_to_string(repository().join("docs/reference/streaming").join(page)).unwrap();
-    let (spans, mut heading) = ([format!("`{name}`"), format!("`{name}(")], "");
+    let (spans, mut heading) = (["`", "(", "["].map(|next| format!("`{name}{next}")), "");
     text.lines().find(|line| {
         if line.starts_with('#') {
             heading = line.trim_start_matches(['#', ' ']);
@@ -41,7 +44,9 @@ fn the_index_of_functions_is_current() {
         index += &format!("\n## {heading}\n\n| function | signature | described in |\n|---|---|---|\n");
         names.sort_unstable();
         for name in names {
-            let (signature, first_name) = describe_signature(name).unwrap_or((String::new(), name));
+            let (signature, first_name) = describe_signature(name)
+                .filter(|_| !WITH_KEYWORDS.contains(&name))
+                .unwrap_or((String::new(), name));
             let description = match pages.iter().find_map(|page| link(name, page)) {
                 Some(link) => link,
                 None if first_name != name => format!("another name for `{first_name}`"),
