@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use proffer_skip::wait::Wait;
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, SchemaRef};
 use proffer_stream_engine::key::mix;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
@@ -370,28 +371,22 @@ fn a_vanished_directory_is_a_problem_until_it_returns() {
         fs::write(dir.path().join("new/a.csv"), "id,name\n1,a\n").unwrap();
         fs::rename(dir.path().join("new"), &input).unwrap();
     };
-    let wait = |what: &str, condition: &dyn Fn() -> bool| {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !condition() {
-            assert!(Instant::now() < deadline, "{what}: {:?}", handle.problems());
-            thread::yield_now();
-        }
-    };
+    let wait = Wait::up_to(Duration::from_secs(60));
     create();
     let job = {
         let (pattern, output, handle) = (input.join("*.csv"), output.clone(), handle.clone());
         thread::spawn(move || copy(&pattern, "", &output, &handle))
     };
     let is_shown = |entry: fs::DirEntry| !entry.file_name().as_encoded_bytes().starts_with(b".");
-    wait("output", &|| {
+    wait.blocking("output", || {
         fs::read_dir(&output).into_iter().flatten().flatten().any(is_shown)
     });
     fs::rename(&input, dir.path().join("old")).unwrap();
     // The open file is still read without errors, which must not count as a recovery.
-    wait("three listings", &|| handle.problems().len() >= 3);
+    wait.blocking("three listings", || handle.problems().len() >= 3);
     assert!(handle.problems().iter().all(|(_, problem)| problem.is_some()));
     create();
-    wait("the recovery", &|| {
+    wait.blocking("the recovery", || {
         handle.problems().last() == Some(&("a".to_owned(), None))
     });
     handle.stop();
