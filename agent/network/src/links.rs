@@ -97,6 +97,7 @@ pub(crate) fn connect(
         settings(host_index),
         set_link_up(host_index),
         add_address(host_index, HOST_ADDRESS),
+        add_neighbour(host_index, address),
         add_route(host_index, TABLE_MAIN, Some((address, 32)), None),
     ])?;
     container.request(vec![
@@ -183,7 +184,6 @@ pub(crate) fn interface(socket: &Socket, index: u32) -> io::Result<Option<Interf
 }
 
 fn veth_pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Addr, mtu: Option<u32>) -> Message {
-    let [a, b, c, d] = address.octets();
     let header = link_header(0, 0);
     let configure = |end: Message| {
         // By default the kernel creates a queue for each CPU, and then removes all but one.
@@ -202,11 +202,33 @@ fn veth_pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ip
                 data.with_nested(VETH_PEER, |peer| {
                     configure(peer.with_bytes(&header))
                         .with_text(NAME, interface)
-                        .with(ADDRESS, &[0x02, 0x50, a, b, c, d])
+                        .with(ADDRESS, &container_mac_address(address))
                         .with(NAMESPACE, &namespace.as_raw_fd().to_ne_bytes())
                 })
             })
         })
+}
+
+fn container_mac_address(address: Ipv4Addr) -> [u8; 6] {
+    let [a, b, c, d] = address.octets();
+    [0x02, 0x50, a, b, c, d]
+}
+
+/// Builds a permanent ARP entry for a container: `struct ndmsg`. A new link may lose its first ARP request. Packets would
+/// then wait a second for the next, although their senders may no longer reach a port that has become private.
+fn add_neighbour(index: u32, address: Ipv4Addr) -> Message {
+    const NEW_NEIGHBOUR: u16 = 28;
+    const PERMANENT: u16 = 0x80;
+    /// `NDA_*`
+    const IP_ADDRESS: u16 = 1;
+    const MAC_ADDRESS: u16 = 2;
+    let mut header = [0; 12];
+    header[0] = FAMILY_IPV4;
+    header[4..8].copy_from_slice(&index.to_ne_bytes());
+    header[8..10].copy_from_slice(&PERMANENT.to_ne_bytes());
+    Message::new(NEW_NEIGHBOUR, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header)
+        .with(IP_ADDRESS, &address.octets())
+        .with(MAC_ADDRESS, &container_mac_address(address))
 }
 
 /// Lets a link carry loopback addresses. If it is not up yet, it also gets no IPv6 address, with which a container could

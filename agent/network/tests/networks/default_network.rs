@@ -5,7 +5,7 @@ use std::path::Path;
 
 use proffer_network::{HOST_ADDRESS, Networks, Origin, Protocol, Request, Settings};
 
-use crate::host::{HOST, address, ask, ask_udp, inside, is_silent, on_host, port, run, serve, wait_until, wanted};
+use crate::host::{HOST, address, ask, ask_udp, inside, ip, is_silent, on_host, port, run, serve, wait_until, wanted};
 use crate::log;
 
 #[test]
@@ -37,6 +37,28 @@ fn a_host_port_leads_to_the_container_from_everywhere() {
         }
         // The host reaches its containers, for health checks.
         assert_eq!(ask(&format!("{}:80", address(&web))), "web");
+    });
+}
+
+/// A packet that waits for ARP may arrive a second later, when its port has become private.
+#[test]
+fn no_packet_waits_for_a_container_that_does_not_respond_yet() {
+    on_host(|host| {
+        let networks = host.networks();
+        let web = networks.connect("web", &wanted(&[])).unwrap();
+        let client = UdpSocket::bind("0.0.0.0:0").unwrap();
+        let send = |text: &str| client.send_to(text.as_bytes(), (address(&web), 80)).unwrap();
+        inside(&web.namespace, || ip("link set eth0 arp off"));
+        send("early");
+        inside(&web.namespace, || ip("link set eth0 arp on"));
+        let server = inside(&web.namespace, || UdpSocket::bind("0.0.0.0:80").unwrap());
+        server.set_nonblocking(true).unwrap();
+        let mut first = [0; 4];
+        wait_until(|| {
+            send("late");
+            server.recv(&mut first).map(drop).map_err(|error| error.to_string())
+        });
+        assert_eq!(str::from_utf8(&first), Ok("late"));
     });
 }
 
