@@ -65,7 +65,8 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
     until("the finding to clear", async || Ok(!is_reported().await?)).await?;
 
     // The reasons outlast the job, and its last step emits.
-    std::fs::write(&input, "{\"n\": 1}\n{\"n\": 2}\nbroken\nbroken\nbroken\n")?;
+    let mut appended = std::fs::File::options().append(true).open(&input)?;
+    std::io::Write::write_all(&mut appended, b"broken\nbroken\n")?;
     jobs.ask(&["drain", "job", "--wait", "60"]).await?;
     let finished = shown(&jobs, "finished").await?;
     ensure!(
