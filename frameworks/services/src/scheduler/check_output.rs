@@ -26,6 +26,8 @@ struct FailedCheck {
     output: Option<String>,
     /// The main task of the instance at the time of `output`.
     output_task: String,
+    /// True if a check of another task has since failed without output.
+    is_output_superseded: bool,
     /// The error of the probe, while it fails. It needs only the `list` permission.
     error: Option<String>,
     /// It needs only the `list` permission, and stays until the readiness command exits with 0.
@@ -35,6 +37,18 @@ struct FailedCheck {
 }
 
 impl FailedCheck {
+    fn record_failure(&mut self, task: &str, output: Option<String>) {
+        if output.is_some() {
+            (self.output, self.output_task) = (output, task.to_owned());
+        }
+        self.is_output_superseded = self.output_task != task;
+    }
+
+    /// An earlier task's output must not pass for the reason why this one is unready. It may still explain a rollback.
+    fn output(&self, is_ready: bool) -> Option<String> {
+        self.output.clone().filter(|_| is_ready || !self.is_output_superseded)
+    }
+
     fn record_warning(&mut self, status: &TaskStatus) {
         match exit_code(status) {
             Some(0) => self.warning = None,
@@ -86,11 +100,8 @@ impl CheckOutputs {
                     return;
                 }
             }
-            if let Some(data) = data {
-                (check.output, check.output_task) = (Some(truncated(data)), main.to_owned());
-            } else if is_check && !is_success && status.message.is_some() && check.output_task != main {
-                // Another task fails for another reason.
-                check.output = None;
+            if data.is_some() || is_check && !is_success && status.message.is_some() {
+                check.record_failure(main, data.map(|data| truncated(data)));
             }
             if can_warn {
                 check.record_warning(status);
@@ -113,7 +124,7 @@ impl CheckOutputs {
             let can_warn = service.spec.readiness.as_ref().is_some_and(|check| check.warnings);
             for instance in &mut service.instances {
                 if let Some(check) = outputs.get(&instance.index) {
-                    instance.check_output.clone_from(&check.output);
+                    instance.check_output = check.output(instance.ready);
                     instance.check_error = check.error.clone().filter(|_| !instance.ready);
                     instance.warning = check.warning.clone().filter(|_| can_warn);
                     instance.loopback_only = check.loopback_task.is_some() && check.loopback_task == instance.task_id;
@@ -172,6 +183,16 @@ mod tests {
             }),
             ..TaskStatus::default()
         }
+    }
+
+    #[test]
+    fn the_output_of_an_earlier_task_is_hidden_while_another_fails() {
+        let (mut check, output) = (FailedCheck::default(), Some("bad setting".to_owned()));
+        check.record_failure("new", output.clone());
+        check.record_failure("new", None);
+        assert_eq!(check.output(false), output);
+        check.record_failure("restored", None);
+        assert_eq!((check.output(false), check.output(true)), (None, output));
     }
 
     #[test]
