@@ -202,7 +202,8 @@ pub(super) fn instances(output: &OutputArgs, service: &ServiceStatus) -> Result<
             wait_reasons(service),
             service.ignored_labels.clone(),
             recent_failures(service),
-            check_outputs(service),
+            // The instances are ready again after a rollback, but the output may still explain it.
+            check_outputs_of(service, |instance| !instance.ready || update.rollback_reason.is_some()),
             instance_notes(service, |instance| &instance.warning, ":"),
             instance_notes(service, |instance| &instance.refused_binds, ""),
             instance_notes(service, |instance| &instance.old_address, ":"),
@@ -246,10 +247,14 @@ fn recent_failures(service: &ServiceStatus) -> Vec<String> {
 
 /// Describes the output of the last failed check, for the first few instances that are not ready.
 pub(super) fn check_outputs(service: &ServiceStatus) -> Vec<String> {
+    check_outputs_of(service, |instance| !instance.ready)
+}
+
+fn check_outputs_of(service: &ServiceStatus, is_selected: impl Fn(&Instance) -> bool) -> Vec<String> {
     let lines = service
         .instances
         .iter()
-        .filter(|instance| !instance.ready)
+        .filter(|instance| is_selected(instance))
         .filter_map(|instance| {
             let (name, output) = (service.name_of(instance), printable(instance.check_output.as_ref()?));
             Some(format!("the last failed check of {name} printed: {output}"))
