@@ -9,6 +9,8 @@ FAILED = pytest.StashKey[bool]()
 
 # A terminated run then stops its clusters.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
+# A shell starts a background job with SIGINT ignored. The programs that tests interrupt would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.hookimpl(wrapper=True)
