@@ -1,6 +1,6 @@
 //! The events that other components send to the driver, the event loop that runs the agent's state machine (the core).
 
-use proffer_http::stream_queue::{Outbox, QueueLimits, Reader, outbox};
+use proffer_http::internal::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 use proffer_proto::internal::link::AgentMessage;
 use proffer_proto::v1;
 use tokio::sync::{mpsc, oneshot};

@@ -16,7 +16,7 @@ use proffer_proto::domain;
 use proffer_proto::v1::DomainInfo;
 use proffer_settings::{Effective, OrNever, Origins};
 
-use proffer_http::stream_queue::QueueLimits;
+use proffer_http::internal::stream_queue::QueueLimits;
 
 /// The minimum length of `--page-code`, the code that logs a browser in. A shorter code could be guessed.
 const PAGE_CODE_MIN: usize = 20;

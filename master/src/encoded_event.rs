@@ -3,7 +3,7 @@
 
 use proffer_proto::compiled::Compiled;
 
-use proffer_http::stream_queue::QueuedSize;
+use proffer_http::internal::stream_queue::QueuedSize;
 
 /// The size limit of one subscriber's event queue. A stalled subscriber costs 16 MiB: this queue, the event being
 /// written, and the connection's buffers.

@@ -17,7 +17,7 @@ use axum::http::{Extensions, HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::{Stream, StreamExt};
 use proffer_http::Encoding;
-use proffer_http::stream_queue::Reader;
+use proffer_http::internal::stream_queue::Reader;
 use proffer_network::Networks;
 use proffer_proto::api::Accepted;
 use proffer_proto::api::executor_server::{Executor, ExecutorServer, SERVICE_NAME};

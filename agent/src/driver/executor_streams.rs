@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use proffer_http::stream_queue::Outbox;
+use proffer_http::internal::stream_queue::Outbox;
 use proffer_proto::v1::executor::Event;
 use tokio::sync::oneshot;
 

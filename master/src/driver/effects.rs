@@ -12,7 +12,7 @@ use super::{Driver, PendingReply, Stream, log_entry};
 use crate::encoded_event::EncodedEvent;
 use crate::faults;
 use crate::secrets;
-use proffer_http::stream_queue::{SendError, Sent};
+use proffer_http::internal::stream_queue::{SendError, Sent};
 
 /// The approximate size of a batch of proposals. Raft accepts or drops a batch as a whole.
 const PROPOSAL_BATCH_BYTES: usize = 256 << 10;

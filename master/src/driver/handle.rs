@@ -28,7 +28,7 @@ use crate::clock::LeaderClock;
 use crate::encoded_event::EncodedEvent;
 use crate::log::{Position, Totals, WriteProgress};
 use crate::reply_queue::Ticket;
-use proffer_http::stream_queue::Outbox;
+use proffer_http::internal::stream_queue::Outbox;
 
 /// The capacity of the queue of events from other masters. Senders wait while it is full.
 pub(super) const PEER_EVENTS_LENGTH: usize = 1024;

@@ -78,7 +78,7 @@ use crate::encoded_event::EncodedEvent;
 use crate::log::{WriteError, Writer};
 use crate::peers::{Dial, LocalMember, Peers};
 use crate::reply_queue::{Flusher, Ticket};
-use proffer_http::stream_queue::Outbox;
+use proffer_http::internal::stream_queue::Outbox;
 
 /// A fatal error of the driver.
 #[derive(Debug, thiserror::Error)]

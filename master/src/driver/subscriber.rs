@@ -8,7 +8,7 @@ use std::fmt;
 use proffer_proto::v1::scheduler::Event;
 
 use crate::encoded_event::EncodedEvent;
-use proffer_http::stream_queue::{Outbox, SendError, Sent};
+use proffer_http::internal::stream_queue::{Outbox, SendError, Sent};
 
 /// The sending end of a scheduler's stream. Dropping it closes the stream.
 pub trait Subscriber: fmt::Debug + Send {

@@ -16,7 +16,7 @@ use crate::log::snapshots::Snapshots;
 use crate::log::{self, Batch, LogStore, Position, WriteError};
 use crate::reply_queue::reply_queue;
 use crate::work_directory::Storage;
-use proffer_http::stream_queue::{QueueLimits, outbox};
+use proffer_http::internal::stream_queue::{QueueLimits, outbox};
 
 fn subscribe() -> Call {
     Call {

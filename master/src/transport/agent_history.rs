@@ -13,7 +13,7 @@ use proffer_proto::internal::tasks::{AgentRequest, AgentResponse, agent_request}
 use tokio::sync::oneshot;
 
 use crate::encoded_event::EncodedEvent;
-use proffer_http::stream_queue::SideSender;
+use proffer_http::internal::stream_queue::SideSender;
 
 /// The links of the agents that have a history.
 #[derive(Debug, Default)]

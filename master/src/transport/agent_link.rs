@@ -29,7 +29,7 @@ use super::encoded_stream::{self, Placeholder};
 use super::status;
 use crate::driver::{self, ClosedStream, Handle, QUEUED_PER_AGENT_MAX};
 use crate::encoded_event::EncodedEvent;
-use proffer_http::stream_queue::{Outbox, QueueLimits, outbox};
+use proffer_http::internal::stream_queue::{Outbox, QueueLimits, outbox};
 
 /// The maximum number of messages in one request to the driver.
 const BATCH_MAX: usize = 64;

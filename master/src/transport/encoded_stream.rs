@@ -19,7 +19,7 @@ use tokio_stream::{Empty, Stream as _};
 use tonic::Status;
 
 use crate::encoded_event::EncodedEvent;
-use proffer_http::stream_queue::Reader;
+use proffer_http::internal::stream_queue::Reader;
 
 /// The gRPC message prefix: a compression flag and the length.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -117,7 +117,7 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use proffer_http::stream_queue::{QueueLimits, outbox};
+    use proffer_http::internal::stream_queue::{QueueLimits, outbox};
 
     #[tokio::test]
     async fn queued_messages_share_a_chunk_and_precede_the_status() {

@@ -82,7 +82,7 @@ use crate::access::unauthenticated_warning;
 use crate::config::PlainHttp;
 use crate::driver::Handle;
 use crate::peers::{Dial, Incoming};
-use proffer_http::stream_queue::QueueLimits;
+use proffer_http::internal::stream_queue::QueueLimits;
 
 /// The metadata key of a scheduler's stream id, in responses and calls.
 pub const STREAM_ID: &str = "mesos-stream-id";

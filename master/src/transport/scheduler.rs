@@ -16,7 +16,7 @@ use super::encoded_stream::{self, Placeholder};
 use super::{STREAM_ID, authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
 use crate::reply_queue::{NumberedReply, reply_queue};
-use proffer_http::stream_queue::{QueueLimits, outbox};
+use proffer_http::internal::stream_queue::{QueueLimits, outbox};
 
 #[derive(Debug)]
 pub(super) struct Service {

@@ -15,7 +15,7 @@ use super::{authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
 use crate::reply_queue::{NumberedReply, reply_queue};
 use crate::secrets;
-use proffer_http::stream_queue::{QueueLimits, Reader, outbox};
+use proffer_http::internal::stream_queue::{QueueLimits, Reader, outbox};
 
 type Answers = std::pin::Pin<Box<dyn tokio_stream::Stream<Item = Result<state::Answers, Status>> + Send>>;
 

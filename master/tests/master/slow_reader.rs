@@ -1,6 +1,6 @@
 //! Tests that a gRPC scheduler that does not read uses bounded memory and is disconnected, without affecting others.
 
-use proffer_http::stream_queue::QueueLimits;
+use proffer_http::internal::stream_queue::QueueLimits;
 use proffer_master::Server;
 use proffer_proto::v1;
 use proffer_proto::v1::scheduler::{Call, call};

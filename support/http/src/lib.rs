@@ -30,6 +30,8 @@ pub mod guard;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
+#[doc(hidden)]
+pub mod internal;
 pub mod leader_search;
 mod listen;
 pub mod local_host;
@@ -39,8 +41,6 @@ pub mod pool;
 pub mod proxy;
 pub mod revocation;
 mod serve;
-#[doc(hidden)]
-pub mod stream_queue;
 mod timeout;
 pub mod tls;
 

@@ -7,7 +7,7 @@ use http::Version;
 use http::request::Parts;
 use tokio::sync::Notify;
 
-use proffer_http::stream_queue::Outbox;
+use proffer_http::internal::stream_queue::Outbox;
 
 /// A handle with which a handler closes its HTTP/1.1 connection.
 #[derive(Debug, Clone, Default)]

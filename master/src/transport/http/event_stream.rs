@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::subscriptions::HEARTBEAT;
 use crate::encoded_event::EncodedEvent;
-use proffer_http::stream_queue::Reader;
+use proffer_http::internal::stream_queue::Reader;
 
 /// The delay of an extra heartbeat after a burst of events. It is needed because some clients see the end of an event
 /// only when the next one starts.

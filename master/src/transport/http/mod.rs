@@ -17,7 +17,7 @@ use axum::routing::any;
 pub(super) use connection_closer::ConnectionCloser;
 
 use crate::driver::Handle;
-use proffer_http::stream_queue::QueueLimits;
+use proffer_http::internal::stream_queue::QueueLimits;
 use subscriptions::Subscriptions;
 
 /// The API's paths. libmesos uses the second one: it prefixes the path with the name of the master's process.

@@ -24,7 +24,7 @@ use super::subscriptions::Subscription;
 use super::{Api, ConnectionCloser};
 use crate::driver::{self, ClosedStream};
 use crate::transport::{CALL_BYTES_MAX, STREAM_ID, authentication};
-use proffer_http::stream_queue::outbox;
+use proffer_http::internal::stream_queue::outbox;
 
 /// Mesos schedulers compare this text to learn that they must discard their framework id.
 const REMOVED: &str = "Framework has been removed";

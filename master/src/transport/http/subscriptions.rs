@@ -14,7 +14,7 @@ use proffer_proto::v1::scheduler::{Event, event};
 use super::legacy_resources::ResourceFormats;
 use crate::driver::Subscriber;
 use crate::encoded_event::{EncodedEvent, QUEUED_BYTES_MAX};
-use proffer_http::stream_queue::{Outbox, QueueLimits, SendError, Sent};
+use proffer_http::internal::stream_queue::{Outbox, QueueLimits, SendError, Sent};
 
 /// The heartbeat interval, which is independent of other events.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(8);

@@ -30,7 +30,7 @@ use crate::driver::{ClosedStream, Request};
 use crate::encoded_event::{EncodedEvent, QUEUED_BYTES_MAX};
 use crate::transport::http::ConnectionCloser;
 use crate::view::{SharedResponse, reader_permit, subscribed};
-use proffer_http::stream_queue::{Outbox, QueueLimits, Reader, outbox};
+use proffer_http::internal::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 
 /// The heartbeat interval. It matches the interval that the SUBSCRIBED event announces.
 const HEARTBEAT: Duration = Duration::from_secs(15);
