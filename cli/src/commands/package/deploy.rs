@@ -13,7 +13,6 @@ use super::plan::Plan;
 use super::privileges::confine;
 use super::{is_path, load, with_hint};
 use crate::commands::service::manifests::Manifests;
-use crate::commands::service::plan::check_secret;
 use crate::commands::service::run::{self, Rollout};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
@@ -167,9 +166,8 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
     } else {
         deployment.check_effect(None)?;
     }
-    deployment
-        .apply(&client, scheduler, existing.as_ref(), &args.deploy)
-        .await
+    let plan = deployment.plan(&client, existing.as_ref()).await?;
+    apply(&plan, &client, scheduler, &args.deploy).await
 }
 
 pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Result<Verdict, Failure> {
@@ -199,12 +197,11 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
     };
     let is_allowed = args.deploy.allow_new_privileges;
     confine(scheduler, &existing, &mut deployment.specs, is_allowed, requested).await?;
+    let plan = deployment.plan(&client, Some(&existing)).await?;
     if !args.deploy.is_plan {
-        check_new_secrets(scheduler, &existing, &deployment.specs).await?;
+        plan.check_new_secrets()?;
     }
-    deployment
-        .apply(&client, scheduler, Some(&existing), &args.deploy)
-        .await
+    apply(&plan, &client, scheduler, &args.deploy).await
 }
 
 /// Shows the plan of an upgrade if the installation exists, and otherwise that of an install.
@@ -255,19 +252,33 @@ pub(super) async fn plan(scheduler: &SchedulerArgs, args: PlanArgs) -> Result<Ve
     .await
 }
 
-/// Rejects a secret that would fail the launches after the running instances have stopped.
-async fn check_new_secrets(
+/// Submits the services, waits, and prints how to connect.
+async fn apply(
+    plan: &Plan<'_>,
+    client: &SchedulerClient,
     scheduler: &SchedulerArgs,
-    existing: &Installation,
-    specs: &[ServiceSpec],
-) -> Result<(), Failure> {
-    let (current, role) = (existing.specs(None), existing.role());
-    for privilege in privileges::of(specs, &current).difference(&privileges::of(&current, &current)) {
-        let Privilege::Secret(name) = privilege else { continue };
-        let checked = check_secret(&scheduler.cluster, role, name).await;
-        checked.map_err(|problem| Failure::rejected(format!("{problem}; nothing was changed")))?;
+    args: &DeployArgs,
+) -> Result<Verdict, Failure> {
+    let (name, role) = (plan.name(), plan.role());
+    plan.print(args.format)?;
+    if args.dry_run {
+        return Ok(plan.verdict());
     }
-    Ok(())
+    let rollouts = plan.submit(client).await?;
+    let show = format!("`proffer package show {name}`");
+    let ready = run::wait(client, rollouts, args.wait).await;
+    ready.map_err(|failure| with_hint(failure, &format!("`{name}` stays installed; {show} shows its state")))?;
+    let connect = match args.wait {
+        Some(_) => Installation::get(client, scheduler, name, role)
+            .await?
+            .connection(None)?,
+        None => None,
+    };
+    match connect {
+        Some(connect) => output::text(&output::printable(&format!("\n{}", connect.text)))?,
+        None => eprintln!("{show} shows its state, and how to connect"),
+    }
+    Ok(plan.verdict())
 }
 
 /// Upgrades an installation for a step of an action. Its team has written the step, so no privilege counts as requested.
@@ -431,36 +442,5 @@ impl Deployment {
         }
         let manifests = Manifests::from_specs(&self.package.name, self.specs);
         Plan::new(client, self.name, manifests, existing).await
-    }
-
-    /// Submits the services, waits, and prints how to connect.
-    async fn apply(
-        self,
-        client: &SchedulerClient,
-        scheduler: &SchedulerArgs,
-        existing: Option<&Installation>,
-        args: &DeployArgs,
-    ) -> Result<Verdict, Failure> {
-        let (name, role) = (&self.name.clone(), self.specs[0].role.clone());
-        let plan = self.plan(client, existing).await?;
-        plan.print(args.format)?;
-        if args.dry_run {
-            return Ok(plan.verdict());
-        }
-        let rollouts = plan.submit(client).await?;
-        let show = format!("`proffer package show {name}`");
-        let ready = run::wait(client, rollouts, args.wait).await;
-        ready.map_err(|failure| with_hint(failure, &format!("`{name}` stays installed; {show} shows its state")))?;
-        let connect = match args.wait {
-            Some(_) => Installation::get(client, scheduler, name, role.as_deref())
-                .await?
-                .connection(None)?,
-            None => None,
-        };
-        match connect {
-            Some(connect) => output::text(&output::printable(&format!("\n{}", connect.text)))?,
-            None => eprintln!("{show} shows its state, and how to connect"),
-        }
-        Ok(plan.verdict())
     }
 }

@@ -1,11 +1,13 @@
 //! The changes to services that an install or an upgrade makes.
 
 use proffer_control_api::services::{Preview, ServiceStatus};
+use proffer_services::ServiceSpec;
 use serde_json::json;
 
 use super::installation::Installation;
 use super::{remove, with_hint};
 use crate::commands::service::manifests::{Manifests, merge_failures};
+use crate::commands::service::plan::UnusableSecret;
 use crate::commands::service::run::Rollout;
 use crate::commands::service::{apply, plan};
 use crate::commands::workload::client::SchedulerClient;
@@ -17,8 +19,7 @@ pub(super) struct Plan<'a> {
     name: String,
     manifests: Manifests,
     previews: Vec<Preview>,
-    /// The verdict on the secrets that the services use.
-    secrets: Verdict,
+    secrets: Vec<UnusableSecret>,
     existing: Option<&'a Installation>,
 }
 
@@ -34,7 +35,7 @@ impl<'a> Plan<'a> {
         for preview in &mut previews {
             (preview.differences).retain(|difference| !difference.field.starts_with("annotations"));
         }
-        let secrets = plan::check_secrets(&client.scheduler().cluster, &manifests, &previews).await;
+        let secrets = plan::unusable_secrets(&client.scheduler().cluster, &manifests, &previews).await;
         let plan = Self {
             name,
             secrets,
@@ -53,6 +54,15 @@ impl<'a> Plan<'a> {
         };
         merge_failures(taken.map(conflict).collect())?;
         Ok(plan)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The role that the caller or the existing installation has chosen.
+    pub(super) fn role(&self) -> Option<&str> {
+        self.manifests.services.first()?.spec.role.as_deref()
     }
 
     fn services(&self) -> impl Iterator<Item = (&String, &Preview)> {
@@ -79,14 +89,21 @@ impl<'a> Plan<'a> {
 
     pub(super) fn verdict(&self) -> Verdict {
         let removals = self.obsolete().map(|_| Verdict::Changed);
-        self.previews
-            .iter()
-            .map(plan::verdict)
-            .chain(removals)
-            .fold(self.secrets, Verdict::max)
+        removals.fold(plan::joint_verdict(&self.previews, &self.secrets), Verdict::max)
+    }
+
+    /// Rejects a new secret that would fail the launches after the running instances have stopped.
+    pub(super) fn check_new_secrets(&self) -> Result<(), Failure> {
+        let current = self.existing.map(|existing| existing.specs(None)).unwrap_or_default();
+        let is_new = |name: &str| current.iter().flat_map(ServiceSpec::secrets).all(|used| used != name);
+        match self.secrets.iter().find(|secret| is_new(&secret.name)) {
+            Some(secret) => Err(Failure::rejected(format!("{}; nothing was changed", secret.problem))),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn print(&self, format: Format) -> Result<(), Failure> {
+        plan::warn_of(&self.secrets);
         if format != Format::Table {
             let services = apply::plan_documents(&self.manifests, &self.previews);
             let removes = Vec::from_iter(self.obsolete().map(|(id, _)| id));

@@ -114,8 +114,9 @@ pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, format:
         (_, Some(_)) => output::document(format, &json!(plans[0]))?,
         (_, None) => output::document(format, &plan_documents(&manifests, &plans))?,
     }
-    let secrets = plan::check_secrets(&scheduler.cluster, &manifests, &plans).await;
-    Ok(plans.iter().map(plan::verdict).fold(secrets, Verdict::max))
+    let secrets = plan::unusable_secrets(&scheduler.cluster, &manifests, &plans).await;
+    plan::warn_of(&secrets);
+    Ok(plan::joint_verdict(&plans, &secrets))
 }
 
 /// The plans with the ids of their services.

@@ -16,7 +16,7 @@ use crate::exit::Failure;
 use crate::output;
 
 /// Describes a secret that would fail the launches.
-pub(crate) async fn check_secret(cluster: &ClusterArgs, role: &str, name: &str) -> Result<(), String> {
+async fn check_secret(cluster: &ClusterArgs, role: &str, name: &str) -> Result<(), String> {
     match secrets::role_of(name) {
         Some(owner) if owner != ALL && !roles::is_within(role, owner) => {
             Err(format!("the role {role} may not use the secret `{name}`"))
@@ -29,18 +29,44 @@ pub(crate) async fn check_secret(cluster: &ClusterArgs, role: &str, name: &str) 
     }
 }
 
-/// Warns of each secret that would fail the launches, which blocks the plans.
-pub(crate) async fn check_secrets(cluster: &ClusterArgs, manifests: &Manifests, plans: &[Preview]) -> Verdict {
-    let mut verdict = Verdict::Unchanged;
+/// A secret that would fail the launches of a service.
+pub(crate) struct UnusableSecret {
+    service: String,
+    pub(crate) name: String,
+    pub(crate) problem: String,
+}
+
+pub(crate) async fn unusable_secrets(
+    cluster: &ClusterArgs,
+    manifests: &Manifests,
+    plans: &[Preview],
+) -> Vec<UnusableSecret> {
+    let mut unusable = Vec::new();
     for (Service { spec, .. }, plan) in manifests.services.iter().zip(plans) {
-        for secret in BTreeSet::from_iter(spec.secrets()) {
-            if let Err(problem) = check_secret(cluster, &plan.role, secret).await {
-                eprintln!("{}: warning: {problem}", spec.id);
-                verdict = Verdict::Blocked;
+        for name in BTreeSet::from_iter(spec.secrets()) {
+            if let Err(problem) = check_secret(cluster, &plan.role, name).await {
+                let (service, name) = (spec.id.clone(), name.to_owned());
+                unusable.push(UnusableSecret { service, name, problem });
             }
         }
     }
-    verdict
+    unusable
+}
+
+pub(crate) fn warn_of(secrets: &[UnusableSecret]) {
+    for secret in secrets {
+        eprintln!("{}: warning: {}", secret.service, secret.problem);
+    }
+}
+
+/// The verdict on the plans of several services.
+pub(crate) fn joint_verdict(plans: &[Preview], secrets: &[UnusableSecret]) -> Verdict {
+    let blocked = secrets.iter().map(|_| Verdict::Blocked);
+    plans
+        .iter()
+        .map(verdict)
+        .chain(blocked)
+        .fold(Verdict::Unchanged, Verdict::max)
 }
 
 pub(crate) fn verdict(plan: &Preview) -> Verdict {
