@@ -1,5 +1,6 @@
 //! The dry run of a service change: the diff, the replaced instances and the placement of new ones. No I/O.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use proffer_proto::permissions::ALL;
@@ -7,6 +8,7 @@ use proffer_proto::roles;
 use proffer_proto::v1::Offer;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::master::response::get_loans;
+use proffer_sdk::offers::Placement;
 use proffer_sdk::wait_reason::{ClusterSnapshot, free_offer};
 
 use crate::catalogue::{Catalogue, Instance, State, VolumeLocation};
@@ -43,6 +45,18 @@ impl Cluster {
         pinned.snapshot.claims = self.snapshot.claims.clone();
         pinned.snapshot.only_region = self.snapshot.only_region.clone();
         pinned
+    }
+
+    /// The cluster once these placements have taken their resources.
+    fn after(&self, placements: &[Placement]) -> Cow<'_, Self> {
+        let mut after = Cow::Borrowed(self);
+        for placement in placements {
+            let mut agents = after.to_mut().snapshot.agents.iter_mut();
+            if let Some(agent) = agents.find(|agent| agent.agent_info.id.as_ref() == Some(&placement.agent_id)) {
+                agent.allocated_resources.extend_from_slice(&placement.resources);
+            }
+        }
+        after
     }
 }
 
@@ -107,6 +121,8 @@ struct Changes {
     /// The number of instances that need a place.
     missing: usize,
     starts: Vec<PlannedStart>,
+    /// The free resources that the starts take.
+    placements: Vec<Placement>,
     removed_indices: Vec<u32>,
     /// Why a per-agent instance cannot be placed on its agent, or why there is no agent.
     unplaceable_reason: Option<String>,
@@ -142,11 +158,11 @@ pub fn preview<'a>(
     let unplaceable = u32::try_from(changes.missing - changes.starts.len()).unwrap_or(u32::MAX);
     let mut quota = impact::quota(&cluster.snapshot.quota, role, &shape, changes.missing);
     quota.retain(|quota| !scope.hides(&quota.role));
-    let explain = || match (changes.starts.len(), spec.constraints.is_empty()) {
-        (0, _) => pending_reasons::explain_placement(spec, catalogue, cluster, scope, false),
-        (count, true) => format!("once {count} have started, no agent has room for another one"),
-        (count, false) => {
-            format!("once {count} have started, no agent within the constraints has room for another one")
+    let explain = || {
+        let reason = pending_reasons::explain_placement(spec, catalogue, cluster, scope, false, &changes.placements);
+        match changes.starts.len() {
+            0 => reason,
+            count => format!("after the planned {count}, {reason}"),
         }
     };
     let counted = ServiceSpec {
@@ -200,11 +216,14 @@ fn changes(
             .chain(base + before..base + spec.instances.max(before) + extra)
             .collect()
     };
+    let missing = indices.len();
+    let (starts, placements) = plan_starts(spec, indices, catalogue, agents, role);
     Changes {
         instances: spec.instances,
         retained: before.min(spec.instances),
-        missing: indices.len(),
-        starts: plan_starts(spec, indices, catalogue, agents, role),
+        missing,
+        starts,
+        placements,
         unplaceable_reason: None,
         removed_indices: (base + spec.instances..base + before.max(spec.instances)).collect(),
     }
@@ -216,7 +235,7 @@ fn plan_starts(
     catalogue: &Catalogue,
     agents: &[Agent],
     role: &str,
-) -> Vec<PlannedStart> {
+) -> (Vec<PlannedStart>, Vec<Placement>) {
     let offers: Vec<Offer> = agents.iter().filter_map(|agent| free_offer(agent, role)).collect();
     let all_metadata: Vec<AgentMetadata> = agents.iter().map(agent_metadata).collect();
     let has_instance_on = |service: &str, metadata: &AgentMetadata| {
@@ -245,8 +264,9 @@ fn plan_starts(
         .filter(|start| offers.iter().any(|offer| offer.agent_id.value == start.agent_id))
         .collect();
     let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, placed, has_instance_on);
+    let placements = decisions.iter().map(|decision| decision.placement.clone()).collect();
     starts.extend(decisions.into_iter().map(PlannedStart::from));
-    starts
+    (starts, placements)
 }
 
 /// The agent of an instance's task, or else of its volumes and reservation.
@@ -265,6 +285,7 @@ mod tests {
     use proffer_sdk::testing;
 
     use super::*;
+    use crate::spec::{Constraint, Operator};
 
     fn agent(id: &str, cpus: f64, taken: f64) -> Agent {
         let resources = |cpus| testing::offer("o", id, cpus, 1024.0, 31_000..=31_009).resources;
@@ -307,6 +328,27 @@ mod tests {
         assert_eq!(
             (shown.differences.len(), shown.differences[0].from.is_null()),
             (1, true)
+        );
+    }
+
+    #[test]
+    fn a_plan_that_fits_in_part_names_the_resource_or_the_constraint() {
+        let cluster = Cluster::from(vec![agent("a1", 4.0, 3.0), agent("a2", 3.0, 1.0)]);
+        let reason = |spec| preview(None, &spec, &Catalogue::default(), &cluster, "*").unplaceable_reason;
+        let full = reason(spec("x", 4)).unwrap();
+        assert!(
+            full.starts_with("after the planned 3, ") && full.contains("less than 1 cpus"),
+            "{full}"
+        );
+        let spread = ServiceSpec {
+            constraints: vec![Constraint::new("hostname", Operator::Unique)],
+            cpus: 0.1,
+            ..spec("x", 3)
+        };
+        let spread = reason(spread).unwrap();
+        assert!(
+            spread.starts_with("after the planned 2, ") && spread.contains("UNIQUE"),
+            "{spread}"
         );
     }
 

@@ -7,7 +7,7 @@ use proffer_proto::Rejection;
 use proffer_proto::lifecycle::INSTANCE_LABEL;
 use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::response::get_agents::Agent;
-use proffer_sdk::offers::Matcher;
+use proffer_sdk::offers::{Matcher, Placement};
 use proffer_sdk::unschedulable::Obstacle;
 use proffer_sdk::wait_reason::{WaitCause, WaitingTasks, free_offer};
 
@@ -48,7 +48,9 @@ pub fn pending_reasons<'a>(
                 None => match &instance.assignment {
                     Some(assignment) => per_agent::explain(&status.spec, assignment, catalogue, cluster, scope),
                     None => placement_reason
-                        .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, has_volumes))
+                        .get_or_insert_with(|| {
+                            explain_placement(&status.spec, catalogue, cluster, scope, has_volumes, &[])
+                        })
                         .clone(),
                 },
             },
@@ -112,7 +114,7 @@ fn pinned_reason(
         let kept = volumes.ports.iter().find(|kept| kept.name == port.name);
         port.port = kept.map_or(0, |kept| kept.port);
     }
-    let reason = explain_placement(&spec, catalogue, &cluster, scope, true);
+    let reason = explain_placement(&spec, catalogue, &cluster, scope, true, &[]);
     match volumes.volumes.is_empty() {
         true => format!("it is placed on {}: {reason}", volumes.host),
         false => format!("its volumes are on {}: {reason}", volumes.host),
@@ -200,20 +202,22 @@ fn failure_suffix(instance: &Instance) -> String {
     }
 }
 
-/// Explains why an instance cannot be placed, or that it can.
+/// Explains why an instance cannot be placed after the `planned` ones of its service, or that it can.
 pub(super) fn explain_placement<'a>(
     spec: &ServiceSpec,
     catalogue: &Catalogue,
     cluster: &Cluster,
     scope: impl Into<Scope<'a>>,
     has_volumes: bool,
+    planned: &[Placement],
 ) -> String {
-    let scope = scope.into();
+    let (scope, cluster) = (scope.into(), cluster.after(planned));
     let all_metadata: Vec<AgentMetadata> = cluster.snapshot.agents.iter().map(agent_metadata).collect();
     let existing = catalogue.services.get(&spec.id);
     let existing = existing.into_iter().flat_map(|service| &service.instances);
     let existing = existing.filter_map(occupied_agent);
     let placed: Vec<&AgentMetadata> = existing
+        .chain(planned.iter().map(|placement| placement.agent_id.value.as_str()))
         .filter_map(|agent| all_metadata.iter().find(|metadata| metadata.agent_id == agent))
         .collect();
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
@@ -458,12 +462,12 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                explain_placement(&spec, &Catalogue::default(), &cluster(), "*", false),
+                explain_placement(&spec, &Catalogue::default(), &cluster(), "*", false, &[]),
                 expected
             );
         }
         assert_eq!(
-            explain_placement(&spec(), &Catalogue::default(), &Cluster::default(), "*", false),
+            explain_placement(&spec(), &Catalogue::default(), &Cluster::default(), "*", false, &[]),
             "there is no agent"
         );
     }
@@ -483,7 +487,7 @@ mod tests {
         for (listed, quotas, expected) in [("eng", 1, "has 7 mem"), ("eng/web", 0, "has too little mem left")] {
             let (spec, catalogue) = (ServiceSpec::command("web", "x"), Catalogue::default());
             let scope = Scope::new("eng/web", |role| role == listed);
-            assert!(explain_placement(&spec, &catalogue, &cluster, scope, false).contains(expected));
+            assert!(explain_placement(&spec, &catalogue, &cluster, scope, false, &[]).contains(expected));
             let preview = crate::preview::preview(None, &spec, &catalogue, &cluster, scope);
             assert_eq!(preview.quota.len(), quotas);
         }

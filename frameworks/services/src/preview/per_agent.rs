@@ -35,11 +35,14 @@ pub(super) fn changes(
     if !spec.per_agent {
         let desired = base..base + spec.instances;
         let missing: Vec<u32> = desired.clone().filter(|index| !tasks.contains_key(index)).collect();
+        let missing_count = missing.len();
+        let (starts, placements) = plan_starts(spec, missing, catalogue, &cluster.snapshot.agents, scope.role);
         return Changes {
             instances: spec.instances,
-            retained: spec.instances - count(missing.len()),
-            missing: missing.len(),
-            starts: plan_starts(spec, missing, catalogue, &cluster.snapshot.agents, scope.role),
+            retained: spec.instances - count(missing_count),
+            missing: missing_count,
+            starts,
+            placements,
             removed_indices: tasks.into_keys().filter(|index| !desired.contains(index)).collect(),
             unplaceable_reason: None,
         };
@@ -71,6 +74,8 @@ pub(super) fn changes(
         retained: count(schedulable().count() - missing_count),
         missing: missing_count,
         starts,
+        // Each instance has its own agent, so none takes resources from another.
+        placements: Vec::new(),
         removed_indices: tasks
             .into_keys()
             .filter(|index| !assignments.contains_key(index))
@@ -104,7 +109,7 @@ pub(super) fn explain(
         return format!("its agent {host} is disconnected");
     };
     let cluster = cluster.pinned_to(vec![agent.clone()]);
-    let reason = explain_placement(spec, catalogue, &cluster, scope, false);
+    let reason = explain_placement(spec, catalogue, &cluster, scope, false, &[]);
     reason.replacen("the only agent", &format!("its agent {host}"), 1)
 }
 

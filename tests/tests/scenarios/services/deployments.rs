@@ -54,7 +54,7 @@ async fn a_pipeline_plans_applies_and_removes_a_service() -> anyhow::Result<()> 
     service(&teams, "web", &json!({"command": "exec sleep 1000", "cpus": 512}))?;
     expect(anna, &plan, 9, &["cannot place"]).await?;
     service(&teams, "web", &json!({"command": "exec sleep 1000", "instances": 5000}))?;
-    expect(anna, &plan, 9, &["no agent has room for another one"]).await?;
+    expect(anna, &plan, 9, &["after the planned", "less than"]).await?;
     let update = json!({"min_ready_seconds": 1});
     service(
         &teams,
