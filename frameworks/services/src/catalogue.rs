@@ -191,8 +191,8 @@ fn update_status(service: &Service) -> Update {
         observed_until_ms: min_ready.and_then(MinReady::until),
         outdated: service.outdated(),
         reason,
-        rollback_reason: rollout.rollback_reason.clone(),
-        rollback_version: service.rollback_version.filter(|_| rollout.rollback_reason.is_some()),
+        rollback_reason: rollout.rollback.as_ref().map(|rollback| rollback.reason.clone()),
+        rollback_version: rollout.rollback.as_ref().map(|rollback| rollback.version),
     }
 }
 

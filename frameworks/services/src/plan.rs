@@ -137,6 +137,13 @@ pub struct DesiredService {
     pub is_stable: bool,
 }
 
+impl DesiredService {
+    fn rollback(&self) -> Option<rollout::Rollback> {
+        let (version, reason) = (self.version, self.rollback_reason.clone()?);
+        Some(rollout::Rollback { version, reason })
+    }
+}
+
 /// A task status update, reduced to what the state machine needs.
 #[derive(Clone, Debug)]
 pub struct TaskUpdate {

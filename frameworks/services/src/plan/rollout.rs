@@ -28,12 +28,20 @@ use super::Millis;
 use super::min_ready::MinReady;
 use super::suspect_agent::SuspectAgent;
 
+/// An automatic return to the last stable specification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rollback {
+    /// The version that the rollback created.
+    pub version: u64,
+    pub reason: String,
+}
+
 /// The progress of an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollout {
     pub state: RolloutState,
-    /// The reason, if this update is an automatic rollback.
-    pub rollback_reason: Option<String>,
+    /// Set if this update is an automatic rollback.
+    pub rollback: Option<Rollback>,
     /// The canary, if the policy has one.
     pub canary: Option<Canary>,
     /// The observation period of the new version; `None` if none is needed, as for the last stable version.
@@ -167,11 +175,11 @@ impl InstanceCounts {
 
 impl Rollout {
     /// Starts an update.
-    pub fn begin(now: Millis, progress_timeout: Millis, rollback_reason: Option<String>) -> Self {
+    pub fn begin(now: Millis, progress_timeout: Millis, rollback: Option<Rollback>) -> Self {
         let deadline = now.saturating_add(progress_timeout);
         Self {
             state: RolloutState::Rolling { ready_max: 0, deadline },
-            rollback_reason,
+            rollback,
             canary: None,
             min_ready: None,
             failure: None,
@@ -315,7 +323,7 @@ impl Rollout {
         }
         if self.state == RolloutState::Done && count.outdated > 0 {
             // An abandoned task with an older version has returned.
-            *self = Self::begin(now, progress_timeout, self.rollback_reason.take());
+            *self = Self::begin(now, progress_timeout, self.rollback.take());
         }
         let observed = self.min_ready.as_ref().and_then(MinReady::until);
         let RolloutState::Rolling { ready_max, deadline } = &mut self.state else {

@@ -44,8 +44,6 @@ pub struct Service {
     pub version: u64,
     /// The version that instances should run: the last version that changed more than the number of instances.
     pub instance_version: u64,
-    /// The last version that was an automatic rollback.
-    pub rollback_version: Option<u64>,
     /// True if the service is being removed.
     pub removed: bool,
     /// The instances by index.
@@ -89,13 +87,12 @@ pub(super) struct UpdateOutcome {
 
 impl Service {
     pub(super) fn new(now: Millis, desired: &DesiredService) -> Self {
-        let mut rollout = Rollout::begin(now, progress_timeout(&desired.spec), desired.rollback_reason.clone());
+        let mut rollout = Rollout::begin(now, progress_timeout(&desired.spec), desired.rollback());
         rollout.min_ready = min_ready(desired);
         Self {
             spec: desired.spec.clone(),
             version: desired.version,
             instance_version: desired.instance_version,
-            rollback_version: desired.rollback_reason.as_ref().map(|_| desired.version),
             removed: false,
             slots: BTreeMap::new(),
             restarts: 0,
@@ -276,17 +273,14 @@ impl Service {
         let progress_timeout = progress_timeout(&desired.spec);
         let min_ready = min_ready(&desired);
         let is_unproven = self.rollout.state == RolloutState::Done && !desired.is_stable;
-        if desired.rollback_reason.is_some() {
-            self.rollback_version = Some(desired.version);
-        }
         if updated || is_unproven || self.removed || self.rollout.is_rolling() || desired.rollback_reason.is_some() {
-            self.rollout = Rollout::begin(now, progress_timeout, desired.rollback_reason);
+            self.rollout = Rollout::begin(now, progress_timeout, desired.rollback());
         } else if let RolloutState::Failed { .. } = self.rollout.state {
             // The change may have fixed the cause, so retry.
-            self.rollout = Rollout::begin(now, progress_timeout, self.rollout.rollback_reason.take());
+            self.rollout = Rollout::begin(now, progress_timeout, self.rollout.rollback.take());
         } else if desired.version != self.version && desired.spec.instances == self.spec.instances {
             // This confirms the specification. Scaling does not, because it may be automatic.
-            self.rollout.rollback_reason = None;
+            self.rollout.rollback = None;
         }
         self.rollout.min_ready = min_ready;
         self.spec = desired.spec;
@@ -311,8 +305,7 @@ impl Service {
         if self.awaits_agents() {
             return;
         }
-        let is_updating =
-            !self.removed && self.rollout.state != RolloutState::Done && self.rollout.rollback_reason.is_none();
+        let is_updating = !self.removed && self.rollout.state != RolloutState::Done && self.rollout.rollback.is_none();
         let is_older = |(index, slot): (&u32, &Slot)| {
             let outdated = slot.task.is_some() && slot.version() != Some(self.instance_version);
             outdated && self.blue_green.serves(*index)

@@ -183,7 +183,7 @@ impl Service {
         let mut versions = self.slots.values().filter_map(|slot| slot.version());
         let is_paused = matches!(self.rollout.state, RolloutState::Failed { .. });
         if is_paused && versions.all(|version| version == self.instance_version) {
-            self.rollout = Rollout::begin(now, progress_timeout(&self.spec), self.rollout.rollback_reason.take());
+            self.rollout = Rollout::begin(now, progress_timeout(&self.spec), self.rollout.rollback.take());
         }
     }
 

@@ -43,7 +43,7 @@ impl Service {
                 RolloutState::Failed { reason } => effects.push(Effect::Failed {
                     service,
                     reason: reason.clone(),
-                    is_rollback: self.rollout.rollback_reason.is_some(),
+                    is_rollback: self.rollout.rollback.is_some(),
                 }),
             }
         }
