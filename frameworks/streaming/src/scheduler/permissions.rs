@@ -63,8 +63,14 @@ impl Streaming {
             (_, None) => return Err(ChangeError::Unknown(name.to_owned()).into()),
             (Change::Restart(_) | Change::Rescale(_), Some(existing)) => {
                 let inherited = self.inherited_user(context, caller, existing).await?;
-                let user = existing.user.as_deref().or(inherited.as_deref());
-                caller.run_as(existing.role_or(&default_role), user, inherited.as_deref())?;
+                // It needs the same permissions as submitting the job unchanged.
+                fill_in_role_and_user(
+                    &mut existing.clone(),
+                    Some(existing),
+                    caller,
+                    &default_role,
+                    inherited.as_deref(),
+                )?;
                 existing
             }
             (Change::Drain | Change::Stop | Change::Cancel | Change::Forget, Some(_)) => return Ok(()),
