@@ -302,7 +302,8 @@ def test_native_taskmanagers_follow_the_job(start_site, jar):
             "s3.endpoint": store.endpoint,
             "s3.path.style.access": True,
             "containerized.taskmanager.env.AWS_EC2_METADATA_DISABLED": True,
-            "resourcemanager.taskmanager-timeout": "10s",
+            # A TaskManager is idle while the job recovers, which can take a minute on busy cores.
+            "resourcemanager.taskmanager-timeout": "2min",
             # The failover timeout is longer than any wait, so that only the plug-in can remove the framework.
             "proffer.failover-timeout": "1h",
         },
