@@ -6,6 +6,13 @@ pub fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
+/// Returns the anchor of a heading, as GitHub generates it.
+pub fn anchor(heading: &str) -> String {
+    let text = heading.trim_start_matches('#').trim().to_lowercase();
+    let kept = text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+    kept.map(|c| if c == ' ' { '-' } else { c }).collect()
+}
+
 /// Fails if a page below `docs` does not have this content. `tests` selects the calling test for `cargo test`.
 pub fn assert_is_current(page: &str, tests: &str, content: &str) {
     let command = format!("PROFFER_WRITE_DOCS=1 cargo test --workspace {tests}");

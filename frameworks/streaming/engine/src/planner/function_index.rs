@@ -1,6 +1,6 @@
 //! The manual's index of the built-in functions. Each must be described on a page about SQL.
 
-use proffer_skip::manual::{assert_is_current, repository};
+use proffer_skip::manual::{anchor, assert_is_current, repository};
 
 use super::{aggregate_function, over};
 use crate::expr::{describe_signature, function_names};
@@ -31,8 +31,7 @@ fn link(name: &str, page: &str) -> Option<String> {
         }
         spans.iter().any(|span| line.contains(span))
     })?;
-    let anchor = heading.to_lowercase().replace(' ', "-").replace([',', '`'], "");
-    Some(format!("[{heading}]({page}#{anchor})"))
+    Some(format!("[{heading}]({page}#{})", anchor(heading)))
 }
 
 #[test]
