@@ -5,7 +5,7 @@
   <parent>
     <groupId>proffer</groupId>
     <artifactId>proffer-parent</artifactId>
-    <version>0.1.0</version>
+    <version>0.1.1</version>
     <relativePath>../../frameworks/pom.xml</relativePath>
   </parent>
 
