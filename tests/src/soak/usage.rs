@@ -42,8 +42,9 @@ pub(super) struct Monitored {
     /// The samples of each of the [`RESOURCES`].
     pub(super) series: [Vec<f64>; 3],
     directory: PathBuf,
-    /// Its standard error, which does not count. In production, a service manager rotates it.
-    log: PathBuf,
+    /// Paths that do not count: its standard error, which a service manager rotates in production, and an agent's
+    /// records of finished tasks, which reach their limit only after more than five hours.
+    excluded: [PathBuf; 2],
 }
 
 impl Monitored {
@@ -53,7 +54,7 @@ impl Monitored {
             pid: process.pid().context("the process runs")?,
             series: Default::default(),
             directory: process.spec().directory.clone(),
-            log: process.log_file(),
+            excluded: [process.log_file(), process.spec().directory.join("work/history")],
         })
     }
 
@@ -61,7 +62,7 @@ impl Monitored {
     pub(super) fn sample(&mut self) -> anyhow::Result<()> {
         let memory = bench::anonymous_mib(self.pid)?;
         let descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.count();
-        let disk = allocated_bytes(&self.directory, self.directory.metadata()?.dev(), &self.log)?;
+        let disk = allocated_bytes(&self.directory, self.directory.metadata()?.dev(), &self.excluded)?;
         let values = [memory, descriptors as f64, disk as f64 / f64::from(1 << 20)];
         for (series, value) in self.series.iter_mut().zip(values) {
             series.push(value);
@@ -78,10 +79,10 @@ impl Monitored {
 }
 
 /// The space that a tree takes on one device, as `du -x` counts it. Files may vanish during the walk.
-fn allocated_bytes(path: &Path, device: u64, excluded: &Path) -> io::Result<u64> {
+fn allocated_bytes(path: &Path, device: u64, excluded: &[PathBuf]) -> io::Result<u64> {
     let walk = || {
         let status = path.symlink_metadata()?;
-        if status.dev() != device || path == excluded {
+        if status.dev() != device || excluded.iter().any(|excluded| excluded == path) {
             return Ok(0);
         }
         let mut bytes = status.blocks() * BLOCK_BYTES;
