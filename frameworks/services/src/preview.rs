@@ -1,14 +1,13 @@
 //! The dry run of a service change: the diff, the replaced instances and the placement of new ones. No I/O.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use proffer_proto::permissions::ALL;
 use proffer_proto::roles;
 use proffer_proto::v1::Offer;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::master::response::get_loans;
-use proffer_sdk::offers::Placement;
 use proffer_sdk::wait_reason::{ClusterSnapshot, free_offer};
 
 use crate::catalogue::{Catalogue, Instance, State, VolumeLocation};
@@ -47,16 +46,23 @@ impl Cluster {
         pinned
     }
 
-    /// The cluster once these placements have taken their resources.
-    fn after(&self, placements: &[Placement]) -> Cow<'_, Self> {
-        let mut after = Cow::Borrowed(self);
-        for placement in placements {
-            let mut agents = after.to_mut().snapshot.agents.iter_mut();
-            if let Some(agent) = agents.find(|agent| agent.agent_info.id.as_ref() == Some(&placement.agent_id)) {
-                agent.allocated_resources.extend_from_slice(&placement.resources);
-            }
+    /// The cluster once these instances have taken their agents' resources. Quota usage is unchanged: a plan places
+    /// instances regardless of quotas, and reports those separately.
+    fn after(&self, placements: &[InstancePlacement]) -> Cow<'_, Self> {
+        if placements.is_empty() {
+            return Cow::Borrowed(self);
         }
-        after
+        let mut taken: HashMap<&str, Vec<_>> = HashMap::new();
+        for InstancePlacement { agent, placement, .. } in placements {
+            let resources = taken.entry(&agent.agent_id).or_default();
+            resources.extend_from_slice(&placement.resources);
+        }
+        let mut after = self.clone();
+        for agent in &mut after.snapshot.agents {
+            let resources = taken.remove(agent_id_of(agent)).unwrap_or_default();
+            agent.allocated_resources.extend(resources);
+        }
+        Cow::Owned(after)
     }
 }
 
@@ -102,13 +108,22 @@ impl<'a> From<&'a str> for Scope<'a> {
     }
 }
 
-impl From<InstancePlacement> for PlannedStart {
-    fn from(placement: InstancePlacement) -> Self {
-        Self {
+/// The instances that have a place.
+struct Starts {
+    /// Those that return to their volumes and reservations.
+    pinned: Vec<PlannedStart>,
+    /// Those that take free resources.
+    placed: Vec<InstancePlacement>,
+}
+
+impl Starts {
+    fn list(&self) -> Vec<PlannedStart> {
+        let placed = self.placed.iter().map(|placement| PlannedStart {
             index: placement.index,
-            agent_id: placement.agent.agent_id,
-            host: placement.agent.hostname,
-        }
+            agent_id: placement.agent.agent_id.clone(),
+            host: placement.agent.hostname.clone(),
+        });
+        self.pinned.iter().cloned().chain(placed).collect()
     }
 }
 
@@ -120,9 +135,7 @@ struct Changes {
     retained: u32,
     /// The number of instances that need a place.
     missing: usize,
-    starts: Vec<PlannedStart>,
-    /// The free resources that the starts take.
-    placements: Vec<Placement>,
+    starts: Starts,
     removed_indices: Vec<u32>,
     /// Why a per-agent instance cannot be placed on its agent, or why there is no agent.
     unplaceable_reason: Option<String>,
@@ -155,12 +168,13 @@ pub fn preview<'a>(
         false => changes(current, spec, replaces_instances, catalogue, agents, role),
     };
     let shape = shape(spec);
-    let unplaceable = u32::try_from(changes.missing - changes.starts.len()).unwrap_or(u32::MAX);
+    let starts = changes.starts.list();
+    let unplaceable = u32::try_from(changes.missing - starts.len()).unwrap_or(u32::MAX);
     let mut quota = impact::quota(&cluster.snapshot.quota, role, &shape, changes.missing);
     quota.retain(|quota| !scope.hides(&quota.role));
     let explain = || {
-        let reason = pending_reasons::explain_placement(spec, catalogue, cluster, scope, false, &changes.placements);
-        match changes.starts.len() {
+        let reason = pending_reasons::explain_placement(spec, catalogue, cluster, scope, false, &changes.starts.placed);
+        match starts.len() {
             0 => reason,
             count => format!("after the planned {count}, {reason}"),
         }
@@ -173,14 +187,14 @@ pub fn preview<'a>(
         role: role.to_owned(),
         unplaceable_reason: changes.unplaceable_reason.or_else(|| (unplaceable > 0).then(explain)),
         quota,
-        preemptions: impact::preemptions(&cluster.revocable, agents, role, &shape, &changes.starts),
+        preemptions: impact::preemptions(&cluster.revocable, agents, role, &shape, &starts),
         version: current.map(|versions| versions.current.version),
         unchanged: after.is_some_and(|(before, after)| after.current.is_equivalent_to(&before.current)),
         differences: differences(current.map(|versions| &versions.current.spec), spec),
         replaced: if replaces_instances { changes.retained } else { 0 },
         min_ready: UpdateBounds::of(&counted).min_available,
         unplaceable,
-        starts: changes.starts,
+        starts,
         removed_indices: changes.removed_indices,
     }
 }
@@ -216,14 +230,11 @@ fn changes(
             .chain(base + before..base + spec.instances.max(before) + extra)
             .collect()
     };
-    let missing = indices.len();
-    let (starts, placements) = plan_starts(spec, indices, catalogue, agents, role);
     Changes {
         instances: spec.instances,
         retained: before.min(spec.instances),
-        missing,
-        starts,
-        placements,
+        missing: indices.len(),
+        starts: plan_starts(spec, indices, catalogue, agents, role),
         unplaceable_reason: None,
         removed_indices: (base + spec.instances..base + before.max(spec.instances)).collect(),
     }
@@ -235,18 +246,14 @@ fn plan_starts(
     catalogue: &Catalogue,
     agents: &[Agent],
     role: &str,
-) -> (Vec<PlannedStart>, Vec<Placement>) {
+) -> Starts {
     let offers: Vec<Offer> = agents.iter().filter_map(|agent| free_offer(agent, role)).collect();
-    let all_metadata: Vec<AgentMetadata> = agents.iter().map(agent_metadata).collect();
     let has_instance_on = |service: &str, metadata: &AgentMetadata| {
         let status = catalogue.services.get(service).filter(|status| status.role == role);
         let mut instances = status.into_iter().flat_map(|service| &service.instances);
         instances.any(|instance| instance.agent_id.as_deref() == Some(metadata.agent_id.as_str()))
     };
-    let existing = catalogue.services.get(&spec.id);
-    let existing = existing.into_iter().flat_map(|service| &service.instances);
-    let placed = existing.filter_map(occupied_agent);
-    let placed = placed.filter_map(|agent_id| all_metadata.iter().find(|metadata| metadata.agent_id == agent_id));
+    let occupied = occupied_agents(spec, catalogue, agents);
     // An instance that has volumes returns to their agent, and to its reservation.
     let status = catalogue.services.get(&spec.id).filter(|_| spec.is_stateful());
     let locations = status.into_iter().flat_map(|status| {
@@ -255,24 +262,40 @@ fn plan_starts(
     });
     let locations: BTreeMap<u32, &VolumeLocation> = locations.map(|location| (location.index, location)).collect();
     let pinned = indices.extract_if(.., |index| locations.contains_key(index));
-    let mut starts: Vec<PlannedStart> = pinned
+    let offered: HashSet<&str> = offers.iter().map(|offer| offer.agent_id.value.as_str()).collect();
+    let pinned = pinned
         .map(|index| PlannedStart {
             index,
             agent_id: locations[&index].agent_id.clone(),
             host: locations[&index].host.clone(),
         })
-        .filter(|start| offers.iter().any(|offer| offer.agent_id.value == start.agent_id))
+        .filter(|start| offered.contains(start.agent_id.as_str()))
         .collect();
-    let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, placed, has_instance_on);
-    let placements = decisions.iter().map(|decision| decision.placement.clone()).collect();
-    starts.extend(decisions.into_iter().map(PlannedStart::from));
-    (starts, placements)
+    let placed = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, &occupied, has_instance_on);
+    Starts { pinned, placed }
+}
+
+/// The agent of each of the service's instances that occupies one of `agents`.
+fn occupied_agents(spec: &ServiceSpec, catalogue: &Catalogue, agents: &[Agent]) -> Vec<AgentMetadata> {
+    let agents = by_id(agents);
+    let service = catalogue.services.get(&spec.id);
+    let instances = service.into_iter().flat_map(|service| &service.instances);
+    let occupied = instances.filter_map(|instance| agents.get(occupied_agent(instance)?).copied());
+    occupied.map(agent_metadata).collect()
 }
 
 /// The agent of an instance's task, or else of its volumes and reservation.
 fn occupied_agent(instance: &Instance) -> Option<&str> {
     let pinned = instance.volumes.as_ref().map(|volumes| volumes.agent_id.as_str());
     instance.agent_id.as_deref().or(pinned)
+}
+
+fn by_id(agents: &[Agent]) -> HashMap<&str, &Agent> {
+    agents.iter().map(|agent| (agent_id_of(agent), agent)).collect()
+}
+
+fn agent_id_of(agent: &Agent) -> &str {
+    agent.agent_info.id.as_ref().map_or("", |id| id.value.as_str())
 }
 
 fn agent_metadata(agent: &Agent) -> AgentMetadata {
@@ -350,6 +373,20 @@ mod tests {
             spread.starts_with("after the planned 2, ") && spread.contains("UNIQUE"),
             "{spread}"
         );
+    }
+
+    #[test]
+    fn a_plan_that_fits_in_part_is_explained_for_thousands_of_agents() {
+        let agents = (0..5_000).map(|number| agent(&format!("a{number}"), 4.0, 1.0));
+        let cluster = Cluster::from(agents.collect::<Vec<_>>());
+        let spread = ServiceSpec {
+            constraints: vec![Constraint::new("hostname", Operator::Unique)],
+            ..spec("x", 5_001)
+        };
+        let shown = preview(None, &spread, &Catalogue::default(), &cluster, "*");
+        assert_eq!((shown.starts.len(), shown.unplaceable), (5_000, 1));
+        let reason = shown.unplaceable_reason.unwrap();
+        assert!(reason.contains("as many instances as `hostname` UNIQUE"), "{reason}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use proffer_proto::v1::quota::QuotaStatus;
 use proffer_sdk::offers::TaskShape;
 use proffer_sdk::wait_reason::free_offer;
 
-use super::PlannedStart;
+use super::{PlannedStart, by_id};
 pub use proffer_control_api::services::{Preemption, QuotaUse};
 
 /// Returns the effect of additional instances on the quotas of a role and its ancestors. `shape` is the resources of
@@ -56,14 +56,19 @@ pub(super) fn preemptions(
     shape: &TaskShape,
     starts: &[PlannedStart],
 ) -> Vec<Preemption> {
-    let mut preemptions = Vec::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for start in starts {
+        *counts.entry(&start.agent_id).or_default() += 1;
+    }
+    let (agents, mut preemptions) = (by_id(agents), Vec::new());
     for agent_loans in loans {
         let agent_id = agent_loans.agent_id.value.as_str();
-        let count = starts.iter().filter(|start| start.agent_id == agent_id).count();
-        let agent = agents
-            .iter()
-            .find(|agent| agent.agent_info.id.as_ref() == Some(&agent_loans.agent_id));
-        let Some(offer) = agent.filter(|_| count > 0).and_then(|agent| free_offer(agent, role)) else {
+        let count = counts.get(agent_id).copied().unwrap_or_default();
+        let Some(offer) = agents
+            .get(agent_id)
+            .filter(|_| count > 0)
+            .and_then(|agent| free_offer(agent, role))
+        else {
             continue;
         };
         let (available, backing) = (scalar_totals(&offer.resources), scalar_totals(&agent_loans.backing));

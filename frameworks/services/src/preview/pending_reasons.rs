@@ -7,14 +7,14 @@ use proffer_proto::Rejection;
 use proffer_proto::lifecycle::INSTANCE_LABEL;
 use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::response::get_agents::Agent;
-use proffer_sdk::offers::{Matcher, Placement};
+use proffer_sdk::offers::Matcher;
 use proffer_sdk::unschedulable::Obstacle;
 use proffer_sdk::wait_reason::{WaitCause, WaitingTasks, free_offer};
 
-use super::{Cluster, Scope, agent_metadata, impact, occupied_agent, per_agent};
+use super::{Cluster, Scope, agent_id_of, agent_metadata, by_id, impact, occupied_agent, occupied_agents, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
 use crate::claims::fixed_ports;
-use crate::placement::{AgentMetadata, network_obstacle, reservation, volume_affinity};
+use crate::placement::{AgentMetadata, InstancePlacement, network_obstacle, reservation, volume_affinity};
 use crate::plan::Millis;
 use crate::scheduler::shape;
 use crate::spec::{Constraint, Operator, ServiceSpec};
@@ -136,7 +136,8 @@ pub fn check_move(
             "an active agent where the instance can run",
         )
     };
-    let find = |id: &str| cluster.snapshot.agents.iter().find(|agent| agent_id_of(agent) == id);
+    let agents = by_id(&cluster.snapshot.agents);
+    let find = |id: &str| agents.get(id).copied();
     let agent = find(agent_id).ok_or_else(|| reject("is not registered"))?;
     let (spec, metadata) = (&status.spec, agent_metadata(agent));
     let (own, others): (Vec<_>, Vec<_>) = status.instances.iter().partition(|instance| instance.index == index);
@@ -152,12 +153,8 @@ pub fn check_move(
         .into_iter()
         .filter_map(|other| find(move_target(other).as_deref().or(occupied_agent(other))?));
     let others: Vec<AgentMetadata> = others.map(agent_metadata).collect();
-    let others: Vec<&AgentMetadata> = others.iter().collect();
-    if let Some((problem, _)) = spec
-        .constraints
-        .iter()
-        .find_map(|rule| violation(rule, &metadata, &others))
-    {
+    let mut spreads = spec.constraints.iter().map(|rule| Spread::new(rule, &others));
+    if let Some((problem, _)) = spreads.find_map(|spread| violation(&spread, &metadata)) {
         return Err(reject(&problem));
     }
     match network_obstacle(spec, Some(&status.role), &agent.agent_info.attributes) {
@@ -209,25 +206,20 @@ pub(super) fn explain_placement<'a>(
     cluster: &Cluster,
     scope: impl Into<Scope<'a>>,
     has_volumes: bool,
-    planned: &[Placement],
+    planned: &[InstancePlacement],
 ) -> String {
     let (scope, cluster) = (scope.into(), cluster.after(planned));
-    let all_metadata: Vec<AgentMetadata> = cluster.snapshot.agents.iter().map(agent_metadata).collect();
-    let existing = catalogue.services.get(&spec.id);
-    let existing = existing.into_iter().flat_map(|service| &service.instances);
-    let existing = existing.filter_map(occupied_agent);
-    let placed: Vec<&AgentMetadata> = existing
-        .chain(planned.iter().map(|placement| placement.agent_id.value.as_str()))
-        .filter_map(|agent| all_metadata.iter().find(|metadata| metadata.agent_id == agent))
-        .collect();
+    let mut placed = occupied_agents(spec, catalogue, &cluster.snapshot.agents);
+    placed.extend(planned.iter().map(|placement| placement.agent.clone()));
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
     let volumes_mib = if has_volumes { 0.0 } else { volumes.sum() };
     let shape = volume_affinity::shape_with(&shape(spec), volumes_mib);
     // Constraints do not move an instance that has volumes.
     let constraints: &[Constraint] = if has_volumes { &[] } else { &spec.constraints };
+    let spreads: Vec<Spread<'_>> = constraints.iter().map(|rule| Spread::new(rule, &placed)).collect();
     let rule = |agent: &Agent| {
         let metadata = agent_metadata(agent);
-        let violated = constraints.iter().find_map(|rule| violation(rule, &metadata, &placed));
+        let violated = spreads.iter().find_map(|spread| violation(spread, &metadata));
         let violated = violated.or_else(|| kept_port(spec, catalogue, agent, scope.role));
         let violated = violated.map(|(singular, plural)| Obstacle::Rule { singular, plural });
         violated.or_else(|| network_obstacle(spec, Some(scope.role), &agent.agent_info.attributes))
@@ -320,8 +312,28 @@ fn port_owner(catalogue: &Catalogue, agent: &Agent, port: u16) -> Option<String>
         })
 }
 
+/// A constraint, and the number of placed instances for each value of its attribute.
+struct Spread<'a> {
+    rule: &'a Constraint,
+    counts: BTreeMap<&'a str, u32>,
+    /// The smallest of the counts.
+    fewest: u32,
+}
+
+impl<'a> Spread<'a> {
+    fn new(rule: &'a Constraint, placed: &'a [AgentMetadata]) -> Self {
+        let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
+        for value in placed.iter().filter_map(|metadata| metadata.value(&rule.attribute)) {
+            *counts.entry(value).or_default() += 1;
+        }
+        let fewest = counts.values().min().copied().unwrap_or_default();
+        Self { rule, counts, fewest }
+    }
+}
+
 /// If the agent violates the constraint, describes that in singular and plural.
-fn violation(rule: &Constraint, metadata: &AgentMetadata, placed: &[&AgentMetadata]) -> Option<(String, String)> {
+fn violation(spread: &Spread<'_>, metadata: &AgentMetadata) -> Option<(String, String)> {
+    let Spread { rule, counts, fewest } = spread;
     let attribute = rule.attribute.as_str();
     let value = metadata.value(attribute);
     let singular_and_plural =
@@ -339,10 +351,6 @@ fn violation(rule: &Constraint, metadata: &AgentMetadata, placed: &[&AgentMetada
     let Some(value) = value else {
         return singular_and_plural("has no", "have no", format!("`{attribute}`"));
     };
-    let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
-    for value in placed.iter().filter_map(|metadata| metadata.value(attribute)) {
-        *counts.entry(value).or_default() += 1;
-    }
     let count = counts.get(value).copied().unwrap_or_default();
     let limit_reached = |rule: String| {
         singular_and_plural(
@@ -358,8 +366,8 @@ fn violation(rule: &Constraint, metadata: &AgentMetadata, placed: &[&AgentMetada
         Operator::Unique if count > 0 => limit_reached("UNIQUE".to_owned()),
         Operator::MaxPer(limit) if count >= *limit => limit_reached(format!("MAX_PER {limit}")),
         Operator::GroupBy(least) => {
-            let spread = counts.len() >= least.unwrap_or(1) as usize;
-            let fewest = counts.values().min().copied().filter(|_| spread).unwrap_or_default();
+            let has_all_groups = counts.len() >= least.unwrap_or(1) as usize;
+            let fewest = if has_all_groups { *fewest } else { 0 };
             if count > fewest {
                 limit_reached("GROUP_BY".to_owned())
             } else {
@@ -368,10 +376,6 @@ fn violation(rule: &Constraint, metadata: &AgentMetadata, placed: &[&AgentMetada
         }
         _ => None,
     }
-}
-
-fn agent_id_of(agent: &Agent) -> &str {
-    agent.agent_info.id.as_ref().map_or("", |id| id.value.as_str())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proffer_sdk::wait_reason::free_offer;
 
 use super::pending_reasons::explain_placement;
-use super::{Changes, Cluster, PlannedStart, Scope, plan_starts};
+use super::{Changes, Cluster, Scope, Starts, agent_id_of, plan_starts};
 use crate::catalogue::{Catalogue, Instance};
 use crate::per_agent::{AgentList, Assignment, Assignments, no_agent_reason};
 use crate::placement::PlacementRound;
@@ -35,14 +35,11 @@ pub(super) fn changes(
     if !spec.per_agent {
         let desired = base..base + spec.instances;
         let missing: Vec<u32> = desired.clone().filter(|index| !tasks.contains_key(index)).collect();
-        let missing_count = missing.len();
-        let (starts, placements) = plan_starts(spec, missing, catalogue, &cluster.snapshot.agents, scope.role);
         return Changes {
             instances: spec.instances,
-            retained: spec.instances - count(missing_count),
-            missing: missing_count,
-            starts,
-            placements,
+            retained: spec.instances - count(missing.len()),
+            missing: missing.len(),
+            starts: plan_starts(spec, missing, catalogue, &cluster.snapshot.agents, scope.role),
             removed_indices: tasks.into_keys().filter(|index| !desired.contains(index)).collect(),
             unplaceable_reason: None,
         };
@@ -60,10 +57,9 @@ pub(super) fn changes(
     let offers = cluster.snapshot.agents.iter();
     let offers: Vec<_> = offers.filter_map(|agent| free_offer(agent, scope.role)).collect();
     let targets = missing.iter().map(|(index, to)| (*index, to.agent_id.as_str()));
-    let placements = PlacementRound::new(&offers).decide_assigned(spec, &shape(spec), targets);
-    let starts: Vec<PlannedStart> = placements.into_iter().map(PlannedStart::from).collect();
-    for start in &starts {
-        missing.remove(&start.index);
+    let placed = PlacementRound::new(&offers).decide_assigned(spec, &shape(spec), targets);
+    for placement in &placed {
+        missing.remove(&placement.index);
     }
     let unplaceable_reason = match missing.values().next() {
         Some(to) => Some(explain(spec, to, catalogue, cluster, scope)),
@@ -73,9 +69,10 @@ pub(super) fn changes(
         instances: count(schedulable().count()),
         retained: count(schedulable().count() - missing_count),
         missing: missing_count,
-        starts,
-        // Each instance has its own agent, so none takes resources from another.
-        placements: Vec::new(),
+        starts: Starts {
+            pinned: Vec::new(),
+            placed,
+        },
         removed_indices: tasks
             .into_keys()
             .filter(|index| !assignments.contains_key(index))
@@ -98,14 +95,7 @@ pub(super) fn explain(
 ) -> String {
     let host = &assignment.host;
     let mut agents = cluster.snapshot.agents.iter();
-    let agent = agents.find(|agent| {
-        agent
-            .agent_info
-            .id
-            .as_ref()
-            .is_some_and(|id| id.value == assignment.agent_id)
-    });
-    let Some(agent) = agent else {
+    let Some(agent) = agents.find(|agent| agent_id_of(agent) == assignment.agent_id) else {
         return format!("its agent {host} is disconnected");
     };
     let cluster = cluster.pinned_to(vec![agent.clone()]);
