@@ -63,14 +63,7 @@ impl Streaming {
             (_, None) => return Err(ChangeError::Unknown(name.to_owned()).into()),
             (Change::Restart(_) | Change::Rescale(_), Some(existing)) => {
                 let inherited = self.inherited_user(context, caller, existing).await?;
-                // It needs the same permissions as submitting the job unchanged.
-                fill_in_role_and_user(
-                    &mut existing.clone(),
-                    Some(existing),
-                    caller,
-                    &default_role,
-                    inherited.as_deref(),
-                )?;
+                check_kept_user(existing, caller, &default_role, inherited.as_deref())?;
                 existing
             }
             (Change::Drain | Change::Stop | Change::Cancel | Change::Forget, Some(_)) => return Ok(()),
@@ -111,20 +104,33 @@ fn fill_in_role_and_user(
         (None, Some(existing)) => spec.role.clone_from(&existing.role),
         (None, None) => spec.role = Some(caller.default_role(default_role).to_owned()),
     }
-    let role = spec.role_or(default_role).to_owned();
     // Keep the existing user only if the job neither gains nor loses an image, because an image and the host have
     // different user accounts.
     match existing.filter(|existing| existing.image.is_some() == spec.image.is_some()) {
         Some(existing) => {
             spec.user = spec.user.take().or_else(|| existing.user.clone());
-            caller.run_as(&role, spec.user.as_deref().or(inherited), inherited)?;
+            check_kept_user(spec, caller, default_role, inherited)?;
         }
         None => {
-            let user = caller.run_as(&role, spec.user.as_deref(), inherited)?.user;
+            let user = caller
+                .run_as(spec.role_or(default_role), spec.user.as_deref(), inherited)?
+                .user;
             spec.user = user.or(inherited.map(str::to_owned));
         }
     }
     Ok(())
+}
+
+/// Checks the role and the user of a job that already exists. Without a user it runs as `inherited`, and not as the
+/// caller's default user.
+fn check_kept_user(
+    spec: &JobSpec,
+    caller: &Caller,
+    default_role: &str,
+    inherited: Option<&str>,
+) -> Result<(), Forbidden> {
+    let user = spec.user.as_deref().or(inherited);
+    caller.run_as(spec.role_or(default_role), user, inherited).map(drop)
 }
 
 #[cfg(test)]
