@@ -33,7 +33,7 @@ use crate::storage::sandbox::is_pod;
 /// The retention of a segment after the last of its sandboxes was collected.
 const TOMBSTONE_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The size limit of all such segments.
-const TOMBSTONE_BYTES_MAX: u64 = 32 << 20;
+pub const TOMBSTONE_BYTES_MAX: u64 = 32 << 20;
 /// The size limit of a response, which shares the link with status updates.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 const NO_RECORD: &str = "the agent has no record of this task: it ran under an older version, or the journal was lost";

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::{Caller, Cluster, bench, cluster, credential, scheduler};
 use growth::Growth;
-use usage::{Monitored, RESOURCES};
+use usage::{HISTORY_MIB_MAX, Monitored, RESOURCES};
 use workload::Workload;
 
 const SAMPLES_MAX: u32 = 720;
@@ -116,7 +116,7 @@ impl Soak {
     }
 
     /// Prints the results and stops the cluster. Returns the series that still grow, such as `agent disk`.
-    pub async fn finish(self) -> anyhow::Result<Vec<String>> {
+    pub async fn finish(mut self) -> anyhow::Result<Vec<String>> {
         let mut growing = Vec::new();
         for monitored in &self.monitored {
             for (resource, series) in RESOURCES.iter().zip(&monitored.series) {
@@ -129,6 +129,11 @@ impl Soak {
             }
             let cores = bench::processor_seconds(monitored.pid)? / self.began.elapsed().as_secs_f64();
             println!("{:<22}{cores:.3} cores", format!("{} CPU", monitored.name));
+        }
+        let history = usage::history_mib(self.cluster.agent(0)).context("failed to measure the agent's history")?;
+        println!("{:<22}{history:.1}, limit {HISTORY_MIB_MAX:.1}", "agent history");
+        if history > HISTORY_MIB_MAX {
+            growing.push("agent history".to_owned());
         }
         self.workload.finish().await?;
         drop(self.schedulers);

@@ -6,11 +6,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use proffer::local::LocalProcess;
+use proffer_agent::storage::history::TOMBSTONE_BYTES_MAX;
 
 use crate::bench;
 
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
+/// An agent's records of finished tasks. They reach their limit only after more than five hours, so they are compared
+/// with it, and need not level off.
+const HISTORY: &str = "work/history";
+/// The size limit of [`HISTORY`], with room for the records that do not count towards it: those of the open segment,
+/// and those of the sandboxes that still exist.
+pub(super) const HISTORY_MIB_MAX: f64 = (TOMBSTONE_BYTES_MAX >> 20) as f64 + 4.0;
 
 pub(super) struct Resource {
     pub(super) name: &'static str,
@@ -42,8 +49,7 @@ pub(super) struct Monitored {
     /// The samples of each of the [`RESOURCES`].
     pub(super) series: [Vec<f64>; 3],
     directory: PathBuf,
-    /// Paths that do not count: its standard error, which a service manager rotates in production, and an agent's
-    /// records of finished tasks, which reach their limit only after more than five hours.
+    /// Paths that do not count: its standard error, which a service manager rotates in production, and [`HISTORY`].
     excluded: [PathBuf; 2],
 }
 
@@ -54,7 +60,7 @@ impl Monitored {
             pid: process.pid().context("the process runs")?,
             series: Default::default(),
             directory: process.spec().directory.clone(),
-            excluded: [process.log_file(), process.spec().directory.join("work/history")],
+            excluded: [process.log_file(), process.spec().directory.join(HISTORY)],
         })
     }
 
@@ -62,8 +68,11 @@ impl Monitored {
     pub(super) fn sample(&mut self) -> anyhow::Result<()> {
         let memory = bench::anonymous_mib(self.pid)?;
         let descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.count();
-        let disk = allocated_bytes(&self.directory, self.directory.metadata()?.dev(), &self.excluded)?;
-        let values = [memory, descriptors as f64, disk as f64 / f64::from(1 << 20)];
+        let values = [
+            memory,
+            descriptors as f64,
+            allocated_mib(&self.directory, &self.excluded)?,
+        ];
         for (series, value) in self.series.iter_mut().zip(values) {
             series.push(value);
         }
@@ -76,6 +85,16 @@ impl Monitored {
         let [memory, descriptors, disk] = self.series.each_ref().map(latest);
         format!(" | {memory:>6.1} {descriptors:>3.0} {disk:>6.1}")
     }
+}
+
+/// The disk space of an agent's records of finished tasks.
+pub(super) fn history_mib(agent: &LocalProcess) -> io::Result<f64> {
+    allocated_mib(&agent.spec().directory.join(HISTORY), &[])
+}
+
+fn allocated_mib(directory: &Path, excluded: &[PathBuf]) -> io::Result<f64> {
+    let bytes = allocated_bytes(directory, directory.metadata()?.dev(), excluded)?;
+    Ok(bytes as f64 / f64::from(1 << 20))
 }
 
 /// The space that a tree takes on one device, as `du -x` counts it. Files may vanish during the walk.

@@ -30,8 +30,11 @@ async fn the_workload_runs_and_a_growing_file_is_reported() -> anyhow::Result<()
     while soak.sample().await? {
         file.write_all(&vec![1; 512 << 10])?;
     }
+    // The agent ignores a file whose name is not a number.
+    std::fs::write(soak.directory("agent-0").join("work/history/leak"), vec![1; 40 << 20])?;
     let growing = soak.finish().await?;
     let grows = |series: &str| growing.iter().any(|name| name == series);
     assert!(grows("services disk") && !grows("streaming disk"), "{growing:?}");
+    assert!(grows("agent history"), "{growing:?}");
     Ok(())
 }
