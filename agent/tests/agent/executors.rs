@@ -9,11 +9,12 @@ use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::v1::executor_info::Type;
 use proffer_proto::v1::task_status::Reason;
+use proffer_skip::wait::Wait;
 
-use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, shell, until};
+use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, PATIENCE, can_contain, shell, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 
 pub(crate) fn executor(id: &str, kind: Type, command: Option<&str>) -> v1::ExecutorInfo {
     v1::ExecutorInfo {
@@ -202,7 +203,7 @@ async fn connect(agent: &AgentProcess) -> anyhow::Result<ExecutorClient<Channel>
 }
 
 async fn next(events: &mut tonic::Streaming<Event>, kind: event::Type) -> anyhow::Result<Event> {
-    let event = tokio::time::timeout(crate::support::PATIENCE, events.message()).await??;
+    let event = tokio::time::timeout(PATIENCE, events.message()).await??;
     let event = event.context("the stream ended")?;
     ensure!(event.r#type() == kind, "{event:?} instead of {kind:?}");
     Ok(event)
@@ -378,7 +379,7 @@ async fn executors_speak_json_over_http_on_the_socket() -> anyhow::Result<()> {
     let mut heard = String::new();
     let mut chunk = [0; 4096];
     while !heard.contains("\"LAUNCH_GROUP\"") {
-        let length = tokio::time::timeout(crate::support::PATIENCE, stream.read(&mut chunk)).await??;
+        let length = tokio::time::timeout(PATIENCE, stream.read(&mut chunk)).await??;
         ensure!(length > 0, "the stream ended after {heard}");
         heard.push_str(std::str::from_utf8(&chunk[..length])?);
     }
@@ -423,7 +424,7 @@ pub(crate) async fn said_within(
     call.set_type(Type::LaunchNestedContainerSession);
     let mut messages = client.output(authorized(agent, call)?).await?.into_inner();
     let mut said = Vec::new();
-    while let Some(message) = tokio::time::timeout(crate::support::PATIENCE, messages.message()).await?? {
+    while let Some(message) = tokio::time::timeout(PATIENCE, messages.message()).await?? {
         said.extend(message.data.and_then(|data| data.data).unwrap_or_default());
     }
     Ok(String::from_utf8(said)?)
@@ -492,7 +493,13 @@ async fn tasks_in_pods_and_executors_are_entered_attached_to_and_checked() -> an
     let variable = environment(&run).await?;
     let id: v1::ContainerId = variable("MESOS_CONTAINER_ID").as_str().into();
     let script = "pwd; echo [$MESOS_EXECUTOR_AUTHENTICATION_TOKEN]";
-    let said = said_within(&agent, id, script).await?;
+    // The executor's program can run before the agent has finished its launch.
+    let is_starting = |error: &anyhow::Error| error.downcast_ref().map(Status::code) == Some(Code::FailedPrecondition);
+    let enter = async || match said_within(&agent, id.clone(), script).await {
+        Err(error) if is_starting(&error) => Ok(None),
+        said => said.map(Some),
+    };
+    let said = Wait::up_to(PATIENCE).until("the executor runs", enter).await?;
     assert_eq!(
         said,
         format!("{}\n[]\n", run.display()),
@@ -574,7 +581,7 @@ async fn the_container_of_an_executor_grows_and_shrinks_with_its_tasks() -> anyh
     let custom = executor("custom", Type::Custom, Some(WRITE_DOWN));
     master.launch_on(custom, vec![task("three")], false, false).await?;
     loop {
-        let event = tokio::time::timeout(crate::support::PATIENCE, events.message()).await??;
+        let event = tokio::time::timeout(PATIENCE, events.message()).await??;
         let launch = event.context("the stream ended")?.launch;
         if launch.is_some_and(|launch| launch.task.task_id.value == "three") {
             break;
