@@ -64,7 +64,7 @@ fn a_real_registry_serves_confluents_serializers_and_debezium() {
     .unwrap();
     for part in [
         "c5 DECIMAL(14, 4),",
-        "c25 TIMESTAMP,",
+        "c25 TIMESTAMP(6),",
         "PRIMARY KEY (id)\n",
         "format = 'debezium'",
     ] {
