@@ -345,7 +345,11 @@ def test_native_taskmanagers_follow_the_job(start_site, jar):
         cluster.run("service", "update", "zookeeper", "--set", "instances=1")
 
     flink.recovers(interrupt_zookeeper)
-    assert worker()["id"] == survivor["id"]
+    # A TaskManager whose session expires first disconnects from the JobManager, and Flink then releases it.
+    resource_id = survivor["id"].removeprefix("flink-").partition(".")[0]
+    is_released = logged(f"Stopping worker {resource_id}.")
+    assert (worker()["id"] != survivor["id"]) == is_released
+    survivor = worker()
 
     agents = {row["id"]: row["hostname"] for row in cluster.json("agents")}
     host = agents[survivor["agent_id"]]
