@@ -108,7 +108,13 @@ impl AgentSelector {
     }
 
     fn add_constraint(&mut self, constraint: &Constraint, agents: &[AgentMetadata], placed: &[&AgentMetadata]) {
-        let counts = || AttributeCounts::new(&constraint.attribute, agents, placed);
+        let counts = || {
+            // Instances from before the constraint may be on agents without the attribute. As a group of their own,
+            // which can never grow, they would block `CLUSTER` and `GROUP_BY`.
+            let mut placed = placed.to_vec();
+            placed.retain(|agent| agent.value(&constraint.attribute).is_some());
+            AttributeCounts::new(&constraint.attribute, agents, &placed)
+        };
         match &constraint.operator {
             Operator::Unique => self.rules.push(Rule::MaxPer(counts(), 1)),
             Operator::MaxPer(limit) => self.rules.push(Rule::MaxPer(counts(), *limit)),

@@ -78,6 +78,8 @@ fn allowed(constraint: &Constraint, machine: &AgentMetadata, placed: &[&AgentMet
         machine.value(name).is_some_and(|value| pattern.is_match(value))
     };
     let has_value = machine.value(name).is_some();
+    let counted = placed.iter().copied().filter(|other| other.value(name).is_some());
+    let placed = &counted.collect::<Vec<_>>();
     match &constraint.operator {
         Operator::Unique => has_value && alike(name, machine, placed) == 0,
         Operator::MaxPer(most) => has_value && alike(name, machine, placed) < *most as usize,
@@ -158,8 +160,9 @@ proptest! {
     }
 }
 
-/// Places six instances in turn on five machines in racks 0, 0, 1, 2 and none. Returns their agents.
-fn six(constraints: &[(&str, Operator)]) -> Vec<String> {
+/// Places six instances in turn on five machines in racks 0, 0, 1, 2 and none, of which those in `occupied` have one
+/// already. Returns their agents.
+fn six(constraints: &[(&str, Operator)], occupied: &[usize]) -> Vec<String> {
     let racks = [Some(0), Some(0), Some(1), Some(2), None];
     let machines: Vec<_> = (0..5).map(|number| machine(number, racks[number], None)).collect();
     let rules = constraints.iter().cloned();
@@ -169,7 +172,8 @@ fn six(constraints: &[(&str, Operator)]) -> Vec<String> {
             .collect(),
         ..ServiceSpec::command("web", "true")
     };
-    let mut chooser = AgentSelector::new(&spec, &machines, vec![0; 5], [], |_, _| false);
+    let placed = occupied.iter().map(|index| &machines[*index]);
+    let mut chooser = AgentSelector::new(&spec, &machines, vec![0; 5], placed, |_, _| false);
     let mut agents = Vec::new();
     while agents.len() < 6
         && let Some(index) = chooser.best()
@@ -205,6 +209,17 @@ fn each_operator_places_as_documented() {
         (vec![("rack", like("rack")), ("hostname", Operator::Unique)], ""),
         (vec![("zone", like(".*"))], ""),
     ] {
-        assert_eq!(six(&constraints).join(" "), expected, "{constraints:?}");
+        assert_eq!(six(&constraints, &[]).join(" "), expected, "{constraints:?}");
+    }
+}
+
+#[test]
+fn an_instance_on_an_agent_without_the_attribute_does_not_block_a_new_constraint() {
+    for (operator, expected) in [
+        (Operator::Cluster(None), "a0 a1 a0 a1 a0 a1"),
+        (Operator::GroupBy(Some(3)), "a0 a2 a3 a1 a2 a3"),
+        (Operator::GroupBy(Some(4)), "a0 a2 a3"),
+    ] {
+        assert_eq!(six(&[("rack", operator)], &[4]).join(" "), expected);
     }
 }
