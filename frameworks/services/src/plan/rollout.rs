@@ -161,7 +161,7 @@ pub struct InstanceCounts {
     pub outdated: u32,
     /// The ready ones among `outdated`.
     pub outdated_ready: u32,
-    /// The new version.
+    /// The version that a failure names. Its instances have an earlier number if it repeats a specification.
     pub version: u64,
     /// The earliest and the latest time at which one of its ready instances became ready.
     pub ready_since: Option<(Millis, Millis)>,

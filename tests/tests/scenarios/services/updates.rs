@@ -91,6 +91,12 @@ async fn with_default_settings_a_version_that_crashes_after_its_start_is_reverte
         versions["history"][1]["done"] == false && versions["stable"] == 3,
         "{versions}"
     );
+    // A retry has the instance version 2 again, but fails under its own number.
+    let retried = String::from_utf8(proffer(&master, &update).await?.stderr)?;
+    ensure!(
+        retried.contains("version 4 was reverted: version 4 did not stay ready"),
+        "{retried}"
+    );
     services.stop().await?;
     cluster.stop().await
 }

@@ -19,7 +19,7 @@ impl Service {
             ready: self.counters.current,
             outdated: self.outdated(),
             outdated_ready: u32::try_from(self.counters.outdated_ready.len()).unwrap_or(u32::MAX),
-            version: self.instance_version,
+            version: self.version,
             ready_since: ready_since.map(|(first, last)| (first.0, last.0)),
         };
         self.start_strategy();
