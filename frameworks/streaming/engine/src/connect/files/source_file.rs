@@ -172,11 +172,12 @@ impl SourceFile {
 
     /// The error for a file that vanished before it was read to its end. `read` says how much of it was read.
     pub(super) fn vanished_error(&self, read: &str) -> ConnectError {
-        let name = match &self.storage {
-            Storage::Local(file_id, _) => file_id.split_name(),
-            Storage::Object(_) => self.path.display().to_string(),
+        // A snapshot has a file's identity, but not its name.
+        let file = match self.path.as_os_str().is_empty() {
+            true => format!("a file in {}", self.directory().display()),
+            false => format!("file {}", self.path.display()),
         };
-        ConnectError::permanent_msg(format!("file {name} no longer exists; only {read} of it were read"))
+        ConnectError::permanent_msg(format!("{file} no longer exists; only {read} of it were read"))
     }
 
     /// Handles a file that vanished after `offset` bytes. That is an error only for a `bounded` source.

@@ -262,9 +262,13 @@ fn missing_input_is_reported_and_does_not_end_the_source() {
     assert!(reader.splits.values().all(Option::is_none), "it ended");
 
     fs::remove_file(inner.join("a")).unwrap();
+    let split = reader.positions.keys().next().unwrap();
+    let error = reader.source.open(split, None).err().unwrap().to_string();
+    assert!(error.contains("/a no longer exists"), "{error}");
     let positions = reader.positions;
     let mut reader = Reader::new(&[("path", &path), ("bounded", "true")], positions.clone());
-    assert!(reader.read().unwrap_err().to_string().contains("no longer exists"));
+    let unnamed = format!("a file in {} no longer exists", inner.display());
+    assert!(reader.read().unwrap_err().to_string().contains(&unnamed));
     let mut reader = Reader::new(&[("path", &path)], positions.clone());
     assert!(reader.read().unwrap().is_empty());
     fs::remove_dir(&inner).unwrap();
