@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::{Caller, Cluster, bench, cluster, credential, scheduler};
 use growth::Growth;
-use usage::{HISTORY_MIB_MAX, Monitored, RESOURCES};
+use usage::{Monitored, RESOURCES};
 use workload::Workload;
 
 const SAMPLES_MAX: u32 = 720;
@@ -96,6 +96,11 @@ impl Soak {
         self.cluster.local().directory().join(process)
     }
 
+    /// The directory of the agent's records of finished tasks.
+    pub fn history(&mut self) -> PathBuf {
+        usage::history(self.cluster.agent(0))
+    }
+
     /// Runs until the next sample. Returns false after the last one. Fails if a process exits or the workload fails.
     pub async fn sample(&mut self) -> anyhow::Result<bool> {
         self.workload.pass(self.interval).await?;
@@ -130,9 +135,10 @@ impl Soak {
             let cores = bench::processor_seconds(monitored.pid)? / self.began.elapsed().as_secs_f64();
             println!("{:<22}{cores:.3} cores", format!("{} CPU", monitored.name));
         }
-        let history = usage::history_mib(self.cluster.agent(0)).context("failed to measure the agent's history")?;
-        println!("{:<22}{history:.1}, limit {HISTORY_MIB_MAX:.1}", "agent history");
-        if history > HISTORY_MIB_MAX {
+        let history = usage::allocated_mib(&self.history(), &[]).context("failed to measure the agent's history")?;
+        let limit = usage::history_mib_max(self.workload.tasks());
+        println!("{:<22}{history:.1}, limit {limit:.1}", "agent history");
+        if history > limit {
             growing.push("agent history".to_owned());
         }
         self.workload.finish().await?;

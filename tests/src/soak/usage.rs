@@ -6,18 +6,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use proffer::local::LocalProcess;
+use proffer_agent::storage::checkpoint::layout::Layout;
 use proffer_agent::storage::history::TOMBSTONE_BYTES_MAX;
 
 use crate::bench;
 
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
-/// An agent's records of finished tasks. They reach their limit only after more than five hours, so they are compared
-/// with it, and need not level off.
-const HISTORY: &str = "work/history";
-/// The size limit of [`HISTORY`], with room for the records that do not count towards it: those of the open segment,
+/// The allowance for the record of one finished task. Those of the workload take about 500 bytes.
+const RECORD_BYTES_MAX: u64 = 640;
+/// The allowance for partly filled blocks, and for the tasks of rounds that have not completed.
+const HISTORY_SLACK_BYTES: u64 = 1 << 20;
+/// The size limit of the history, with room for the records that do not count towards it: those of the open segment,
 /// and those of the sandboxes that still exist.
-pub(super) const HISTORY_MIB_MAX: f64 = (TOMBSTONE_BYTES_MAX >> 20) as f64 + 4.0;
+const HISTORY_BYTES_MAX: u64 = TOMBSTONE_BYTES_MAX + (4 << 20);
 
 pub(super) struct Resource {
     pub(super) name: &'static str,
@@ -49,7 +51,7 @@ pub(super) struct Monitored {
     /// The samples of each of the [`RESOURCES`].
     pub(super) series: [Vec<f64>; 3],
     directory: PathBuf,
-    /// Paths that do not count: its standard error, which a service manager rotates in production, and [`HISTORY`].
+    /// Paths that do not count: its standard error, which a service manager rotates in production, and the [`history`].
     excluded: [PathBuf; 2],
 }
 
@@ -60,7 +62,7 @@ impl Monitored {
             pid: process.pid().context("the process runs")?,
             series: Default::default(),
             directory: process.spec().directory.clone(),
-            excluded: [process.log_file(), process.spec().directory.join(HISTORY)],
+            excluded: [process.log_file(), history(process)],
         })
     }
 
@@ -87,12 +89,18 @@ impl Monitored {
     }
 }
 
-/// The disk space of an agent's records of finished tasks.
-pub(super) fn history_mib(agent: &LocalProcess) -> io::Result<f64> {
-    allocated_mib(&agent.spec().directory.join(HISTORY), &[])
+/// An agent's records of finished tasks. They reach their limit only after more than five hours, so they need not level
+/// off.
+pub(super) fn history(agent: &LocalProcess) -> PathBuf {
+    Layout::new(agent.spec().directory.join("work")).history()
 }
 
-fn allocated_mib(directory: &Path, excluded: &[PathBuf]) -> io::Result<f64> {
+/// The disk space that the [`history`] may take after this number of tasks.
+pub(super) fn history_mib_max(tasks: u64) -> f64 {
+    (tasks * RECORD_BYTES_MAX + HISTORY_SLACK_BYTES).min(HISTORY_BYTES_MAX) as f64 / f64::from(1 << 20)
+}
+
+pub(super) fn allocated_mib(directory: &Path, excluded: &[PathBuf]) -> io::Result<f64> {
     let bytes = allocated_bytes(directory, directory.metadata()?.dev(), excluded)?;
     Ok(bytes as f64 / f64::from(1 << 20))
 }

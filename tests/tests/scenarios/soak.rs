@@ -31,7 +31,7 @@ async fn the_workload_runs_and_a_growing_file_is_reported() -> anyhow::Result<()
         file.write_all(&vec![1; 512 << 10])?;
     }
     // The agent ignores a file whose name is not a number.
-    std::fs::write(soak.directory("agent-0").join("work/history/leak"), vec![1; 40 << 20])?;
+    std::fs::write(soak.history().join("leak"), vec![1; 2 << 20])?;
     let growing = soak.finish().await?;
     let grows = |series: &str| growing.iter().any(|name| name == series);
     assert!(grows("services disk") && !grows("streaming disk"), "{growing:?}");
