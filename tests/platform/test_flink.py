@@ -304,6 +304,9 @@ def test_native_taskmanagers_follow_the_job(start_site, jar):
             "containerized.taskmanager.env.AWS_EC2_METADATA_DISABLED": True,
             # A TaskManager is idle while the job recovers, which can take a minute on busy cores.
             "resourcemanager.taskmanager-timeout": "2min",
+            # Flink releases a TaskManager whose ZooKeeper session expires before the JobManager's, which lasts 20 s.
+            "proffer.taskmanager.command": 'sh "$MESOS_SANDBOX/conf/start.sh" taskmanager'
+            " -Dhigh-availability.zookeeper.client.session-timeout=40s",
             # The failover timeout is longer than any wait, so that only the plug-in can remove the framework.
             "proffer.failover-timeout": "1h",
         },
@@ -345,11 +348,7 @@ def test_native_taskmanagers_follow_the_job(start_site, jar):
         cluster.run("service", "update", "zookeeper", "--set", "instances=1")
 
     flink.recovers(interrupt_zookeeper)
-    # A TaskManager whose session expires first disconnects from the JobManager, and Flink then releases it.
-    resource_id = survivor["id"].removeprefix("flink-").partition(".")[0]
-    is_released = logged(f"Stopping worker {resource_id}.")
-    assert (worker()["id"] != survivor["id"]) == is_released
-    survivor = worker()
+    assert worker()["id"] == survivor["id"]
 
     agents = {row["id"]: row["hostname"] for row in cluster.json("agents")}
     host = agents[survivor["agent_id"]]
