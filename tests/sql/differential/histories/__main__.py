@@ -9,6 +9,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import sys
 import tempfile
 import time
@@ -66,6 +67,8 @@ class Trial:
         # The server's log stays, but not its data.
         (self.directory / "postgres/log").rename(self.directory / "postgres.log")
         shutil.rmtree(self.directory / "postgres" if self.counts["failures"] else self.directory)
+        if not self.counts["failures"]:
+            print(f"seed {self.seed} passed", flush=True)
         return self
 
     def perform(self) -> None:
@@ -113,6 +116,8 @@ def generalized(reason: str) -> str:
 
 def main() -> int:
     options, started = arguments(), time.monotonic()
+    # As after SIGINT, no further history starts, and the running ones finish and stop their servers.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     directory = Path(tempfile.mkdtemp(prefix="proffer-histories-", dir="/var/tmp")).resolve()
     directory.chmod(0o755)
     # A file that workers can run, and that a build does not replace.
