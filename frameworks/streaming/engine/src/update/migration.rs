@@ -109,6 +109,10 @@ impl Builder<'_> {
             // A step of another kind may have had this name.
             self.restore.redirect(&node.name, None);
         }
+        if let Some(former) = analysis.former_sink_name(new) {
+            // The snapshot may have output that the sink has not committed yet.
+            self.restore.redirect(&node.name, Some(former));
+        }
         if let Some(port) = analysis.truncated_port(new) {
             self.migration.truncations.insert(node.name.clone(), port);
         }

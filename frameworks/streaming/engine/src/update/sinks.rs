@@ -151,6 +151,16 @@ impl Analysis<'_> {
         inputs
     }
 
+    /// Returns the old name of a renamed sink. A name that both scripts use keeps its commit handles instead, because
+    /// a sink aborts all other staged output of its name.
+    pub(super) fn former_sink_name(&self, index: usize) -> Option<&str> {
+        let former = &self.old.nodes[self.fates[index].old?].name;
+        let is_renamed = self.new.classes[index] == Class::Sink
+            && self.new.find(former, &Class::Sink).is_none()
+            && self.old.find(&self.new.nodes[index].name, &Class::Sink).is_none();
+        is_renamed.then_some(former.as_str())
+    }
+
     fn has_same_target(&self, old: usize, index: usize) -> bool {
         changed_option(&self.old.sink(old).options, &self.new.sink(index).options, &TARGET).is_none()
     }
