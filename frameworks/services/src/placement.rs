@@ -6,6 +6,7 @@
 
 mod agent_selector;
 mod attribute_counts;
+mod constraint_check;
 mod failed_ports;
 mod networks;
 pub mod reservation;
@@ -14,6 +15,7 @@ pub mod volume_affinity;
 
 pub use crate::agent_metadata::AgentMetadata;
 pub use agent_selector::AgentSelector;
+pub(crate) use constraint_check::ConstraintCheck;
 pub use failed_ports::FailedPorts;
 pub(crate) use networks::network_obstacle;
 pub use round::{InstancePlacement, PlacementRound};

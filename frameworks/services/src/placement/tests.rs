@@ -148,6 +148,13 @@ proptest! {
             let possible: Vec<_> = (0..machines.len()).filter(|index| {
                 *index != full && spec.constraints.iter().all(|rule| allowed(rule, &machines[*index], &placed))
             }).collect();
+            let others: Vec<AgentMetadata> = placed.iter().copied().cloned().collect();
+            for rule in &spec.constraints {
+                let check = ConstraintCheck::new(rule, &others);
+                for machine in &machines {
+                    prop_assert_eq!(check.violation(machine).is_none(), allowed(rule, machine, &placed));
+                }
+            }
             let least = possible.iter().map(|index| cost(&spec, &machines[*index], &placed)).min();
             let chosen = chooser.best();
             prop_assert_eq!(chosen.is_some(), !possible.is_empty());

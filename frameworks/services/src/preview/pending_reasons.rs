@@ -14,10 +14,12 @@ use proffer_sdk::wait_reason::{WaitCause, WaitingTasks, free_offer};
 use super::{Cluster, Scope, agent_id_of, agent_metadata, by_id, impact, occupied_agent, occupied_agents, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
 use crate::claims::fixed_ports;
-use crate::placement::{AgentMetadata, InstancePlacement, network_obstacle, reservation, volume_affinity};
+use crate::placement::{
+    AgentMetadata, ConstraintCheck, InstancePlacement, network_obstacle, reservation, volume_affinity,
+};
 use crate::plan::Millis;
 use crate::scheduler::shape;
-use crate::spec::{Constraint, Operator, ServiceSpec};
+use crate::spec::{Constraint, ServiceSpec};
 
 /// Returns the reason for each instance that is not ready, by index.
 pub fn pending_reasons<'a>(
@@ -153,8 +155,8 @@ pub fn check_move(
         .into_iter()
         .filter_map(|other| find(move_target(other).as_deref().or(occupied_agent(other))?));
     let others: Vec<AgentMetadata> = others.map(agent_metadata).collect();
-    let mut spreads = spec.constraints.iter().map(|rule| Spread::new(rule, &others));
-    if let Some((problem, _)) = spreads.find_map(|spread| violation(&spread, &metadata)) {
+    let mut checks = spec.constraints.iter().map(|rule| ConstraintCheck::new(rule, &others));
+    if let Some((problem, _)) = checks.find_map(|check| check.violation(&metadata)) {
         return Err(reject(&problem));
     }
     match network_obstacle(spec, Some(&status.role), &agent.agent_info.attributes) {
@@ -216,10 +218,13 @@ pub(super) fn explain_placement<'a>(
     let shape = volume_affinity::shape_with(&shape(spec), volumes_mib);
     // Constraints do not move an instance that has volumes.
     let constraints: &[Constraint] = if has_volumes { &[] } else { &spec.constraints };
-    let spreads: Vec<Spread<'_>> = constraints.iter().map(|rule| Spread::new(rule, &placed)).collect();
+    let checks: Vec<ConstraintCheck<'_>> = constraints
+        .iter()
+        .map(|rule| ConstraintCheck::new(rule, &placed))
+        .collect();
     let rule = |agent: &Agent| {
         let metadata = agent_metadata(agent);
-        let violated = spreads.iter().find_map(|spread| violation(spread, &metadata));
+        let violated = checks.iter().find_map(|check| check.violation(&metadata));
         let violated = violated.or_else(|| kept_port(spec, catalogue, agent, scope.role));
         let violated = violated.map(|(singular, plural)| Obstacle::Rule { singular, plural });
         violated.or_else(|| network_obstacle(spec, Some(scope.role), &agent.agent_info.attributes))
@@ -312,72 +317,6 @@ fn port_owner(catalogue: &Catalogue, agent: &Agent, port: u16) -> Option<String>
         })
 }
 
-/// A constraint, and the number of placed instances for each value of its attribute.
-struct Spread<'a> {
-    rule: &'a Constraint,
-    counts: BTreeMap<&'a str, u32>,
-    /// The smallest of the counts.
-    fewest: u32,
-}
-
-impl<'a> Spread<'a> {
-    fn new(rule: &'a Constraint, placed: &'a [AgentMetadata]) -> Self {
-        let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
-        for value in placed.iter().filter_map(|metadata| metadata.value(&rule.attribute)) {
-            *counts.entry(value).or_default() += 1;
-        }
-        let fewest = counts.values().min().copied().unwrap_or_default();
-        Self { rule, counts, fewest }
-    }
-}
-
-/// If the agent violates the constraint, describes that in singular and plural.
-fn violation(spread: &Spread<'_>, metadata: &AgentMetadata) -> Option<(String, String)> {
-    let Spread { rule, counts, fewest } = spread;
-    let attribute = rule.attribute.as_str();
-    let value = metadata.value(attribute);
-    let singular_and_plural =
-        |one: &str, plural_verb: &str, rest: String| Some((format!("{one} {rest}"), format!("{plural_verb} {rest}")));
-    let mismatch =
-        |wanted: String| singular_and_plural("does not match", "do not match", format!("`{attribute}` {wanted}"));
-    let matches = |pattern: &str| value.is_some_and(|value| proffer_task_spec::patterns::matches(pattern, value));
-    if let Operator::Unlike(pattern) = &rule.operator {
-        return if matches(pattern) {
-            mismatch(format!("UNLIKE {pattern}"))
-        } else {
-            None
-        };
-    }
-    let Some(value) = value else {
-        return singular_and_plural("has no", "have no", format!("`{attribute}`"));
-    };
-    let count = counts.get(value).copied().unwrap_or_default();
-    let limit_reached = |rule: String| {
-        singular_and_plural(
-            "has",
-            "have",
-            format!("as many instances as `{attribute}` {rule} allows"),
-        )
-    };
-    match &rule.operator {
-        Operator::Like(pattern) if !matches(pattern) => mismatch(format!("LIKE {pattern}")),
-        Operator::Cluster(Some(wanted)) if value != wanted => mismatch(format!("= {wanted}")),
-        Operator::Cluster(None) if count == 0 && !counts.is_empty() => limit_reached("CLUSTER".to_owned()),
-        Operator::Unique if count > 0 => limit_reached("UNIQUE".to_owned()),
-        Operator::MaxPer(limit) if count >= *limit => limit_reached(format!("MAX_PER {limit}")),
-        Operator::GroupBy(least) => {
-            let has_all_groups = counts.len() >= least.unwrap_or(1) as usize;
-            let fewest = if has_all_groups { *fewest } else { 0 };
-            if count > fewest {
-                limit_reached("GROUP_BY".to_owned())
-            } else {
-                None
-            }
-        }
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proffer_proto::v1::{AgentInfo, Attribute, value};
@@ -385,7 +324,7 @@ mod tests {
 
     use super::*;
     use crate::discovery::directory::tests::web;
-    use crate::spec::PortSpec;
+    use crate::spec::{Operator, PortSpec};
 
     /// An agent with 1 GiB of memory and the ports 31000 to 31009.
     fn agent(id: &str, cpus: f64, rack: &str) -> Agent {
