@@ -20,23 +20,12 @@ fn the_queries_of_tpc_h_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> 
 #[test]
 #[ignore = "run by .ci/run databases"]
 fn sinks_equal_postgresql_through_seeded_histories() -> anyhow::Result<()> {
-    histories(&["--histories=2", "--steps=25"])
-}
-
-/// A lock holds up the commits during two renames. The first worker is killed meanwhile, and the second one commits.
-#[test]
-#[ignore = "run by .ci/run databases"]
-fn a_renamed_sink_commits_its_staged_output_exactly_once() -> anyhow::Result<()> {
-    histories(&["--replay=differential/histories/renamed_sinks.jsonl"])
-}
-
-fn histories(options: &[&str]) -> anyhow::Result<()> {
     proffer_tests::require_isolation!();
     if !std::path::Path::new("/usr/lib/postgresql").exists() {
         proffer_skip::skip!("no PostgreSQL in /usr/lib/postgresql");
         return Ok(());
     }
-    python(&[&["-m", "differential.histories"], options].concat())
+    python(&["-m", "differential.histories", "--histories=2", "--steps=25"])
 }
 
 /// Runs a program of `tests/sql` on the `proffer` command.

@@ -97,8 +97,11 @@ pub(crate) fn routing_key(schema: &SchemaRef, options: &BTreeMap<String, String>
 /// clean up: open Kafka transactions, or objects in S3.
 pub fn needs_cleanup(options: &BTreeMap<String, String>) -> bool {
     let is_set_to = |key: &str, value: &str| options.get(key).is_some_and(|text| text.eq_ignore_ascii_case(value));
-    let is_in_s3 = options.get("path").is_some_and(|path| path.starts_with(S3_SCHEME));
-    is_in_s3 || is_set_to("connector", "kafka") && !is_set_to("guarantee", "at-least-once")
+    is_in_s3(options) || is_set_to("connector", "kafka") && !is_set_to("guarantee", "at-least-once")
+}
+
+pub(crate) fn is_in_s3(options: &BTreeMap<String, String>) -> bool {
+    options.get("path").is_some_and(|path| path.starts_with(S3_SCHEME))
 }
 
 /// Returns true if a sink is configured to write every change, even for bounded input.

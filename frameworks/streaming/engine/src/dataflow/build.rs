@@ -35,7 +35,7 @@ use super::stage::{Emitter, Stage};
 use super::timestamp::{Time, min_frontier};
 use crate::batch::RecordBatch;
 use crate::changes;
-use crate::connect::{SinkContext, SourceContext, Waker};
+use crate::connect::{SourceContext, Waker};
 use crate::operators::Operator;
 
 /// Wakes a source.
@@ -225,14 +225,7 @@ fn add_vertex<'scope>(
         }
         Body::Operator { operators } => add_stage(scope, name, &inputs, outputs.len(), streams, operators, shared),
         Body::Sink { open } => {
-            let context = SinkContext {
-                job: crate::job_id::public(&settings.job).to_owned(),
-                attempt: settings.attempt,
-                sink: name.clone(),
-                index: shared.index,
-                peers: shared.peers,
-                restored: shared.restored_epoch,
-            };
+            let context = shared.sink_context(&name, settings);
             let sink = open(&context).map_err(|error| with_causes(&error))?;
             let pending = Rc::new(RefCell::new(PendingCommits {
                 name: name.clone(),

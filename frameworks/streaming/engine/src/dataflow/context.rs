@@ -9,13 +9,14 @@ use proffer_errors::with_causes;
 use super::alignment_board::AlignmentBoard;
 use super::backpressure::{Credit, Gate};
 use super::dropped_rows::{DroppedRowCounters, DroppedRows};
+use super::former_sinks::FormerSinks;
 use super::metrics::Meter;
 use super::migration::Migration;
 use super::snapshot_tracker::SnapshotTracker;
 use super::source::SourceVertex;
 use super::source_progress::ProgressBoard;
-use super::{Event, Restore};
-use crate::connect::{ConnectError, Sink};
+use super::{Event, Restore, Settings};
+use crate::connect::{ConnectError, Rejected, Sink, SinkContext};
 use crate::operators::{Output, Warning};
 
 /// The shared context of a worker. Cheap to clone.
@@ -54,6 +55,7 @@ pub(super) struct WorkerContext {
     /// The counters of dropped or altered rows.
     pub(super) dropped_rows: Rc<RefCell<DroppedRowCounters>>,
     pub(super) sinks: Rc<RefCell<Vec<Rc<RefCell<PendingCommits>>>>>,
+    pub(super) former_sinks: Rc<RefCell<FormerSinks>>,
     /// Used only while the dataflow is built.
     pub(super) sources: Rc<RefCell<Vec<Rc<RefCell<SourceVertex>>>>>,
     /// Returns flow-control credit to a sender, given its worker index and the number of bytes received.
@@ -92,6 +94,28 @@ impl WorkerContext {
                 }
                 first
             });
+        }
+    }
+
+    /// Counts the rows that the sink `name` has rejected, by reason.
+    pub(super) fn count_rejected(&self, name: &str, rejected: &[Rejected]) {
+        for Rejected { reason, place, record } in rejected {
+            let first = || {
+                tracing::warn!(step = name, reason, place, "a sink rejected a row");
+                format!("{place}: {}", String::from_utf8_lossy(record))
+            };
+            self.dropped_rows.borrow_mut().add(name, reason, 1, first);
+        }
+    }
+
+    pub(super) fn sink_context(&self, name: &str, settings: &Settings) -> SinkContext {
+        SinkContext {
+            job: crate::job_id::public(&settings.job).to_owned(),
+            attempt: settings.attempt,
+            sink: name.to_owned(),
+            index: self.index,
+            peers: self.peers,
+            restored: self.restored_epoch,
         }
     }
 

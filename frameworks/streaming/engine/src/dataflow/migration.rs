@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::context::WorkerContext;
+use super::former_sinks::FormerSink;
 use crate::operators::upsert::ReplayProgress;
 use crate::state::LAST;
 
@@ -67,6 +68,7 @@ pub(crate) struct Migration {
     pub(crate) truncations: BTreeMap<String, usize>,
     /// The vertices that replay their table.
     pub(crate) replays: Vec<(String, ReplayProgress)>,
+    pub(crate) former_sinks: Vec<FormerSink>,
 }
 
 impl Migration {

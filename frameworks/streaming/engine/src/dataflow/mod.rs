@@ -32,6 +32,7 @@ mod cleanup;
 mod context;
 mod dropped_rows;
 mod exchange;
+mod former_sinks;
 mod graph;
 mod metrics;
 mod migration;
@@ -59,6 +60,8 @@ pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;
 use self::context::{ReadLimit, WorkerContext};
 pub use self::dropped_rows::{DroppedRowCounters, DroppedRows};
+pub(crate) use self::former_sinks::FormerSink;
+use self::former_sinks::FormerSinks;
 pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex};
 pub use self::metrics::OperatorMetrics;
 pub(crate) use self::migration::{DESCRIPTOR, Layouts, Migration};
@@ -198,10 +201,12 @@ pub fn run(
         meters: Rc::default(),
         dropped_rows: Rc::default(),
         sinks: Rc::default(),
+        former_sinks: Rc::default(),
         sources: Rc::default(),
         fatal_error: Rc::default(),
         report_event: Rc::new(on_event),
     };
+    shared.former_sinks.replace(FormerSinks::new(settings, &shared));
     let built = build::build(worker, graph, settings, &shared);
     // The vertices have their state now, and the snapshot is about as large.
     drop(shared.restore.take());
@@ -283,6 +288,7 @@ impl ControlLoop<'_> {
     }
 
     fn poll(&mut self, commands: &mpsc::Receiver<WorkerCommand>) -> Option<End> {
+        self.shared.former_sinks.borrow_mut().advance(&self.shared);
         if let Some(error) = self.shared.fatal_error.borrow_mut().take() {
             return Some(End::Fault(error));
         }

@@ -51,14 +51,25 @@ pub(super) struct SinkOperator {
 
 /// The recovery of a sink, which commits the output staged in the restored snapshot and aborts the rest. It is retried
 /// without limit. Until it is done, the worker reports no snapshot, so no worker commits newer output.
-struct Recovery {
+pub(super) struct Recovery {
     /// The handles that are not committed yet, or the error from reading them.
     handles: Result<VecDeque<Vec<u8>>, String>,
     retry_at: Instant,
 }
 
 impl Recovery {
-    fn advance(&mut self, sink: &mut dyn Sink) -> Result<(), ConnectError> {
+    pub(super) fn new(participant: &str, restore: &Restore) -> Recovery {
+        Recovery {
+            handles: restored_handles(participant, restore).map(VecDeque::from),
+            retry_at: Instant::now(),
+        }
+    }
+
+    pub(super) fn has_handles(&self) -> bool {
+        !self.handles.as_ref().is_ok_and(VecDeque::is_empty)
+    }
+
+    pub(super) fn advance(&mut self, sink: &mut dyn Sink) -> Result<(), ConnectError> {
         if Instant::now() < self.retry_at {
             return Err(ConnectError::Busy);
         }
@@ -97,10 +108,7 @@ impl SinkOperator {
         if has_dead_letters {
             pending.borrow_mut().sink.enable_dead_letters();
         }
-        let recovery = (shared.index == 0).then(|| Recovery {
-            handles: restored_handles(&pending.borrow().name, &shared.restore.borrow()).map(VecDeque::from),
-            retry_at: Instant::now(),
-        });
+        let recovery = (shared.index == 0).then(|| Recovery::new(&pending.borrow().name, &shared.restore.borrow()));
         SinkOperator {
             pending,
             shared,
@@ -159,13 +167,7 @@ impl SinkOperator {
         if let Some((_, meter)) = self.shared.meters.borrow().iter().find(|(vertex, _)| vertex == name) {
             meter.update(|metrics| metrics.rejected += rejected.len() as u64);
         }
-        for Rejected { reason, place, record } in &rejected {
-            let first = || {
-                tracing::warn!(step = name, reason, place, "a sink rejected a row");
-                format!("{place}: {}", String::from_utf8_lossy(record))
-            };
-            self.shared.dropped_rows.borrow_mut().add(name, reason, 1, first);
-        }
+        self.shared.count_rejected(name, &rejected);
         for rejected in rejected.chunks(ROWS_MAX) {
             output.emit_to(DEAD_LETTER_PORT, rejected_batch(name, rejected, now_ms()));
         }
@@ -221,11 +223,29 @@ impl Operator for SinkOperator {
 
     fn is_ready(&mut self) -> Result<bool, OperatorError> {
         if let Some(recovery) = &mut self.recovery {
+            // This sink would abort the output that a former one of its name has yet to commit.
+            if self
+                .shared
+                .former_sinks
+                .borrow()
+                .is_recovering(&self.pending.borrow().name)
+            {
+                return Ok(false);
+            }
             let recovered = recovery.advance(&mut *self.pending.borrow_mut().sink);
             if self.check_result(recovered)?.is_none() {
                 return Ok(false);
             }
             self.recovery = None;
+        }
+        match self
+            .shared
+            .former_sinks
+            .borrow_mut()
+            .take_rejected(&self.pending.borrow().name)
+        {
+            Some(rejected) => self.rejected.extend(rejected),
+            None => return Ok(false),
         }
         while !self.backlog.is_empty() {
             let written = self.write_first();

@@ -129,13 +129,11 @@ impl Graph {
 }
 
 fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &PlanOrigin, resume: &Resume) -> Writing {
-    let previous = resume.previous.as_ref().and_then(|script| {
-        let previous = PlanOrigin {
-            script: script.text.clone(),
-            mode: if script.at_end { Mode::AtEnd } else { Mode::Accepted },
-            version: origin.version,
-        };
-        previous.without_credentials()
+    // It keeps its credentials, with which a dropped sink commits its last output.
+    let previous = resume.previous.as_ref().map(|script| PlanOrigin {
+        script: script.text.clone(),
+        mode: if script.at_end { Mode::AtEnd } else { Mode::Accepted },
+        version: origin.version,
     });
     let fits = |steps: &Layouts| stored.is_none_or(|stored| stored.steps == *steps);
     let Some(old) = stored.and_then(|stored| stored.origin.clone()).or(previous) else {
@@ -147,7 +145,7 @@ fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &Plan
             false => Writing::Unknown,
         };
     };
-    if old == *origin && fits(&current.steps) {
+    if old.clone().without_credentials().as_ref() == Some(origin) && fits(&current.steps) {
         return Writing::Same;
     }
     // Other columns mean that this release plans the script differently, or that a program modified the plan.

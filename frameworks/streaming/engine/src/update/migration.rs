@@ -56,6 +56,10 @@ impl Analysis<'_> {
             let index = builder.node(new);
             builder.indexes.push(index);
         }
+        for former in self.former_sinks() {
+            builder.restore.redirect(&former.participant, Some(&former.name));
+            builder.migration.former_sinks.push(former);
+        }
         let (plan, roles) = without_unread_nodes(builder.nodes, builder.roles);
         let mut graph = plan.lower(&roles)?;
         graph.migration = builder.migration;
@@ -104,14 +108,10 @@ impl Builder<'_> {
             }
         }
         if analysis.new.classes[new] == Class::Stateless
-            || analysis.new.classes[new] == Class::Sink && fate.old.is_none()
+            || analysis.new.classes[new] == Class::Sink && !analysis.keeps_handles(new)
         {
-            // A step of another kind may have had this name.
+            // Another step may have had this name.
             self.restore.redirect(&node.name, None);
-        }
-        if let Some(former) = analysis.former_sink_name(new) {
-            // The snapshot may have output that the sink has not committed yet.
-            self.restore.redirect(&node.name, Some(former));
         }
         if let Some(port) = analysis.truncated_port(new) {
             self.migration.truncations.insert(node.name.clone(), port);

@@ -3,9 +3,10 @@
 use super::analysis::{Analysis, Class, Fate, Side, changed_option};
 use super::meaning::Id;
 use crate::capabilities::{self, ChangelogMode};
+use crate::dataflow::FormerSink;
 use crate::expr::is_widening;
 use crate::key;
-use crate::plan::{Kind, SinkSpec, UpdateMode};
+use crate::plan::{Kind, Node, SinkSpec, UpdateMode};
 
 /// The options that name a sink's target.
 const TARGET: [&str; 6] = ["connector", "database", "table", "topic", "path", "url"];
@@ -98,11 +99,7 @@ impl<'a> Side<'a> {
 impl Analysis<'_> {
     pub(super) fn sink_fate(&self, index: usize) -> Fate {
         let spec = self.new.sink(index);
-        let is_same_place = |old: &usize, new: usize| {
-            self.old.classes[*old] == Class::Sink
-                && self.has_same_target(*old, new)
-                && changed_option(&self.old.sink(*old).options, &self.new.sink(new).options, &ADDRESS).is_none()
-        };
+        let is_same_place = |old: &usize, new: usize| self.is_same_place(*old, new);
         let is_taken_over = |old: &usize| {
             let successor = self.new.find(&self.old.nodes[*old].name, &Class::Sink);
             !is_transient(spec) && is_same_place(old, index) && successor.is_none_or(|new| !is_same_place(old, new))
@@ -151,14 +148,50 @@ impl Analysis<'_> {
         inputs
     }
 
-    /// Returns the old name of a renamed sink. A name that both scripts use keeps its commit handles instead, because
-    /// a sink aborts all other staged output of its name.
-    pub(super) fn former_sink_name(&self, index: usize) -> Option<&str> {
-        let former = &self.old.nodes[self.fates[index].old?].name;
-        let is_renamed = self.new.classes[index] == Class::Sink
-            && self.new.find(former, &Class::Sink).is_none()
-            && self.old.find(&self.new.nodes[index].name, &Class::Sink).is_none();
-        is_renamed.then_some(former.as_str())
+    /// Returns the new sink that takes over the staged output of an old one, or `None` if that is dropped.
+    pub(super) fn successor(&self, old: usize) -> Option<usize> {
+        let is_namesake = |new: &usize| self.new.nodes[*new].name == self.old.nodes[old].name;
+        let reads_handles = |new: &usize| {
+            let (before, now) = (&self.old.sink(old).options, &self.new.sink(*new).options);
+            changed_option(before, now, &["connector"]).is_none()
+                && capabilities::is_in_s3(before) == capabilities::is_in_s3(now)
+        };
+        (0..self.fates.len())
+            .filter(|new| self.new.classes[*new] == Class::Sink && self.fates[*new].old == Some(old))
+            .filter(reads_handles)
+            .max_by_key(|new| (self.is_same_place(old, *new), is_namesake(new)))
+    }
+
+    /// Returns true if a new sink recovers the output that was staged under its own name.
+    pub(super) fn keeps_handles(&self, new: usize) -> bool {
+        let namesake = self.old.find(&self.new.nodes[new].name, &Class::Sink);
+        namesake.is_some_and(|old| self.successor(old) == Some(new))
+    }
+
+    /// The old sinks that are renamed or dropped. A renamed one gets its new options, such as a changed password.
+    pub(super) fn former_sinks(&self) -> impl Iterator<Item = FormerSink> {
+        let sinks = (0..self.old.nodes.len()).filter(|old| self.old.classes[*old] == Class::Sink);
+        sinks.filter_map(|old| {
+            let (name, successor) = (&self.old.nodes[old].name, self.successor(old));
+            let (side, index) = successor.map_or((&self.old, old), |new| (&self.new, new));
+            let is_dead_letters = |node: &Node| node.kind == Kind::Rejected && node.inputs == [index];
+            let is_former =
+                !is_transient(self.old.sink(old)) && successor.is_none_or(|new| self.new.nodes[new].name != *name);
+            is_former.then(|| FormerSink {
+                name: name.clone(),
+                participant: format!("/former {name}"),
+                successor: successor.map(|new| self.new.nodes[new].name.clone()),
+                schema: side.sink(index).schema.clone(),
+                options: side.sink(index).options.clone(),
+                has_dead_letters: side.nodes.iter().any(is_dead_letters),
+            })
+        })
+    }
+
+    fn is_same_place(&self, old: usize, index: usize) -> bool {
+        self.old.classes[old] == Class::Sink
+            && self.has_same_target(old, index)
+            && changed_option(&self.old.sink(old).options, &self.new.sink(index).options, &ADDRESS).is_none()
     }
 
     fn has_same_target(&self, old: usize, index: usize) -> bool {

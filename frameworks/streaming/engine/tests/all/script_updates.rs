@@ -4,4 +4,5 @@ mod changelogs;
 #[cfg(feature = "postgres")]
 mod database;
 mod decisions;
+pub(crate) mod former_sinks;
 mod job;

@@ -12,6 +12,7 @@ use proffer_stream_engine::local::{Handle, Local};
 use proffer_stream_engine::sql;
 
 use super::broker::{Kafka, wait_for};
+use crate::script_updates::former_sinks;
 
 fn schema() -> SchemaRef {
     Arc::new(Schema::new(vec![
@@ -221,4 +222,15 @@ fn a_job_fails_before_its_transaction_expires_and_aborts_it() {
         "{error}"
     );
     assert!(seen(&kafka).is_empty() && !kafka.is_held_back("t"));
+}
+
+#[test]
+fn renamed_and_dropped_sinks_commit_their_output_once() {
+    let kafka = Kafka::start(&former_sinks::TARGETS.map(|topic| (topic, 1)));
+    let brokers = kafka.broker.bootstrap_servers();
+    let number = |record: &krafka::ConsumerRecord| former_sinks::number(record.value_str().unwrap());
+    former_sinks::check(
+        |topic| format!("connector = 'kafka', brokers = '{brokers}', topic = '{topic}'"),
+        |topic| kafka.committed(topic).iter().map(number).collect(),
+    );
 }

@@ -9,6 +9,7 @@ use proffer_stream_engine::sql;
 
 use super::store::{Bucket, SECRET};
 use crate::files::reader::{Reader, open_sink, stage, wait_for, word};
+use crate::script_updates::former_sinks;
 
 fn start(script: &str, workers: usize, store: &Path) -> (Handle, JoinHandle<Outcome>) {
     let plan = sql::plan(script).unwrap_or_else(|error| panic!("{error}"));
@@ -206,4 +207,15 @@ pub(super) mod parquet {
         let rows = String::from_utf8(output.stdout).unwrap();
         assert!(rows.lines().eq(expected()), "{rows:.500}");
     }
+}
+
+#[test]
+fn renamed_and_dropped_sinks_commit_their_output_once() {
+    let Some(bucket) = Bucket::create() else { return };
+    let copy = tempfile::tempdir().unwrap();
+    let read = |target: &str| {
+        bucket.call::<()>("download", &[copy.path().to_str().unwrap(), target]);
+        former_sinks::numbers(&copy.path().join(target))
+    };
+    former_sinks::check(|target| bucket.with(target, &[]), read);
 }

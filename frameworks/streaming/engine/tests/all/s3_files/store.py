@@ -91,8 +91,10 @@ def keys(bucket: str) -> list[str]:
     return [item["Key"] for page in pages for item in page.get("Contents", [])]
 
 
-def download(bucket: str, directory: str) -> None:
+def download(bucket: str, directory: str, prefix: str = "") -> None:
     for key in keys(bucket):
+        if not key.startswith(prefix):
+            continue
         path = Path(directory, key)
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(client.get_object(Bucket=bucket, Key=key)["Body"].read())

@@ -4,6 +4,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use proffer_skip::wait::Wait;
+use proffer_stream_engine::dataflow::Graph;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::sql;
 use proffer_stream_engine::update::Resume;
@@ -28,6 +29,10 @@ impl Job {
 
     /// Kills the job if it runs, and continues from its newest snapshot.
     pub(super) fn start(&mut self, script: &str, workers: usize) {
+        self.start_edited(script, workers, |_| {});
+    }
+
+    pub(super) fn start_edited(&mut self, script: &str, workers: usize, edit: fn(&mut Graph)) {
         self.kill();
         let plan = sql::plan(script).unwrap_or_else(|error| panic!("{error}"));
         let mut local = Local::new("job", workers);
@@ -39,6 +44,7 @@ impl Job {
         let graph = move || {
             let mut graph = plan.graph().unwrap();
             graph.resume_with(resume.clone());
+            edit(&mut graph);
             graph
         };
         self.thread = Some(thread::spawn(move || local.run(graph, &handle)));

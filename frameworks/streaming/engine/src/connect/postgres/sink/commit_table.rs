@@ -99,11 +99,10 @@ impl CommitTable<'_> {
         }
     }
 
-    /// Records a handle as committed. Returns false if it was committed before, also under a former name of the sink.
+    /// Records a handle as committed. Returns false if it was committed before.
     pub(super) async fn record(&self, header: &Header) -> Result<bool, ConnectError> {
         let statement = format!(
-            "INSERT INTO {0} AS progress (job, sink, attempt, writer, sequence)
-             VALUES ($1, COALESCE((SELECT sink FROM {0} WHERE (job, writer) = ($1, $4) LIMIT 1), $2), $3, $4, $5)
+            "INSERT INTO {} AS progress (job, sink, attempt, writer, sequence) VALUES ($1, $2, $3, $4, $5)
              ON CONFLICT (job, sink, writer) DO UPDATE SET attempt = $3, sequence = $5, updated_at = now()
              WHERE progress.sequence < $5 RETURNING 1",
             self.name
@@ -151,7 +150,7 @@ impl CommitTable<'_> {
     /// Returns the rejections of a handle that was committed before.
     pub(super) async fn stored_rejections(&self, header: &Header) -> Result<Vec<Rejection>, ConnectError> {
         let name = self.rejections_name();
-        let statement = format!("SELECT rejections FROM {name} WHERE (job, writer, sequence) = ($1, $4, $5)");
+        let statement = format!("SELECT rejections FROM {name} WHERE (job, sink, writer, sequence) = ($1, $2, $4, $5)");
         let handle: [Parameter<'_>; 2] = [(&header.writer, Type::TEXT), (&header.sequence, Type::INT8)];
         match self.query(&statement, &handle).await?.first() {
             None => Ok(Vec::new()),
