@@ -275,3 +275,74 @@ async fn an_older_scheduler_gets_no_unchecked_change_without_consent() -> anyhow
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_sink_loses_its_last_output_only_with_consent() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_dropped_sink").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    // The epochs are so long that only updates and savepoints take snapshots.
+    let script = |target: Option<&std::path::Path>| {
+        let sink = |name, options: &str| format!("CREATE SINK {name} WITH ({options}) AS SELECT n FROM s;");
+        let files = target.map(|path| format!("connector = 'files', path = '{}', roll_ms = 3600000", path.display()));
+        let sql = format!(
+            "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', rate = 100); {} {}",
+            sink("kept", "connector = 'blackhole'"),
+            files.map(|options| sink("out", &options)).unwrap_or_default()
+        );
+        let path = jobs.directory.join("job.yaml");
+        std::fs::write(
+            &path,
+            json!({ "name": "job", "sql": sql, "epoch_ms": 120_000 }).to_string(),
+        )?;
+        anyhow::Ok(path.display().to_string())
+    };
+    jobs.ask(&["run", &script(None)?, "--detach"]).await?;
+    for remedy in ["repair", "roll back", "consent", "create"] {
+        let (target, away) = (
+            jobs.directory.join(remedy),
+            jobs.directory.join(format!("{remedy} away")),
+        );
+        let names = || {
+            std::fs::read_dir(&target)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.file_name())
+        };
+        jobs.ask(&["update", &script(Some(&target))?, "--wait", "60"]).await?;
+        until("a staged file", async || Ok(names().next().is_some())).await?;
+        jobs.ask(&["stop", "job", "--wait", "60"]).await?;
+        std::fs::rename(&target, &away)?;
+
+        jobs.ask(&["update", &script(None)?]).await?;
+        until("the remedies", async || {
+            let shown = jobs.ask(&["show", "job"]).await?;
+            Ok(["former sink out", "--allow-state-loss", "or create it"]
+                .iter()
+                .all(|text| shown.contains(text)))
+        })
+        .await?;
+        ensure!(
+            !jobs
+                .command(&["update", &script(None)?, "--wait", "1"])
+                .await?
+                .status
+                .success()
+        );
+        match remedy {
+            "repair" => std::fs::rename(&away, &target)?,
+            "roll back" => {
+                jobs.ask(&["update", &script(Some(&target))?, "--wait", "60"]).await?;
+                std::fs::rename(&away, &target)?;
+            }
+            "consent" => drop(jobs.ask(&["restart", "job", "--allow-state-loss"]).await?),
+            _ => std::fs::create_dir(&target)?,
+        }
+        jobs.ask(&["update", &script(None)?, "--wait", "60"]).await?;
+        let is_published = names().any(|name| !name.to_string_lossy().starts_with('.'));
+        ensure!(is_published == matches!(remedy, "repair" | "roll back"), "{remedy}");
+    }
+    jobs.stop().await?;
+    cluster.stop().await
+}

@@ -195,7 +195,7 @@ pub(super) fn migration(response: &JobResponse) -> Option<Vec<String>> {
     Some(match (progress.is_empty(), reloads.is_empty()) {
         (false, _) => progress.iter().map(describe).collect(),
         (true, false) => vec![format!("the reload of {} has not finished", reloads.join(", "))],
-        (true, true) => vec!["the rebuild has not finished".to_owned()],
+        (true, true) => vec!["the update has not finished".to_owned()],
     })
 }
 

@@ -243,7 +243,7 @@ impl MigrationArgs {
                 .await
                 .is_ok_and(|current| current.migration().is_some())
         {
-            eprintln!("{name} is still rebuilding its state; `proffer stream show {name}` has the progress");
+            eprintln!("{name} is still applying the change; `proffer stream show {name}` has the progress");
         }
         Ok(())
     }

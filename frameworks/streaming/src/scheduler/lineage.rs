@@ -43,7 +43,7 @@ pub(super) struct Migration {
     /// The last attempt before the change.
     pub(super) after_attempt: u64,
     pub(super) allow_state_loss: bool,
-    /// True if steps start over or tables are reloaded, so that the first epoch may be long.
+    /// True if the script changes or tables are reloaded. Such a change is done when its first epoch is published.
     pub(super) rebuilds: bool,
     /// The request number of each table to reload.
     pub(super) reloads: BTreeMap<String, u64>,

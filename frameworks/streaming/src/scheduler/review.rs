@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::plan::Plan;
-use proffer_stream_engine::update::{self, Action, Update};
+use proffer_stream_engine::update::{self, Update};
 use serde::Serialize;
 
 use super::lineage::{Lineage, Migration};
@@ -140,13 +140,10 @@ impl Proposal<'_> {
         let can_commit = self.entry.attempt == last_attempt && self.entry.ended.is_none();
         review.needs_fence |=
             self.after.begin.is_none() && can_commit && running.is_some_and(|ran| Some(ran) != old && *ran != new);
-        let mut actions = review.update.steps.iter().map(|step| step.action);
-        let rebuilds = actions.any(|action| matches!(action, Action::Rebuild | Action::StartEmpty))
-            || changes_script && old_plan.is_none();
         review.migration = (changes_script || has_consent || !reloads.is_empty()).then(|| Migration {
             after_attempt: last_attempt.max(self.entry.attempt),
             allow_state_loss: has_consent,
-            rebuilds: rebuilds || !reloads.is_empty(),
+            rebuilds: changes_script || !reloads.is_empty(),
             reloads,
         });
         Ok(review)

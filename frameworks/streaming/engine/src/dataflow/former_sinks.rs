@@ -15,8 +15,6 @@ use super::sink::Recovery;
 use crate::batch::SchemaRef;
 use crate::connect::{self, ConnectError, Rejected, Sink, SinkContext};
 
-/// A sink is often dropped because its target is gone, so it holds up the job only for this long.
-const DROPPED_SINK_TIMEOUT: Duration = Duration::from_secs(30);
 const OPEN_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
@@ -53,9 +51,10 @@ impl FormerSinks {
                 former: former.clone(),
                 sink: None,
                 open_at: Instant::now(),
-                has_output: recovery.has_handles(),
+                is_optional: former.successor.is_none()
+                    && (shared.migration.allow_state_loss || !recovery.has_handles()),
                 recovery,
-                failing_since: None,
+                is_failing: false,
             }
         });
         FormerSinks {
@@ -90,50 +89,46 @@ struct Recovering {
     context: SinkContext,
     sink: Option<Box<dyn Sink>>,
     open_at: Instant,
-    /// True if the snapshot has commit handles. Only the target knows whether they were committed.
-    has_output: bool,
+    /// True if the job continues after an error, because no output is at stake, or the user accepts its loss.
+    is_optional: bool,
     recovery: Recovery,
-    failing_since: Option<Instant>,
+    is_failing: bool,
 }
 
 impl Recovering {
     /// Returns true once the sink has recovered, or was abandoned.
     fn advance(&mut self, shared: &WorkerContext) -> bool {
-        let result = self.recover();
-        let name = &self.former.name;
-        let report = |problem| shared.report_problem(&format!("former sink {name}"), problem);
-        let error = match result {
-            Ok(()) if self.failing_since.is_some() => {
-                report(None);
-                return true;
-            }
-            Ok(()) => return true,
+        let error = match self.recover() {
             Err(ConnectError::Busy) => return false,
-            Err(error) => error,
+            result => result.err(),
         };
-        let (is_retriable, cause) = (matches!(error, ConnectError::Again { .. }), with_causes(&error));
-        let has_timed_out = (self.failing_since).is_some_and(|since| since.elapsed() >= DROPPED_SINK_TIMEOUT);
-        match &self.former.successor {
-            None if !self.has_output => {
-                tracing::warn!(
-                    sink = name,
-                    cause,
-                    "failed to abort the staged output of a dropped sink"
-                );
-                return true;
+        let place = format!("former sink {}", self.former.name);
+        let Some(error) = error else {
+            if self.is_failing {
+                shared.report_problem(&place, None);
             }
-            None if !is_retriable || has_timed_out => {
-                report(Some(format!(
-                    "its last rows may be missing from its target: {cause}; restart the job to clear this report"
-                )));
-                return true;
-            }
-            Some(successor) if !is_retriable => shared.fail(successor, cause),
-            _ if self.failing_since.is_none() => {
-                self.failing_since = Some(Instant::now());
-                report(Some(cause));
-            }
-            _ => {}
+            return true;
+        };
+        let cause = with_causes(&error);
+        if self.is_optional {
+            tracing::warn!(
+                sink = self.former.name,
+                cause,
+                "failed to commit or abort the staged output of a dropped sink"
+            );
+            return true;
+        }
+        let problem = match self.former.successor {
+            Some(_) => cause,
+            None => format!(
+                "failed to commit its last output. Repair the cause, go back to the old script, or restart the job with \
+                 --allow-state-loss. The cause: {cause}"
+            ),
+        };
+        if !matches!(error, ConnectError::Again { .. }) {
+            shared.fail(&place, problem);
+        } else if !std::mem::replace(&mut self.is_failing, true) {
+            shared.report_problem(&place, Some(problem));
         }
         false
     }

@@ -224,12 +224,12 @@ pub fn run(
     let mut control = ControlLoop {
         settings,
         is_migrating: shared.migration.pauses_sources(),
+        epoch_deadline: Instant::now() + shared.migration.first_epoch(settings.epoch),
         shared,
         sources,
         committed: restored,
         to_commit: None,
         commit_at: Instant::now(),
-        epoch_deadline: Instant::now() + settings.epoch,
         stop_epoch: None,
         metrics_reported_at: Instant::now(),
         reported_last: false,

@@ -69,6 +69,8 @@ impl Graph {
         let (plan, resume) = (self.plan.take(), std::mem::take(&mut self.resume));
         let stored = Descriptor::read(restore)?;
         let origin = plan.as_ref().and_then(PlanOrigin::of);
+        let scripts = resume.previous.as_ref().zip(origin.as_ref());
+        let is_update = scripts.is_some_and(|(previous, origin)| previous.text != origin.script);
         let origin = origin.and_then(PlanOrigin::without_credentials);
         let texts = origin.as_ref().zip(plan.as_ref());
         let texts = texts.map(|(origin, plan)| [origin.script.clone(), plan.explain()]);
@@ -124,6 +126,8 @@ impl Graph {
             descriptor.origin.take_if(|_| resume.omit_script);
             self.migration.descriptor = serde_json::to_vec(&descriptor).ok();
         }
+        self.migration.is_update = is_update;
+        self.migration.allow_state_loss = resume.allow_state_loss;
         Ok(self)
     }
 }

@@ -147,6 +147,12 @@ impl HandleEntry {
 
     /// Publishes the committed part of a file from an earlier attempt.
     pub(super) fn recover(&self) -> Result<(), ConnectError> {
+        if let Some(directory) = self.directory().filter(|path| matches!(path.try_exists(), Ok(false))) {
+            return Err(ConnectError::retriable(
+                format!("failed to publish the staged files in {}", directory.display()),
+                "the directory is missing; mount it, or create it to continue without them",
+            ));
+        }
         if !self.is_complete {
             self.fence()?;
         }

@@ -227,19 +227,4 @@ mod postgres {
             (postgres.run("TABLE t"), published(dead.path()).len())
         });
     }
-
-    #[test]
-    #[ignore = "run by .ci/run databases"]
-    fn a_dropped_sink_without_its_target_is_reported_until_a_restart() {
-        let Some(postgres) = Postgres::start() else { return };
-        postgres.run("CREATE TABLE t (n bigint)");
-        let mut copying = Copying::stalled(&sink("out", &format!("{}, table = 't'", postgres.options())));
-        drop(postgres);
-        copying.update("");
-        let (place, problem) = copying.job.handle.problems().pop().unwrap();
-        assert_eq!(place, "former sink out");
-        assert!(problem.unwrap().starts_with("its last rows may be missing"));
-        copying.update("");
-        assert_eq!(copying.job.handle.problems(), []);
-    }
 }
