@@ -553,6 +553,10 @@ impl<S: Scheduler> Driver<S> {
             });
         }
         self.scheduler.rejected(&mut self.context, &call, reason).await;
+        // The offers are still open, so their resources would never be offered again.
+        if let Some(accept) = call.accept.filter(|accept| !accept.offer_ids.is_empty()) {
+            self.context.decline(accept.offer_ids, None);
+        }
     }
 
     async fn on_disconnected(&mut self) {

@@ -162,7 +162,7 @@ pub trait Scheduler: Send {
     }
 
     /// Called when the master rejects a call. For a rejected ACCEPT, each of its tasks also gets a `TASK_DROPPED`
-    /// update.
+    /// update, and its offers are declined unless this handler uses them again.
     fn rejected(
         &mut self,
         context: &mut Context<Self::Message>,

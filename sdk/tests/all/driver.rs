@@ -682,7 +682,7 @@ async fn a_launch_without_subscription_is_settled_by_reconciliation() {
 }
 
 #[tokio::test]
-async fn a_rejected_accept_drops_its_tasks() {
+async fn a_rejected_accept_drops_its_tasks_and_declines_its_offers() {
     let (mut master, mut running) = registered().await;
     master.refuse(
         call::Type::Accept,
@@ -692,6 +692,7 @@ async fn a_rejected_accept_drops_its_tasks() {
     master.accept().await;
     running.hears("rejected ACCEPT `accept.offer_ids[0]` is unknown").await;
     running.hears("t1 TASK_DROPPED").await;
+    assert_eq!(master.decline().await.offer_ids[0].value, "o1");
 }
 
 #[tokio::test]
