@@ -166,6 +166,11 @@ async fn an_update_that_adds_dead_letters_unblocks_a_sink() -> anyhow::Result<()
     let shows = async |text: &str| until(text, async || Ok(jobs.ask(&["show", "job"]).await?.contains(text))).await;
     jobs.ask(&["run", &script("")?, "--detach"]).await?;
     shows("add dead_letter = 'SINK' to this sink and update the job").await?;
+    jobs.ask(&["cancel", "job"]).await?;
+    jobs.ask(&["restart", "job"]).await?;
+    until("a failure", async || Ok(show(&jobs).await?["last_failure"].is_string())).await?;
+    let restarted = jobs.command(&["restart", "job", "--wait", "4"]).await?;
+    ensure!(!restarted.status.success(), "the row still blocks the sink");
 
     jobs.ask(&["update", &script(", dead_letter = 'letters'")?]).await?;
     let expected = "1|a\n3|c\n{\"id\":2,\"v\":\"too long\"}\n";
@@ -343,6 +348,26 @@ async fn a_dropped_sink_loses_its_last_output_only_with_consent() -> anyhow::Res
         let is_published = names().any(|name| !name.to_string_lossy().starts_with('.'));
         ensure!(is_published == matches!(remedy, "repair" | "roll back"), "{remedy}");
     }
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_starts_once_its_missing_secret_is_stored() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_missing_secret")
+        .as_administrator()
+        .start()
+        .await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let sql = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', rate = 10);
+               CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s;";
+    jobs.ask(&["run", &write_job(&jobs, sql)?, "--detach", "--secret", "A=all/a"])
+        .await?;
+    let is_rejected = async || Ok(jobs.ask(&["show", "job"]).await?.contains("not a secret"));
+    until("the rejection", is_rejected).await?;
+    crate::access::secrets::put(&cluster.masters().to_string(), "all/a", "value").await?;
+    jobs.ask(&["restart", "job", "--wait", "60"]).await?;
     jobs.stop().await?;
     cluster.stop().await
 }

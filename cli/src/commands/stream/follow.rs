@@ -19,6 +19,8 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time after a rebuild within which the job's sources have opened, and reported their problems.
 const SOURCE_START: Duration = Duration::from_secs(2);
+/// A job with long epochs counts as recovered from a failure once an attempt has run for this long.
+const RECOVERY: Duration = Duration::from_secs(10);
 /// Timeout of a savepoint request.
 pub(super) const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(65);
 
@@ -107,7 +109,7 @@ pub(super) async fn wait_until_settled(
     // Rebuilt sinks are up to date only if the sources work.
     let steps = accepted.and_then(|accepted| Some(&accepted.review.as_ref()?.update.steps));
     let is_rebuild = steps.into_iter().flatten().any(|step| step.action == Action::Rebuild);
-    let mut settled_at = None;
+    let mut settled: Option<Settled> = None;
     loop {
         let status = match status(client, name).await {
             Err(failure) if failure.kind == FailureKind::NotFound || client.is_denied(&failure).await => {
@@ -130,9 +132,10 @@ pub(super) async fn wait_until_settled(
                 };
             }
             let is_done = is_settled(status) && migration.is_none();
-            settled_at = is_done.then(|| settled_at.unwrap_or_else(Instant::now));
-            let has_started = settled_at.is_some_and(|at| Instant::now() >= deadline.min(at + SOURCE_START));
-            if is_done && (!is_rebuild || has_started && current_problems(status).next().is_none()) {
+            settled = is_done.then(|| Settled::since(settled, status));
+            let has_started = settled.is_some_and(|settled| Instant::now() >= deadline.min(settled.at + SOURCE_START));
+            let has_recovered = settled.is_some_and(|settled| steps.is_none() || settled.has_recovered(status));
+            if has_recovered && (!is_rebuild || has_started && current_problems(status).next().is_none()) {
                 current_problems(status).for_each(|problem| eprintln!("warning: {}", printable(&problem)));
                 let gap = status.last_gap_ms.map(|gap| format!(", after a gap of {gap} ms"));
                 return print(&format!(
@@ -153,6 +156,32 @@ pub(super) async fn wait_until_settled(
             return Err(Failure::failed(text));
         }
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// The moment since which one attempt has been running with the latest change.
+#[derive(Debug, Clone, Copy)]
+struct Settled {
+    at: Instant,
+    attempt: Option<u64>,
+    committed: u64,
+}
+
+impl Settled {
+    fn since(earlier: Option<Settled>, status: &JobStatus) -> Settled {
+        let attempt = status.attempt.as_ref().map(|attempt| attempt.number);
+        earlier
+            .filter(|earlier| earlier.attempt == attempt)
+            .unwrap_or_else(|| Settled {
+                at: Instant::now(),
+                attempt,
+                committed: status.committed,
+            })
+    }
+
+    /// A job whose cause of failure persists also runs for a moment, but commits nothing.
+    fn has_recovered(self, status: &JobStatus) -> bool {
+        status.last_failure.is_none() || status.committed > self.committed || self.at.elapsed() >= RECOVERY
     }
 }
 
