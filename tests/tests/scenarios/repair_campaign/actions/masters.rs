@@ -79,7 +79,11 @@ pub(super) fn old_copy(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
     )?;
     campaign.progress(&[Probe::Registry])?;
     campaign.masters_in_sync()?;
-    let reset = format!("cd /var/lib/proffer; {STOP}; rm -r master; mv master.copy master; {START}");
+    // After an unanswered append, the leader begins with a heartbeat, which has the evidence. An append would repair the log.
+    cluster.run(host, STOP)?;
+    campaign.progress(&[Probe::Registry])?;
+    campaign.progress(&[Probe::Registry])?;
+    let reset = format!("cd /var/lib/proffer; rm -r master; mv master.copy master; {START}");
     campaign.provoke(host, &reset, "master", "--replaces")?;
     cluster.until(CLIENT, "proffer masters transfer")?;
     let message = campaign.provoke(host, &format!("{STOP}; {START}"), "master", "--replaces")?;
