@@ -17,9 +17,6 @@ echo 'join_token = "@/etc/proffer/join-token"' >> /etc/proffer/agent.toml
 for scheduler in services streaming; do
     echo "PROFFER_CREDENTIAL=$(proffer access add $scheduler --role all --user nobody)" > /etc/proffer/$scheduler.env
 done"#;
-const START_JOBS: &str = r#"umask 077
-echo "PROFFER_CREDENTIAL=$(proffer access add jobs --scheduler)" > /etc/proffer/jobs.env
-systemctl enable --now proffer-jobs"#;
 /// The last release has no unit for tasks. Without `blkio`, systemd would delete the agent's empty cgroup on a hybrid host.
 const AS_RELEASED: &str =
     "sed -i '/^Requires=/d; /^Delegate=/a Delegate=blkio' /lib/systemd/system/proffer-agent.service
@@ -52,7 +49,12 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
         upgrade(systems, &install)?;
         run(&system::script("check-tasks-unit")?)?;
 
-        run(START_JOBS)?;
+        // The manual's commands add only what is missing, so they can be repeated.
+        let issue_tokens = manual_block("proffer access join")?;
+        run(issue_tokens)?;
+        let settings = run("cat /etc/proffer/*")?;
+        run(issue_tokens)?;
+        assert_eq!(run("cat /etc/proffer/*")?, settings);
         systems.until(HOST, "proffer job ls")?;
         run("proffer job run --cpus 0.1 --wait -- true; pgrep --uid proffer-jobs proffer")?;
 
@@ -63,7 +65,8 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
         run("grep '# mine' /etc/proffer/agent.toml; test -e /var/lib/proffer/agent/journal")?;
         run("test -d /var/lib/proffer/master/log")?;
 
-        run("dpkg --purge proffer")?;
+        run("mkdir /var/lib/proffer/disk; mount -t tmpfs disk /var/lib/proffer/disk")?;
+        ensure!(run("dpkg --purge proffer 2>&1")?.contains("unmounted /var/lib/proffer/disk"));
         assert_eq!(run(FILES)?, before);
         Ok(())
     })
@@ -91,6 +94,13 @@ async fn the_image_can_be_pushed_and_its_client_reaches_a_cluster() -> anyhow::R
     let command = ["run", "--master", &masters, "--cpus", "0.1", "--", "echo", "hello"];
     assert_eq!(registry.podman(&image, &[&token], &command)?, "hello\n");
     cluster.stop().await
+}
+
+/// Returns the commands on the page about installation that contain `text`.
+fn manual_block(text: &str) -> anyhow::Result<&'static str> {
+    let blocks = include_str!("../../../docs/reference/cluster/install.md").split("```");
+    let mut blocks = blocks.filter_map(|block| block.strip_prefix("sh\n"));
+    blocks.find(|block| block.contains(text)).context("no such commands")
 }
 
 /// Starts all units and a service. The program is that of the last release if `PROFFER_RELEASED` names one.
