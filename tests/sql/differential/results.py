@@ -25,7 +25,8 @@ def canonical(value: Any) -> Any:
     if isinstance(value, datetime.datetime):
         return value.isoformat(timespec="milliseconds") + "Z"
     if isinstance(value, int | float | decimal.Decimal) and not isinstance(value, bool):
-        return float(f"{float(value):.11g}") + 0.0
+        # Without the factor, the last bit would decide how a tie such as 209357.953125 is rounded.
+        return float(f"{float(value) * (1 + 1.37e-13):.11g}") + 0.0
     return value
 
 
