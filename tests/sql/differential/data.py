@@ -51,6 +51,8 @@ class Data:
             "SET integer_division = true; SET default_null_order = 'nulls_last_on_asc_first_on_desc'; "
             "SET TimeZone = 'UTC'"
         )
+        # This optimizer loses a group of NULLs behind outer joins, as in the query restart-1043-q6.
+        self.database.execute("SET disabled_optimizers = 'statistics_propagation'")
         directory.mkdir()
 
     def row(self, key: int, time: datetime.datetime | None = None) -> Row:
