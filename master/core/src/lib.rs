@@ -49,9 +49,7 @@ pub use master::Master;
 pub use proffer_proto::Rejection;
 pub use state::at_share::{ReachedShare, SharedLimit};
 pub use state::caller::{Caller, TaskScope};
-#[cfg(feature = "planted-bugs")]
-pub use state::config::PlantedBug;
-pub use state::config::{Config, LEVEL};
+pub use state::config::{Config, LEVEL, PlantedBug};
 pub use state::effect::{Answer, Effect, Effects};
 pub use state::input::{ConnectionId, Dialect, Input, ProposalId, QuotaCall, ReadId, RequestId, StreamId};
 pub use state::registry::{

@@ -27,13 +27,11 @@ pub struct Settings {
     /// A learner that lags by more than this many entries is not promoted to voter.
     pub behind_entries_max: u64,
     /// A deliberate bug, to test that the correctness checks of the test suite detect it.
-    #[cfg(feature = "planted-bugs")]
     pub planted: Option<PlantedBug>,
 }
 
 /// A deliberate bug that the correctness checks of the test suite must detect. Each has occurred in this or another
 /// Raft implementation.
-#[cfg(feature = "planted-bugs")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlantedBug {
     /// A removed leader keeps leading.
@@ -62,7 +60,6 @@ impl Settings {
             tail_entries_max: 4096,
             tail_bytes_max: 8 << 20,
             behind_entries_max: 1000,
-            #[cfg(feature = "planted-bugs")]
             planted: None,
         }
     }
@@ -87,8 +84,8 @@ impl Settings {
         }
     }
 
-    #[cfg(feature = "planted-bugs")]
+    /// Returns true if the bug is enabled. Always false in a release build.
     pub(crate) fn has_planted_bug(&self, bug: PlantedBug) -> bool {
-        self.planted == Some(bug)
+        cfg!(debug_assertions) && self.planted == Some(bug)
     }
 }

@@ -35,9 +35,7 @@ mod reads;
 mod snapshot;
 mod wire;
 
-#[cfg(feature = "planted-bugs")]
-pub use config::PlantedBug;
-pub use config::Settings;
+pub use config::{PlantedBug, Settings};
 pub use data_loss::DataLoss;
 pub use member::{Error, Member, Progress, Role, Start, Status};
 pub use membership::{GroupChange, GroupChangeError};

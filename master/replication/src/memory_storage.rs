@@ -20,7 +20,7 @@ pub(crate) struct MemoryStorage {
     conf_state: ConfState,
     /// Members that need a snapshot, but that the current snapshot's configuration does not list.
     snapshot_waiters: RefCell<Vec<u64>>,
-    #[cfg(feature = "planted-bugs")]
+    /// Set only by the planted bug `SnapshotIgnored`.
     pub(crate) serves_any_snapshot: bool,
 }
 
@@ -106,7 +106,6 @@ impl MemoryStorage {
     }
 
     fn snapshot_includes(&self, to: u64) -> bool {
-        #[cfg(feature = "planted-bugs")]
         if self.serves_any_snapshot {
             return true;
         }

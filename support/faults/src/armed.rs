@@ -45,8 +45,11 @@ enum Action {
 /// Arms the failpoints in `text` now, and those in `file` whenever that file exists. Can be called only once.
 ///
 /// # Errors
-/// The text is invalid, or failpoints are already armed.
+/// The text is invalid, failpoints are already armed, or this build has none.
 pub fn arm(text: &str, file: Option<PathBuf>) -> Result<(), String> {
+    if !crate::ENABLED {
+        return Err("a release build has no failpoints; build without `--release`".to_owned());
+    }
     let registry = Registry {
         static_faults: parse_all(text)?,
         file,

@@ -1,13 +1,15 @@
 //! Failpoints: named points at which a test can kill a process, inject an I/O error, or add a delay.
 //!
-//! A failpoint costs nothing in a release: without the feature `armed` it is an empty inline function. With the
-//! feature, nothing happens until [`armed::arm`] is called, which only the tests' binary does.
+//! A failpoint costs nothing in a release: without debug assertions it is an empty inline function. With them, nothing
+//! happens until [`armed::arm`] is called, which only the tests' binary does. A Cargo feature would make the tests compile
+//! master and agent a second time.
 //!
 //! The `fail` crate is not used, for three reasons. None of its actions kills the process: a panic ends only one thread
 //! and runs destructors. It reads the environment itself. It also depends on `rand`.
 
-#[cfg(feature = "armed")]
 pub mod armed;
+
+const ENABLED: bool = cfg!(debug_assertions);
 
 /// A failpoint. They are declared in lists with [`failpoints!`], so that a test can iterate over all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,19 +20,9 @@ impl Failpoint {
     ///
     /// # Errors
     /// The I/O error that a test has injected.
-    #[cfg(not(feature = "armed"))]
     #[inline(always)]
     pub fn reach(self) -> std::io::Result<()> {
-        Ok(())
-    }
-
-    /// Evaluates the failpoint.
-    ///
-    /// # Errors
-    /// The I/O error that a test has injected.
-    #[cfg(feature = "armed")]
-    pub fn reach(self) -> std::io::Result<()> {
-        armed::reach(self)
+        if ENABLED { armed::reach(self) } else { Ok(()) }
     }
 
     /// Evaluates a failpoint that can only kill or delay the process.

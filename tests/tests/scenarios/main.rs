@@ -9,6 +9,7 @@ mod agent_recovery;
 mod backup;
 mod bad_calls;
 mod binary_location;
+mod builds;
 mod cgroup_v2;
 mod ci;
 mod clusters;

@@ -60,13 +60,11 @@ pub struct Config {
     /// The highest *registry level* (format version of the replicated state) whose changes this master may propose.
     pub level: u32,
     /// A deliberate bug, to test that the invariant checkers detect it.
-    #[cfg(feature = "planted-bugs")]
     pub planted: Option<PlantedBug>,
 }
 
 /// A deliberate bug for testing the checkers. Each violates one guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(feature = "planted-bugs"), allow(unreachable_pub))]
 pub enum PlantedBug {
     /// The resources of a rescinded offer are not freed.
     RescindLeaksResources,
@@ -103,15 +101,9 @@ pub enum PlantedBug {
 }
 
 impl Config {
-    /// Returns true if the bug is enabled. Always false without the `planted-bugs` feature.
+    /// Returns true if the bug is enabled. Always false in a release build.
     pub(crate) fn has_planted_bug(&self, bug: PlantedBug) -> bool {
-        #[cfg(feature = "planted-bugs")]
-        return self.planted == Some(bug);
-        #[cfg(not(feature = "planted-bugs"))]
-        {
-            let _ = bug;
-            false
-        }
+        cfg!(debug_assertions) && self.planted == Some(bug)
     }
 }
 
@@ -150,7 +142,6 @@ impl Default for Config {
             statuses_per_step_max: 1000,
             state_bytes_max: 300 << 20,
             level: LEVEL,
-            #[cfg(feature = "planted-bugs")]
             planted: None,
         }
     }

@@ -31,7 +31,7 @@ fn held_resources_are_listed_by_role_and_are_not_in_use() {
 }
 
 /// A correct allocator never starves a role, so this needs one that keeps the resources of a hold.
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 #[test]
 fn a_role_that_later_tasks_overtake_is_reported() {
     let mut world = holding(Config {

@@ -39,7 +39,6 @@ impl Member {
         if self.removed || raft.state != StateRole::Follower || raft.leader_id != id || id == raft::INVALID_ID {
             return;
         }
-        #[cfg(feature = "planted-bugs")]
         if self.settings.has_planted_bug(crate::config::PlantedBug::PreVoteSkipped) {
             return self.campaign_without_pre_vote(id);
         }
@@ -124,7 +123,6 @@ impl Member {
         }
     }
 
-    #[cfg(feature = "planted-bugs")]
     fn campaign_without_pre_vote(&mut self, leader: u64) {
         let mut transfer = Message::default();
         transfer.set_msg_type(MessageType::MsgTimeoutNow);

@@ -112,12 +112,8 @@ impl Member {
     /// # Errors
     /// The persisted state is inconsistent.
     pub fn start(start: Start, settings: Settings) -> Result<Self, Error> {
-        #[allow(unused_mut)]
         let mut memory = recovery::build_storage(start, &settings)?;
-        #[cfg(feature = "planted-bugs")]
-        {
-            memory.serves_any_snapshot = settings.has_planted_bug(crate::config::PlantedBug::SnapshotIgnored);
-        }
+        memory.serves_any_snapshot = settings.has_planted_bug(crate::config::PlantedBug::SnapshotIgnored);
         let applied = memory.snapshot_index();
         let node = RawNode::new(&settings.raft(applied), memory, &logger::logger()).map_err(|source| {
             let action = "start";
@@ -269,7 +265,6 @@ impl Member {
             self.outbox.push(Outcome::Unreadable { read });
             return;
         }
-        #[cfg(feature = "planted-bugs")]
         if self.settings.has_planted_bug(crate::config::PlantedBug::StaleRead) {
             self.outbox.push(Outcome::Readable { read });
             return;
@@ -402,14 +397,8 @@ impl Member {
 
     /// Returns false, unless a test has enabled the deliberate bug `VoteBeforeDurable`.
     pub(crate) fn skips_durability_wait(&self) -> bool {
-        #[cfg(feature = "planted-bugs")]
-        if self
-            .settings
+        self.settings
             .has_planted_bug(crate::config::PlantedBug::VoteBeforeDurable)
-        {
-            return true;
-        }
-        false
     }
 
     pub(crate) fn is_leader(&self) -> bool {

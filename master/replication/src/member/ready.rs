@@ -165,7 +165,6 @@ impl Member {
 
     /// Stops a member that was removed. Otherwise raft would keep leading, and panic later.
     fn leave_group(&mut self, outcomes: &mut Vec<Outcome>) {
-        #[cfg(feature = "planted-bugs")]
         if self
             .settings
             .has_planted_bug(crate::config::PlantedBug::RemovedLeaderStays)

@@ -11,7 +11,7 @@ mod invalid_messages;
 mod membership;
 mod persistence;
 mod pitfalls;
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 mod planted_bugs;
 mod progress;
 mod reads;
