@@ -49,6 +49,7 @@ mod primes;
 mod python;
 mod quota;
 mod reconciliation;
+mod released_output;
 mod repair_campaign;
 mod rootless;
 mod run;
