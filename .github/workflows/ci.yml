@@ -1,4 +1,4 @@
-# Each job only calls stages of .ci/run. docs/contributing/testing.md describes them.
+# Each job only calls stages of .ci/run. docs/contributing/ci.md describes them.
 name: CI
 
 on:
@@ -23,16 +23,27 @@ jobs:
       env:
         # The checkout belongs to another user than the container's.
         GIT_CONFIG_PARAMETERS: "'safe.directory=*'"
+        PROFFER_CACHE: /var/cache/proffer-ci
     strategy:
       fail-fast: false
       matrix:
-        stages: >-
+        # One job checks a change, so that its stages share one build.
+        arguments: >-
           ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name)
-          && '["lint api", "test matrix", "slow databases kafka", "browser vm systemd platform"]'
-          || '["audit", "upgrade", "fuzz", "targets", "long", "measure"]') }}
+          && '["--budget=300"]'
+          || '["audit", "releases", "fuzz", "targets", "long", "measure"]') }}
     steps:
       - uses: actions/checkout@v5
         with:
-          # The stages api and upgrade build released commits.
+          # The selection of stages reads the history, and some stages build released commits.
           fetch-depth: 0
-      - run: .ci/run ${{ matrix.stages }}
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /var/cache/proffer-ci
+            /var/tmp/proffer-programs
+            /usr/local/cargo/registry
+            /root/.m2
+          key: ci-${{ matrix.arguments }}-${{ github.sha }}
+          restore-keys: ci-${{ matrix.arguments }}-
+      - run: .ci/run ${{ matrix.arguments }}

@@ -239,6 +239,7 @@ async fn an_image_gets_the_driver_as_it_does_from_podman() -> anyhow::Result<()>
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn devices_that_appear_later_are_offered_and_stay_assigned() -> anyhow::Result<()> {
     let Some(mut fixture) = Fixture::new().await? else {
         return Ok(());

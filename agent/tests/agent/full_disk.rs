@@ -134,6 +134,7 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn launches_wait_while_the_disk_is_full_though_the_journal_has_room() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());

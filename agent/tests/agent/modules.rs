@@ -139,6 +139,7 @@ async fn a_module_offers_resources_and_sets_up_the_containers_that_request_them(
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn a_failing_module_fails_the_task_with_its_message() -> anyhow::Result<()> {
     let Some(mut fixture) = Fixture::new("recorder", RECORDER).await? else {
         return Ok(());
@@ -200,6 +201,7 @@ async fn a_failing_module_fails_the_task_with_its_message() -> anyhow::Result<()
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn a_restarted_agent_finishes_the_cleanup_and_survives_a_broken_module() -> anyhow::Result<()> {
     let Some(mut fixture) = Fixture::new("recorder", RECORDER).await? else {
         return Ok(());

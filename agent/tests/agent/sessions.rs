@@ -495,6 +495,7 @@ echo end"#,
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn the_agents_token_may_exceed_a_teams_sessions_and_the_last_256_are_remembered() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());

@@ -348,6 +348,7 @@ fn operation(random: &mut Random, wal: &mut Wal<FakeDisk>, model: &Model, term: 
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn acknowledged_batches_survive_any_crash_and_an_interrupted_one_is_whole_or_absent() {
     for seed in 1..=60u64 {
         let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));

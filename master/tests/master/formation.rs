@@ -285,6 +285,7 @@ async fn three_masters_form_a_group_that_outlives_its_leader() -> anyhow::Result
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_wiped_master_cannot_vote_under_its_old_id_and_comes_back_as_another() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     let leader = group.leader().await?;
@@ -332,6 +333,7 @@ async fn a_wiped_master_cannot_vote_under_its_old_id_and_comes_back_as_another()
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_founder_that_stopped_before_it_told_anyone_goes_on() -> anyhow::Result<()> {
     let mut group = Group::new(3)?;
     let mut members = Vec::new();
@@ -365,6 +367,7 @@ async fn a_founder_that_stopped_before_it_told_anyone_goes_on() -> anyhow::Resul
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_group_of_one_grows_by_masters_that_join() -> anyhow::Result<()> {
     let first = Group::formed(1).await?;
     let mut client = SchedulerClient::new(first.0[0].channel().await?);
@@ -447,6 +450,7 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn masters_that_moved_find_each_other() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     let moved = (group.leader().await? + 1) % 3;
@@ -471,6 +475,7 @@ async fn masters_that_moved_find_each_other() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn followers_say_where_the_leader_is() -> anyhow::Result<()> {
     let group = Group::formed(3).await?;
     let leader = group.leader().await?;

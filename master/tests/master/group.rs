@@ -63,6 +63,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_group_that_was_stopped_goes_on_with_what_it_knew() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     let id = group.subscribe("lasting", None).await?;
@@ -83,6 +84,7 @@ async fn a_group_that_was_stopped_goes_on_with_what_it_knew() -> anyhow::Result<
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_leader_that_stops_hands_over_first() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     group.even().await?;
@@ -99,6 +101,7 @@ async fn a_leader_that_stops_hands_over_first() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_removed_master_stops_and_comes_back_as_another() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     let leader = group.leader().await?;
@@ -136,6 +139,7 @@ async fn a_removed_master_stops_and_comes_back_as_another() -> anyhow::Result<()
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_leader_asked_to_remove_itself_names_the_one_that_can() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     group.even().await?;
@@ -197,6 +201,7 @@ async fn the_leadership_goes_to_the_master_that_is_named_and_to_no_learner() -> 
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_member_whose_log_lost_its_end_stops_and_says_how_to_rejoin() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     let leader = group.leader().await?;

@@ -136,6 +136,7 @@ async fn a_subscriber_that_does_not_read_is_disconnected() -> anyhow::Result<()>
 
 /// A follower proxies the stream without buffering it.
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn subscribers_of_a_follower_hear_of_every_change() -> anyhow::Result<()> {
     let group = Group::formed(3).await?;
     let leader = group.leader().await?;

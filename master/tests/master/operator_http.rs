@@ -96,6 +96,7 @@ async fn every_question_has_its_answer() -> anyhow::Result<()> {
 
 /// A streamed response equals the encoding of the whole message.
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn long_answers_are_the_same_however_they_are_asked_for() -> anyhow::Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.launch("t2").await?;
@@ -232,6 +233,7 @@ async fn a_master_has_no_files_and_says_where_its_log_is() -> anyhow::Result<()>
 
 /// Followers proxy requests to the leader.
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn followers_hand_requests_on() -> anyhow::Result<()> {
     let group = Group::formed(3).await?;
     let leader = group.leader().await?;

@@ -12,6 +12,7 @@ use crate::plain::ask;
 const TASKS: usize = 2_100;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn each_answer_has_the_changes_before_it() -> anyhow::Result<()> {
     let mut cluster = Cluster::start().await?;
     let ids: Vec<String> = (0..TASKS).map(|number| format!("many-{number}")).collect();

@@ -59,6 +59,7 @@ fn timeline(scenario: &Scenario) -> String {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn random_scenarios_keep_the_invariants() {
     let seeds = seeds(SEEDS);
     if seeds.end == seeds.start + 1 {
@@ -88,6 +89,7 @@ fn each_checker_catches_its_planted_bug() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn a_new_role_reaches_its_share_within_two_task_lengths() {
     for arrival in ARRIVALS {
         let time = arrival.time_to_share_ms(1).unwrap();
@@ -100,6 +102,7 @@ fn a_new_role_reaches_its_share_within_two_task_lengths() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn whole_agent_tasks_get_most_of_their_share_beside_gangs_and_small_tasks() {
     let outcome = large_cluster::run(100).unwrap();
     assert!(outcome.utilisation > 0.9 && outcome.least_share > 0.6, "{outcome:?}");
@@ -129,6 +132,7 @@ fn ratios_to_easy(replay: Replay, jobs: usize, seeds: Range<u64>) -> (f64, f64) 
 
 /// With several roles, a wide job waits for its role's share and not for its turn, so it may wait longer.
 #[test]
+#[ignore = "run by .ci/run master"]
 fn job_logs_run_as_well_as_with_easy_backfilling() {
     for (roles, widest_wait_max) in [(1, 1.1), (3, 1.3)] {
         let replay = Replay {

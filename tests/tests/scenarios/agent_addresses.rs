@@ -40,6 +40,7 @@ async fn restart(site: &mut Site, flags: &[&str]) -> anyhow::Result<String> {
 }
 
 #[test]
+#[ignore = "run by .ci/run services"]
 fn checks_use_the_host_name_and_an_agent_on_loopback_is_reported() -> anyhow::Result<()> {
     LAYOUT.run(async |site| {
         let namespace = format!("--net={}", site.hosts.namespace_file("worker").display());

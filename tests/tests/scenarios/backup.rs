@@ -114,6 +114,7 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
 /// A backup names the schedulers that were active at the time. Schedulers that started later must also rewrite the lost
 /// state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("lost").as_administrator().start().await?;
@@ -207,6 +208,7 @@ fn walk(directory: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_cluster_goes_on_from_one_master_of_three() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("survivor")
         .as_administrator()

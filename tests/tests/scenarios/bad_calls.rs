@@ -160,6 +160,7 @@ const BAD_CALLS: &[BadCall] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_thousand_bad_calls_are_rejected_by_the_field_and_nothing_is_lost() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("bad").start().await?;

@@ -35,6 +35,7 @@ async fn tasks_find_the_agents_program_below_tmp() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn dev_runs_a_copy_of_what_only_its_user_gets_to() -> anyhow::Result<()> {
     require_isolation!();
     // Like a home directory, it is closed to other users.

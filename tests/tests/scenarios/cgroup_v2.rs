@@ -105,7 +105,7 @@ fn delegation_and_the_example_module_work_on_pure_cgroup_v2() -> anyhow::Result<
         // With `CI` set, a skipped test fails.
         script: "export CI=true PROFFER_AGENT=/tests/proffer-agent
             ./deps/agent modules::the_example_pins
-            ./deps/scenarios rootless::a_delegated_cgroup"
+            ./deps/scenarios --include-ignored rootless::a_delegated_cgroup"
             .to_owned(),
     };
     let printed = machine.run(&build.kernel()?)?;

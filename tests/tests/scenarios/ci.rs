@@ -1,5 +1,8 @@
+//! The scripts in `.ci`, and the division of the tests into stages.
+//!
 //! `.ci/test` selects the tests of a stage, retries a few failed tests, and hides no other failure. A script mocks cargo.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -30,6 +33,7 @@ fn run(cases: &str, arguments: &[&str], retries: &str) -> anyhow::Result<(bool, 
     command
         .args(arguments)
         .env("PATH", path)
+        .env_remove("PROFFER_TIMES")
         .env("PROFFER_RETRIES", retries);
     let output = command.output()?;
     Ok((output.status.success(), String::from_utf8(output.stdout)?))
@@ -93,10 +97,12 @@ fn a_stage_runs_exactly_its_ignored_tests() -> anyhow::Result<()> {
 /// A test with any other reason would never run.
 #[test]
 fn every_ignored_test_belongs_to_a_stage() -> anyhow::Result<()> {
-    let script = std::fs::read_to_string(Path::new(ROOT).join(".ci/run"))?;
-    let line = script.lines().find_map(|line| line.strip_prefix("RUST_STAGES=("));
-    let stages = line.unwrap_or_default().trim_end_matches(')').split(' ');
-    let mut known: Vec<String> = (stages.chain(["long", "measure"]))
+    let config = std::fs::read_to_string(Path::new(ROOT).join(".ci/stages.toml"))?;
+    let stages = config
+        .lines()
+        .filter_map(|line| line.strip_prefix("[stages.")?.strip_suffix(']'));
+    let mut known: Vec<String> = stages
+        .filter(|stage| config.contains(&format!(".ci/test {stage}")))
         .map(|stage| format!(" = \"run by .ci/run {stage}\"]"))
         .collect();
     known.push(" = \"no test: ".to_owned());
@@ -109,7 +115,53 @@ fn every_ignored_test_belongs_to_a_stage() -> anyhow::Result<()> {
 }
 
 #[test]
+fn each_test_s_duration_is_reported() -> anyhow::Result<()> {
+    let log = "  Running tests/all/main.rs (target/debug/deps/all-1b2e)\n\
+        test quick ... ok <0.004s>\n\
+        test other ... ignored\n\
+        test a::slow ... output of a child\nok <12.500s>\n\
+        test panics - should panic ... ok <2.000s>\n";
+    let (_, output) = run(&format!("*) printf %s '{log}'"), &[], "3")?;
+    let expected = "in seconds:\n12.500\tall\ta::slow\n2.000\tall\tpanics\n0.004\tall\tquick\n";
+    assert!(output.contains(expected), "{output}");
+    Ok(())
+}
+
+#[test]
+fn each_feature_keeps_a_scenario_outside_the_stages() -> anyhow::Result<()> {
+    // These need other programs, or are campaigns and variations of the other modules' features.
+    const ONLY_IN_STAGES: &str = "agent_addresses bad_calls cgroup_v2 databases limits mesos_go monitoring package \
+        sharing soak streaming_autoscaling streaming_chaos streaming_kafka streaming_models streaming_sql streaming_warnings";
+    let list = |flags: &[&str]| -> anyhow::Result<BTreeSet<String>> {
+        let output = Command::new(std::env::current_exe()?).args(flags).output()?;
+        Ok(String::from_utf8(output.stdout)?.lines().map(str::to_owned).collect())
+    };
+    let module = |test: &String| Some(test.split_once("::")?.0.to_owned());
+    let all = list(&["--list"])?;
+    let staged = list(&["--list", "--ignored"])?;
+
+    let kept: BTreeSet<String> = all.difference(&staged).filter_map(module).collect();
+    let mut without: BTreeSet<String> = staged.iter().filter_map(module).collect();
+    without.retain(|name| !kept.contains(name));
+    assert_eq!(Vec::from_iter(without).join(" "), ONLY_IN_STAGES);
+    Ok(())
+}
+
+fn can_start_the_runner() -> bool {
+    let probe = ["-c", "git --version && python3 -c 'import tomllib'"];
+    let output = Command::new("sh").args(probe).output();
+    let is_installed = output.is_ok_and(|output| output.status.success());
+    if !is_installed {
+        proffer_skip::skip!(".ci/run needs Git and Python 3.11");
+    }
+    is_installed
+}
+
+#[test]
 fn an_unknown_stage_is_refused() -> anyhow::Result<()> {
+    if !can_start_the_runner() {
+        return Ok(());
+    }
     for stage in ["brwoser", "lint test", ""] {
         let output = Command::new(Path::new(ROOT).join(".ci/run"))
             .args([stage, "?"])

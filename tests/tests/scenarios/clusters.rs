@@ -55,6 +55,7 @@ async fn an_agent_keeps_its_tasks_from_masters_of_another_cluster() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_client_that_knows_its_cluster_takes_no_answers_of_another() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("answers").as_administrator().start().await?;

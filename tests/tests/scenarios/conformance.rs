@@ -26,6 +26,7 @@ const AGENT_CPUS: f64 = 2.0;
 const SWEEP: &str = "sweep";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn every_scheduler_handles_every_situation() -> anyhow::Result<()> {
     require_isolation!();
     let mut bench = Bench::start().await?;

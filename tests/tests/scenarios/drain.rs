@@ -60,6 +60,7 @@ async fn a_drained_agent_has_no_tasks_and_gets_none_until_it_is_reactivated() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn an_ordered_task_outlasts_a_drain_until_its_deadline() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("ordered-drain").start().await?;
@@ -97,6 +98,7 @@ async fn an_ordered_task_outlasts_a_drain_until_its_deadline() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn who_runs_on_a_machine_is_asked_to_leave_before_it_is_taken_down() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("maintenance").start().await?;

@@ -220,6 +220,7 @@ async fn a_killed_leader_costs_no_task_no_update_and_no_id() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn nobody_notices_that_a_follower_is_killed() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("follower").masters(3).start().await?;
@@ -249,6 +250,7 @@ async fn nobody_notices_that_a_follower_is_killed() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn tasks_outlive_all_masters() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("all-masters").masters(3).start().await?;
@@ -275,6 +277,7 @@ async fn tasks_outlive_all_masters() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn failover_deadlines_outlive_the_leader() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("deadlines")
         .masters(3)
@@ -320,6 +323,7 @@ async fn failover_deadlines_outlive_the_leader() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn only_the_leader_shakes_hands_with_who_wants_the_leader() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("failover-handshakes")
         .masters(3)

@@ -39,6 +39,7 @@ const SYSLOG: &str = "stat -c '%u:%g %a' /dev; busybox syslogd -O /tmp/log; \
 type Case<'a> = (&'a str, &'a [&'a str], &'a [&'a str], &'a [&'a str]);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
     require_isolation!();
     if !has(&["podman", "runc"]) {
@@ -151,6 +152,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn images_need_no_registry() -> anyhow::Result<()> {
     require_isolation!();
     if !has(&[]) {

@@ -44,6 +44,7 @@ async fn until_lines(teams: &Teams, name: &str, count: usize) -> anyhow::Result<
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn the_examples_of_the_manual_run_on_a_local_cluster() -> anyhow::Result<()> {
     require_isolation!();
     let dev = crate::dev::Dev::start("jobs-manual", &["--agents=3"]).await?;
@@ -117,6 +118,7 @@ async fn the_examples_of_the_manual_run_on_a_local_cluster() -> anyhow::Result<(
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn failures_are_retried_grouped_and_run_again_on_request() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-failures")).await?;
@@ -192,6 +194,7 @@ async fn a_task_gets_its_user_secrets_and_files() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn waiting_jobs_are_explained_ordered_by_priority_and_cancelled() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-waiting").cpus(2.0)).await?;
@@ -254,6 +257,7 @@ async fn a_gang_spans_agents_and_is_retried_as_a_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn a_preempted_task_runs_again_without_a_retry() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("jobs-revocable")

@@ -37,6 +37,7 @@ async fn until_prints(caller: &Caller, line: &str, text: &str) -> anyhow::Result
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_crash_can_be_investigated_after_an_update_and_restarts() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = start("logs-crash").await?;
@@ -127,6 +128,7 @@ async fn a_crash_can_be_investigated_after_an_update_and_restarts() -> anyhow::R
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run frameworks"]
 async fn the_attempts_of_a_job_are_read_until_their_sandboxes_are_collected() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = start("logs-job").await?;

@@ -154,6 +154,7 @@ async fn masters_come_and_go_while_tasks_are_launched() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("wiped")
         .as_administrator()
@@ -235,6 +236,7 @@ async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("mixed")
         .as_administrator()
@@ -290,6 +292,7 @@ async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn followers_send_callers_on_and_nobody_answers_without_a_leader() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("redirect")
         .as_administrator()
@@ -335,6 +338,7 @@ async fn followers_send_callers_on_and_nobody_answers_without_a_leader() -> anyh
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_torn_log_is_cut_and_a_damaged_one_is_refused() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("log")
         .as_administrator()

@@ -53,6 +53,7 @@ async fn an_offer_that_is_not_answered_goes_to_who_waits() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn an_answer_that_waits_for_the_master_is_in_time() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("paused-master").master_arg("--offer-patience=3s");

@@ -72,6 +72,7 @@ fn requests_are_answered_whatever_host_or_link_fails() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "run by .ci/run frameworks"]
 fn a_master_an_agent_and_a_scheduler_fail_together() -> anyhow::Result<()> {
     shortened(SHARED, &[PING_INTERVAL, PING_MISSES]).run(shared_machines)
 }

@@ -21,6 +21,7 @@ async fn revocable_offer(framework: &mut TestFramework) -> anyhow::Result<Offer>
 
 /// One task exits on request, and the other is killed. The role with the guarantee then gets the resources.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn what_is_kept_for_a_role_is_lent_until_the_role_wants_it() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("lending").role("ads").cpus(2.0).mem(512);

@@ -16,6 +16,7 @@ async fn rows(master: &str, args: &[&str]) -> anyhow::Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn what_is_set_of_roles_outlives_the_leader() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("quota")
         .role("web")

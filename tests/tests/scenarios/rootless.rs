@@ -249,6 +249,7 @@ impl Drop for Delegation {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn dev_isolates_tasks_in_user_namespaces_and_recovers_them() -> anyhow::Result<()> {
     let home = Home::new("namespaces")?;
     if !home.has_user_namespaces().await {
@@ -285,6 +286,7 @@ async fn dev_isolates_tasks_in_user_namespaces_and_recovers_them() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_delegated_cgroup_limits_tasks_and_other_users_are_kept_out() -> anyhow::Result<()> {
     require_isolation!();
     let delegation = Delegation::new(NOBODY)?;
@@ -328,6 +330,7 @@ async fn a_delegated_cgroup_limits_tasks_and_other_users_are_kept_out() -> anyho
 /// A task is such a container: it has no capabilities and read-only cgroups. Its seccomp filter, like Docker's, denies
 /// namespaces, `clone3` and `pidfd_getfd`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn dev_runs_plain_processes_in_an_unprivileged_container() -> anyhow::Result<()> {
     require_isolation!();
     let isolation = "--isolation=pids,namespaces,filesystem,rlimits,capabilities,user,seccomp";
@@ -374,6 +377,7 @@ async fn an_agent_never_falls_back_on_its_own() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn the_demo_passes_and_reports_what_it_skips() -> anyhow::Result<()> {
     let home = Home::new("demo")?;
     let mut demo = home.command(&home.program);

@@ -184,6 +184,7 @@ async fn an_interrupt_asks_the_command_to_end_and_another_one_kills_it() -> anyh
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_command_ends_soon_after_the_process_that_asked_for_it() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("run_killed").start().await?;
@@ -207,6 +208,7 @@ async fn a_command_ends_soon_after_the_process_that_asked_for_it() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_command_says_what_it_waits_for() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("run_waiting").cpus(1.0).start().await?;

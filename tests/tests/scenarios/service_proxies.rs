@@ -17,6 +17,7 @@ use crate::until;
 const REQUESTS: u64 = 2_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn no_request_is_lost_by_an_update_or_a_killed_scheduler_behind_a_proxy() -> anyhow::Result<()> {
     require_isolation!();
     let proxies: Vec<Proxy> = [Proxy::Nginx, Proxy::Haproxy]

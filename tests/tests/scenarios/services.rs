@@ -120,6 +120,7 @@ async fn specifications_are_checked_and_converted_without_a_cluster() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("service-command").start().await?;

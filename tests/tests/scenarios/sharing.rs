@@ -16,6 +16,7 @@ use proffer_tests::{Cluster, require_isolation};
 use crate::succeed;
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn the_benchmark_replays_a_log_with_gangs_of_two_roles() -> anyhow::Result<()> {
     require_isolation!();
     let replay = Replay {

@@ -41,7 +41,7 @@ fn every_invariant_holds_in_a_short_simulation() {
 }
 
 #[test]
-#[ignore = "run by .ci/run slow"]
+#[ignore = "run by .ci/run simulator"]
 fn every_invariant_holds_under_seeded_faults() {
     let report = simulate(0..SEEDS).report;
     // Guards against a simulation that exercises too little.
@@ -68,6 +68,7 @@ fn every_invariant_holds_under_seeded_faults() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn a_seed_replays_the_same_history() {
     for seed in [3, 8, 1_000_003] {
         let hash = || match run(seed, &Options::default()) {
@@ -119,6 +120,7 @@ fn bare() -> Options {
 
 /// The member's own check also detects this at a restart, from a snapshot of a group that excludes it.
 #[test]
+#[ignore = "run by .ci/run master"]
 fn a_removed_leader_that_stays_is_found() {
     let planted = Planted::Member(PlantedBug::RemovedLeaderStays);
     is_found(planted, &["no_removed_leader", "no_panic", "masters_run"], &bare());
@@ -127,6 +129,7 @@ fn a_removed_leader_that_stays_is_found() {
 /// The member's own check also detects this when a leader knows of entries that its log lacks. raft-rs may panic on its
 /// inconsistent log.
 #[test]
+#[ignore = "run by .ci/run master"]
 fn votes_and_acknowledgements_before_they_are_durable_are_found() {
     let planted = Planted::Member(PlantedBug::VoteBeforeDurable);
     let checkers = [
@@ -147,6 +150,7 @@ fn a_snapshot_that_its_receiver_ignores_is_found() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn one_follower_with_a_refused_link_does_not_depose_the_leader() {
     let options = Options {
         only_refused_link: true,
@@ -160,6 +164,7 @@ fn one_follower_with_a_refused_link_does_not_depose_the_leader() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn stale_reads_are_found() {
     let options = Options {
         state_clients: 10,
@@ -176,6 +181,7 @@ fn stale_reads_are_found() {
 
 /// The master's own check also detects this: it refuses to start with a log that is shorter than its applied index.
 #[test]
+#[ignore = "run by .ci/run master"]
 fn a_disk_that_lies_about_its_syncs_is_found() {
     let checkers = [
         "one_leader_a_term",
@@ -195,7 +201,7 @@ fn a_lost_acknowledgement_is_found() {
 /// A run stops at its first violation, and some bugs violate several invariants. So it is enough that some run is
 /// stopped by the expected checker. The first test shows that these seeds pass without the bugs.
 #[test]
-#[ignore = "run by .ci/run slow"]
+#[ignore = "run by .ci/run simulator"]
 fn each_promise_of_the_core_has_a_checker_that_sees_it_broken() {
     for (bug, checker) in [
         (CoreBug::RescindLeaksResources, "resources_conserved"),
@@ -231,6 +237,7 @@ fn missed_under_overload(old_agents_percent: usize, admission_control: bool) -> 
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn a_master_keeps_its_rate_at_three_times_its_capacity() {
     for old_agents_percent in [0, 50] {
         assert_eq!(missed_under_overload(old_agents_percent, true), [""; 0]);
@@ -238,6 +245,7 @@ fn a_master_keeps_its_rate_at_three_times_its_capacity() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn overload_is_detected_with_agent_retries_and_no_admission_control() {
     assert_eq!(missed_under_overload(100, false), ["rate_sustained", "backlog_bounded"]);
 }

@@ -23,6 +23,7 @@ async fn memory_descriptors_and_disk_level_off() -> anyhow::Result<()> {
 
 /// A few seconds are all warm-up, so other series may grow too.
 #[tokio::test]
+#[ignore = "run by .ci/run frameworks"]
 async fn the_workload_runs_and_a_growing_file_is_reported() -> anyhow::Result<()> {
     require_isolation!();
     let mut soak = Soak::start("soak-short", Duration::from_secs(5)).await?;

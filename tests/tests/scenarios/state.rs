@@ -54,6 +54,7 @@ async fn state_outlives_the_leader_and_the_scheduler() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn of_writers_that_race_each_counts_once_while_leaders_are_killed() -> anyhow::Result<()> {
     const WRITERS: usize = 2;
     const TURNS: usize = 40;
@@ -114,6 +115,7 @@ async fn take_turn(state: &State, writer: usize, turn: usize) -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn what_is_too_much_is_refused_and_what_was_there_stays() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("limits")
         .masters(3)
@@ -156,6 +158,7 @@ async fn what_is_too_much_is_refused_and_what_was_there_stays() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_watch_sees_what_is_there_after_the_leader_is_killed() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("watch").masters(3).agents(0).start().await?;
     let state = State::of(cluster.masters(), "watch").timeout(CALL_TIMEOUT);

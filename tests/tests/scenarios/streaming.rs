@@ -134,6 +134,7 @@ async fn kill_task(cluster: &mut Cluster, task_id: &str) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn every_row_is_written_once_whatever_is_killed_and_changed() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("streaming").start().await?;
@@ -232,6 +233,7 @@ async fn a_program_of_ones_own_runs_as_a_service_beside_the_one_whose_log_it_rea
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn workers_run_from_an_image() -> anyhow::Result<()> {
     require_isolation!();
     let images = tempfile::tempdir_in("/var/tmp")?;

@@ -18,6 +18,7 @@ fn agents(job: &JobStatus) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn a_busy_job_takes_another_worker_and_leaves_an_agent_that_is_drained() -> anyhow::Result<()> {
     require_isolation!();
     let directory = tempfile::tempdir_in("/var/tmp")?;

@@ -5,12 +5,14 @@ use proffer_tests::streams::chaos::{self, Campaign, Query};
 use proffer_tests::{Cluster, require_isolation};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn the_output_is_that_of_the_input_after_a_few_kills() -> anyhow::Result<()> {
     require_isolation!();
     strike("streaming-chaos-small", Query::Windows).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn what_is_left_of_all_changes_is_the_result_after_a_few_kills() -> anyhow::Result<()> {
     require_isolation!();
     strike("streaming-chaos-updating", Query::Updating).await

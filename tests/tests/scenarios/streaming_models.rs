@@ -57,6 +57,7 @@ fn scores(directory: &Path) -> anyhow::Result<Vec<(u64, u64)>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn an_update_switches_the_model_at_one_row_and_keeps_the_state() -> anyhow::Result<()> {
     require_isolation!();
     let Some(python) = std::env::var_os("PROFFER_PYTHON") else {

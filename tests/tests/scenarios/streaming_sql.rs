@@ -5,14 +5,14 @@ use std::process::Command;
 use proffer_tests::cluster;
 
 #[test]
-#[ignore = "run by .ci/run slow"]
+#[ignore = "run by .ci/run sql"]
 fn seeded_queries_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> {
     // Fewer would leave out a mode.
     python(&["-m", "differential", "--queries=400"])
 }
 
 #[test]
-#[ignore = "run by .ci/run slow"]
+#[ignore = "run by .ci/run sql"]
 fn the_queries_of_tpc_h_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> {
     python(&["tpch.py"])
 }

@@ -34,6 +34,7 @@ fn write_job(jobs: &Jobs, sql: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn a_mirror_converges_after_updates_reloads_and_rollbacks() -> anyhow::Result<()> {
     require_isolation!();
     let Some(postgres) = Postgres::start() else {
@@ -143,6 +144,7 @@ async fn a_mirror_converges_after_updates_reloads_and_rollbacks() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn an_update_that_adds_dead_letters_unblocks_a_sink() -> anyhow::Result<()> {
     require_isolation!();
     let Some(postgres) = Postgres::start() else {
@@ -182,6 +184,7 @@ async fn an_update_that_adds_dead_letters_unblocks_a_sink() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn an_update_that_loses_state_is_refused_while_the_job_runs() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("streaming_refusal").start().await?;
@@ -282,6 +285,7 @@ async fn an_older_scheduler_gets_no_unchecked_change_without_consent() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn a_dropped_sink_loses_its_last_output_only_with_consent() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("streaming_dropped_sink").start().await?;

@@ -23,6 +23,7 @@ fn quoted<'a>(text: &'a str, start: &str) -> anyhow::Result<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
 async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("streaming_warnings").start().await?;

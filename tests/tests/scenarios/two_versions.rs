@@ -19,6 +19,7 @@ use tokio::process::Command;
 use crate::{shell, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("two-versions").masters(3).agents(2).released();
@@ -94,7 +95,9 @@ async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
 async fn a_finished_task_of_the_release_is_found_during_an_upgrade() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("two-versions-history").released().start().await?;
-    let is_release = proffer_tests::cluster::released().is_some();
+    // The history of tasks came with 0.1.3. All earlier releases report themselves as 0.1.0.
+    let version = Command::new(cluster.program()).arg("--version").output().await?;
+    let lacks_history = version.stdout == b"proffer 0.1.0\n";
     let mut framework = cluster.framework("history").await?;
     let offer = framework.next_offer().await?;
     let task = framework.launch(offer, shell("echo old").with_id("old")).await?;
@@ -103,13 +106,13 @@ async fn a_finished_task_of_the_release_is_found_during_an_upgrade() -> anyhow::
     query.id = Some("old".to_owned());
     let page = operator.search_tasks(&query).await?;
     ensure!(
-        page.tasks.len() == 1 && page.is_from_older_master == is_release,
+        page.tasks.len() == 1 && page.is_from_older_master == lacks_history,
         "{page:?}"
     );
     upgrade(cluster.master()).await?;
     until("the agent to register", async || {
         let missing = operator.search_tasks(&query).await?.missing_agents;
-        Ok(missing.first().map(|agent| agent.reason) == is_release.then_some(MissingReason::TooOld))
+        Ok(missing.first().map(|agent| agent.reason) == lacks_history.then_some(MissingReason::TooOld))
     })
     .await?;
     upgrade(cluster.agent(0)).await?;
@@ -123,6 +126,7 @@ async fn a_finished_task_of_the_release_is_found_during_an_upgrade() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_job_goes_on_from_the_snapshot_of_the_release() -> anyhow::Result<()> {
     /// Half of this count ends inside a window.
     const ROWS: u64 = 50_000;

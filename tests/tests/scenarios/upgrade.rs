@@ -203,6 +203,7 @@ async fn check_deadlines(mut master: LocalProcess, work: &Path, fixture: &Fixtur
 
 /// The levels run concurrently, because each master waits 30 s for a disconnected framework.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn registries_of_every_earlier_level_are_opened() -> anyhow::Result<()> {
     let cases = (1..=LEVEL).flat_map(|level| [true, false].map(|with_applied_registry| (level, with_applied_registry)));
     let opened = cases.map(async |(level, with_applied_registry)| {
@@ -229,6 +230,7 @@ async fn opened(level: u32, with_applied_registry: bool) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_master_of_level_1_is_raised_and_joined_by_others() -> anyhow::Result<()> {
     let fixture = Fixture::of_level(1)?;
     let directory = directory("raised");

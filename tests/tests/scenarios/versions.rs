@@ -52,6 +52,7 @@ async fn commands_show_the_version_and_the_commit() -> anyhow::Result<()> {
 
 /// `tests/upgrade-from-release` runs this with the releases that have batch jobs. Otherwise this build stands in.
 #[tokio::test]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_batch_job_and_its_owner_s_token_survive_an_upgrade() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("upgrade-jobs").agent_arg("--host-volumes=/var/tmp");

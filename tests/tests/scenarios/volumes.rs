@@ -141,6 +141,7 @@ async fn what_is_in_a_volume_outlives_tasks_agents_and_masters() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_volume_holds_exactly_its_size_and_grows() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("volume-size").role(ROLE).start().await?;
@@ -232,6 +233,7 @@ async fn volumes_when_healthy(masters: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn the_remedies_for_a_stranded_volume_a_lost_certificate_and_a_lost_volume_work() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("volume-remedies").as_administrator().disk(100);

@@ -149,6 +149,7 @@ fn the_host_forwards_for_others_when_the_agent_is_restarted_with_that_setting() 
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn a_port_changes_hands_at_once() {
     on_host(|host| {
         let networks = host.networks();
@@ -282,6 +283,7 @@ fn a_caller_is_known_by_its_address() {
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn many_containers_leave_nothing() {
     on_host(|host| {
         let networks = host.networks();

@@ -82,6 +82,7 @@ impl<'a> Scene<'a> {
 
 /// Each case is a hook, the rules of its chain, and whether containers work.
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn rules_of_nftables_are_judged_as_the_kernel_does() {
     const CASES: [(&str, &str, bool); 21] = [
         ("forward", "policy drop;", false),
@@ -179,6 +180,7 @@ fn rules_of_nftables_are_judged_as_the_kernel_does() {
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn rules_of_both_kinds_of_iptables_are_judged_as_the_kernel_does() {
     /// The arguments of several calls, and a substring of the expected report.
     const CASES: [(&str, Option<&str>); 7] = [
@@ -264,6 +266,7 @@ fn the_check_can_be_reduced_to_a_warning() {
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn the_remedy_for_ufw_outlasts_a_reboot() {
     on_host(|host| {
         if !packages::install(host) {
@@ -280,6 +283,7 @@ fn the_remedy_for_ufw_outlasts_a_reboot() {
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn the_remedy_for_firewalld_outlasts_a_reboot() {
     on_host(|host| {
         if !packages::install(host) {

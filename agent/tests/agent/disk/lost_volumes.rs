@@ -127,6 +127,7 @@ fn adopted() -> link::Layout {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn a_missing_or_damaged_image_stops_launches_until_it_is_back() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());
@@ -146,6 +147,7 @@ async fn a_missing_or_damaged_image_stops_launches_until_it_is_back() -> anyhow:
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn a_directory_may_become_empty_only_through_a_task() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());

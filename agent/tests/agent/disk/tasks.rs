@@ -107,6 +107,7 @@ async fn a_task_cannot_write_more_than_its_disk() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn where_no_kernel_keeps_it_a_task_beyond_its_disk_is_ended() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());

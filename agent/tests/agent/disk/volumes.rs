@@ -495,6 +495,7 @@ async fn a_labelled_reservation_grows_a_volume_in_use_or_at_the_next_launch() ->
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
 async fn where_no_kernel_keeps_it_a_task_beyond_its_volume_is_ended() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());

@@ -133,6 +133,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "run by .ci/run services"]
     fn every_choice_is_the_best_of_those_that_are_allowed(
         (machines, spec, here, full, count) in (machines(), spec()).prop_flat_map(|(machines, spec)| {
             let any = 0..machines.len();

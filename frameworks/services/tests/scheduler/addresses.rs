@@ -37,6 +37,7 @@ impl Bench {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_dependent_is_rolled_for_a_move_that_an_earlier_scheduler_saw() {
     let mut bench = Bench::start().await;
     bench.put_fields(DB).await;
@@ -56,6 +57,7 @@ async fn a_dependent_is_rolled_for_a_move_that_an_earlier_scheduler_saw() {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_valid_address_causes_no_restart_and_neither_does_a_cycle() {
     let mut bench = Bench::start().await;
     bench.put_fields(DB).await;

@@ -169,6 +169,7 @@ async fn lost_volumes_are_replaced_only_on_request_and_never_by_an_earlier_gener
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_record_from_before_a_replacement_or_a_move_is_corrected() {
     let bench = Bench::with_db(vec![agent("a1", &[FIRST])]).await;
     bench.bound_to("a1", FIRST).await;
@@ -219,6 +220,7 @@ async fn a_placement_with_volumes_waits_for_the_agent_that_its_affinity_prefers(
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn members_with_volumes_are_spread_over_the_racks_that_have_room() {
     let rack = |host: &str| Attribute {
         name: "rack".to_owned(),
@@ -265,6 +267,7 @@ async fn members_with_volumes_are_spread_over_the_racks_that_have_room() {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_dependent_counts_the_volumes_of_a_service_and_follows_all_its_addresses() {
     let mut bench = Bench::with_db(vec![agent("a1", &[]), agent("a2", &[]), agent("a3", &[])]).await;
     let db = |instances: u32| {

@@ -50,6 +50,7 @@ fn hosts(catalogue: &Catalogue) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn endpoints_on_a_silent_agent_are_left_out_unless_most_agents_are_silent() {
     let mut bench = Bench::start().await;
     say(&bench.master, &[("a1", true), ("a2", true), ("a3", true)]);
@@ -84,6 +85,7 @@ async fn endpoints_on_a_silent_agent_are_left_out_unless_most_agents_are_silent(
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn the_last_endpoint_on_a_silent_agent_is_kept_but_not_counted_as_ready() {
     let mut bench = Bench::start().await;
     say(&bench.master, &[("a1", true), ("a2", true)]);

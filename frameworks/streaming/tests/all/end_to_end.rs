@@ -280,6 +280,7 @@ async fn output_is_exactly_once_across_kills_and_rescaling() {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run streaming"]
 async fn a_job_goes_on_without_its_scheduler_and_with_another_script() {
     let mut scene = Scene::start("workers: 2, silence_ms: 5000").await;
     let before = scene.until_running_after(0).await;
@@ -301,6 +302,7 @@ async fn a_job_goes_on_without_its_scheduler_and_with_another_script() {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run streaming"]
 async fn a_pause_of_the_scheduler_restarts_nothing_and_a_savepoint_still_goes_back() {
     let mut scene = Scene::start("silence_ms: 1000").await;
     let before = scene.until_running_after(0).await;
@@ -324,6 +326,7 @@ async fn a_pause_of_the_scheduler_restarts_nothing_and_a_savepoint_still_goes_ba
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run streaming"]
 async fn a_worker_that_is_stopped_before_it_connects_is_replaced() {
     let mut scene = Scene::start("workers: 2, silence_ms: 1500").await;
     scene.agent.stops_next = true;

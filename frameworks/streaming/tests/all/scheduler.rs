@@ -384,6 +384,7 @@ async fn a_lost_agent_is_replaced_with_fewer_workers_if_capacity_is_short() {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run streaming"]
 async fn an_unconfirmed_launch_moves_to_another_agent() {
     let mut cluster = Cluster::start().await;
     let silent = SilentPort::open().await;
@@ -613,6 +614,7 @@ async fn a_job_ends_on_end_of_input_stop_or_fatal_error() {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run streaming"]
 async fn a_job_that_keeps_failing_is_given_up() {
     let mut cluster = Cluster::start().await;
     let spec = "{name: clicks, program: [./clicks], restart: {failures_max: 3, backoff_ms: 1, backoff_max_ms: 1}}";

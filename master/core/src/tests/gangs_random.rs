@@ -400,6 +400,7 @@ fn try_seeds(seeds: std::ops::Range<u64>) -> Outcome {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn no_gang_is_launched_in_part() {
     let sum = try_seeds(0..SEEDS);
     // Check that the seeds cover every outcome.

@@ -36,6 +36,7 @@ fn kept(agents: usize, cpus: usize, seconds: u64, others: &[Habit], weight: u32)
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn an_offer_hoarder_slows_another_framework_by_less_than_five_percent() {
     for (agents, cpus, seconds) in [(1, 1, 240), (3, 2, 120), (12, 1, 60)] {
         let kept = kept(agents, cpus, seconds, &[Habit::Sits(30_000)], 1);
@@ -52,6 +53,7 @@ fn a_larger_weight_does_not_help_who_sits() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn ten_that_sit_slow_another_by_no_more_than_one_does_and_their_first_offers() {
     // Each hoarder holds its first offers of all agents for the one-second timeout: ten seconds in total.
     for (agents, cpus) in [(1, 1), (4, 1)] {
@@ -75,6 +77,7 @@ fn responsive_frameworks_share_fairly_without_rescinded_offers() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn a_slow_scheduler_still_makes_progress() {
     // One framework takes 30 seconds per decision, while another takes everything that it can.
     let mut city = City::new(3, 2, 1);

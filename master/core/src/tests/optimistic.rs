@@ -149,6 +149,7 @@ fn optimistic_offers_held_too_long_are_rescinded_when_another_framework_waits() 
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn all_that_race_for_the_same_get_their_tasks_launched() {
     for (seed, agents, cpus, racers) in [(1, 1, 4, 2), (2, 3, 2, 5), (3, 2, 4, 8)] {
         let mut city = City::new(seed, agents, cpus);

@@ -407,6 +407,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "run by .ci/run master"]
     fn any_sequence_of_inputs_keeps_the_invariants(
         steps in proptest::collection::vec((0u8..119, any::<u8>(), any::<u16>()), 1..200),
     ) {
@@ -422,6 +423,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "run by .ci/run master"]
     fn batches_and_admission_control_keep_the_invariants(
         backlog_max in 1u64..6,
         steps in proptest::collection::vec((0u8..119, any::<u8>(), any::<u16>()), 1..200),
@@ -443,7 +445,7 @@ fn an_answer_is_given_once() {
 
 /// Checks the coverage of the random scripts: together they reach every kind of event.
 #[test]
-#[ignore = "run by .ci/run slow"]
+#[ignore = "run by .ci/run simulator"]
 fn random_inputs_reach_what_they_should() {
     let mut state = 1u64;
     let mut next = || {

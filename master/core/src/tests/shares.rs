@@ -225,6 +225,7 @@ fn long_polls_uploads_and_other_requests_have_separate_shares() {
 }
 
 #[test]
+#[ignore = "run by .ci/run master"]
 fn a_team_has_a_share_of_the_event_streams_and_watches() {
     let mut world = teams(Config::default());
     let mut may_subscribe = |who: &str| {

@@ -159,6 +159,7 @@ async fn inverse_offers_come_with_maintenance_and_are_taken_back() -> anyhow::Re
 /// Clients count missed heartbeats, so the announced interval must hold. The first is sent immediately, because some
 /// clients detect the end of an event only when the next one begins.
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn heartbeats_come_as_often_as_announced() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let server = master(directory.path()).await?;

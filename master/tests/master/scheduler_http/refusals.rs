@@ -148,6 +148,7 @@ async fn an_update_that_meets_a_removal_is_a_conflict() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run master"]
 async fn a_follower_knows_the_way_and_without_a_leader_there_is_none() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     let leader = group.leader().await?;

@@ -102,6 +102,7 @@ async fn an_agent_that_is_gone_stays_outside() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn an_agent_with_a_certificate_never_speaks_without_tls() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("no-downgrade").as_administrator().start().await?;

@@ -78,6 +78,7 @@ async fn refusal<T>(answer: impl Future<Output = anyhow::Result<T>>) -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Result<()> {
     require_isolation!();
     // With the default timeout, `proffer run` waits a second for the offer that the framework holds.
@@ -206,6 +207,7 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn whoever_may_read_everything_needs_no_leader() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("leaderless")
@@ -245,6 +247,7 @@ async fn whoever_may_read_everything_needs_no_leader() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn tasks_run_as_root_only_where_it_is_granted() -> anyhow::Result<()> {
     require_isolation!();
     let directory = tempfile::tempdir()?;

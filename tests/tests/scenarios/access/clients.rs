@@ -14,6 +14,7 @@ use crate::proffer_as;
 const FRAMEWORK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python/run.py");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_framework_over_http_shows_its_token_as_bearer_or_as_a_password() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("http-token").as_administrator().start().await?;
@@ -93,6 +94,7 @@ async fn curl_reads_the_state_over_tls_with_a_token() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn without_tls_callers_on_the_same_host_need_a_token_at_followers_too() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("plain")
         .as_administrator()

@@ -26,6 +26,7 @@ const SCRIPT: &str = "CREATE SOURCE bids (auction BIGINT) WITH (connector = 'gen
     CREATE SINK out WITH (connector = 'print') AS SELECT auction FROM bids;";
 
 #[test]
+#[ignore = "run by .ci/run teams"]
 fn no_token_crosses_the_network_in_clear() -> anyhow::Result<()> {
     LAYOUT.run(async |site: &mut Site| {
         let capture = Capture::start(&site.hosts, &HOSTS)?;

@@ -81,6 +81,7 @@ async fn an_agent_that_lost_its_work_directory_joins_again_as_a_new_one() -> any
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn tokens_that_are_no_good_are_refused_by_name() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("bad-tokens")

@@ -17,6 +17,7 @@ use super::wait_for_agents;
 use crate::{proffer_as, shell};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_log_is_followed_while_no_master_leads() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("followed").as_administrator().start().await?;

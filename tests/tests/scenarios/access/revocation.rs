@@ -11,6 +11,7 @@ use super::wait_for_agents;
 use crate::{shell, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_revocation_holds_when_the_leader_is_killed_right_after_its_answer() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("revocation")

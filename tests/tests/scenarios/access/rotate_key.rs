@@ -31,6 +31,7 @@ async fn outdated(masters: &str) -> anyhow::Result<Vec<Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("rotate-key")
@@ -121,6 +122,7 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("rotate-refused")
         .as_administrator()
@@ -177,6 +179,7 @@ async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_streaming_job_goes_on_with_another_attempt() -> anyhow::Result<()> {
     require_isolation!();
     let directory = tempfile::tempdir_in("/var/tmp")?;
@@ -199,6 +202,7 @@ async fn a_streaming_job_goes_on_with_another_attempt() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_rotation_restarts_no_service_until_its_token_is_replaced() -> anyhow::Result<()> {
     let builder = Cluster::builder("rotate-services").as_administrator();
     let mut cluster = builder.start().await?;

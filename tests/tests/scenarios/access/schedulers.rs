@@ -12,6 +12,7 @@ use crate::{proffer_as, until};
 const SERVICE: &str = "{id: web, command: sleep 1000, instances: 2, env: {KEY: hush}}";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn services_of_a_closed_cluster_are_changed_through_the_masters() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("closed-schedulers")
         .as_administrator()

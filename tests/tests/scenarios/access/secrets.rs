@@ -134,6 +134,7 @@ async fn pages(master: &str) -> anyhow::Result<Vec<(String, String)>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_service_gets_the_secret_that_its_specification_names() -> anyhow::Result<()> {
     require_isolation!();
     let mut front = ProxiedCluster::start(

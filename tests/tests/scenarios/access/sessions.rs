@@ -34,6 +34,7 @@ async fn log_in(master: &str, token: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_cookie_is_good_at_a_new_leader_and_ends_with_its_credential() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("cookies")
         .as_administrator()

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 const HALF_HANDSHAKE: &[u8] = &[0x16, 0x03, 0x01, 0x02, 0x00, 0x01];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn silent_connections_are_closed_while_others_are_served() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("silence").as_administrator().agents(0).start().await?;
     let address = cluster.local().master_address().to_owned();

@@ -65,6 +65,7 @@ impl Requests {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("becomes-closed")

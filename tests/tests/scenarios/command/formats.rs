@@ -224,6 +224,7 @@ fn write(directory: &Path, name: &str, content: &Value) -> anyhow::Result<String
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn commands_print_typed_data_report_failed_writes_and_complete_names() -> anyhow::Result<()> {
     require_isolation!();
     if pyyaml("1").await.is_err() {

@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::{proffer, succeed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_job_that_is_too_large_and_a_store_that_hangs_are_named() -> anyhow::Result<()> {
     require_isolation!();
     let directory = tempfile::tempdir_in("/var/tmp")?;

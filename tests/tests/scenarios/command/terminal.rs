@@ -51,6 +51,7 @@ fn find_lists(path: &str, command: &clap::Command, lists: &mut BTreeSet<String>)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn every_list_fits_80_columns_and_the_groups_share_their_verbs() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("terminal").agents(1).cpus(8.0).mem(4096)).await?;

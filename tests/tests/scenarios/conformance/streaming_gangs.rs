@@ -11,6 +11,7 @@ use crate::{administer, succeed};
 const SLEEP: &str = "exec sleep 600";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_wide_job_starts_beside_another_role_within_its_quota_and_among_small_tasks() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("streaming_gangs").agents(2).cpus(2.0);

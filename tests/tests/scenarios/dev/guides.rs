@@ -23,6 +23,7 @@ const GUIDES: [(&str, &str); 9] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn the_guides_run_on_three_small_agents() -> anyhow::Result<()> {
     require_isolation!();
     // The cluster inherits the affinity of this thread, and counts its cores by it.

@@ -48,6 +48,7 @@ impl Dev {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn members_share_a_fixed_port_and_keep_their_volumes_over_a_restart() -> anyhow::Result<()> {
     require_isolation!();
     let args = [&RESOURCES[..], &["--agents", "2"]].concat();
@@ -103,6 +104,7 @@ async fn resolver(address: Ipv4Addr) -> anyhow::Result<SocketAddr> {
 
 /// Runs on a simulated host, because the default network changes the host's network.
 #[test]
+#[ignore = "run by .ci/run frameworks"]
 fn tasks_resolve_services_and_other_names_with_any_image_and_network() -> anyhow::Result<()> {
     require_isolation!();
     on_hosts("dev-names-hosts", |_| resolve_names())
@@ -142,6 +144,7 @@ async fn resolve_names() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_refused_bind_is_reported() -> anyhow::Result<()> {
     require_isolation!();
     const REPORT: &str = "tried to bind port 6066, which is not among its ports";

@@ -25,6 +25,7 @@ pub(super) const STARTING: &[Failpoint] = &[JOURNAL_BEFORE_RENAME, JOURNAL_RENAM
 pub(super) const CLEANING: &[Failpoint] = &[SANDBOX_BEFORE_REMOVAL, SANDBOX_REMOVED];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn an_agent_that_ends_at_any_place_loses_no_task_and_starts_none_twice() -> anyhow::Result<()> {
     require_isolation!();
     let cluster = Cluster::builder("faults-agent")

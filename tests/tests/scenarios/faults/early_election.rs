@@ -12,6 +12,7 @@ use crate::{shell, until};
 pub(super) const FAILPOINTS: &[Failpoint] = &[RAFT_TICK];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_killed_leader_is_replaced_without_an_election_timeout() -> anyhow::Result<()> {
     let builder = Cluster::builder("early-election").masters(3).agents(0);
     let mut cluster = builder.faults().start().await?;

@@ -22,6 +22,7 @@ pub(super) const PLACES: &[Failpoint] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_change_of_the_group_outlives_the_leader_that_began_it() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("faults-group")
         .as_administrator()

@@ -19,6 +19,7 @@ fn keys(cluster: &mut Cluster) -> anyhow::Result<BTreeSet<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn all_masters_have_one_key_in_the_end_whichever_ends_meanwhile() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("faults-key")

@@ -29,6 +29,7 @@ pub(super) const LEADING: &[Failpoint] = &[BEFORE_ANSWER];
 pub(super) const VOTING: &[Failpoint] = &[VOTE_BEFORE_WRITE];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {
     require_isolation!();
     let cluster = Cluster::builder("faults-masters")
@@ -73,6 +74,7 @@ async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {
 
 /// Disk errors are fatal to a master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_master_whose_disk_fails_ends_with_advice_and_comes_back() -> anyhow::Result<()> {
     const ENOSPC: i32 = 28;
     const EIO: i32 = 5;

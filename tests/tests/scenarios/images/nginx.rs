@@ -33,6 +33,7 @@ const CONFIGURATION: [&str; 5] = [
 const PAGE: &str = include_str!("../../../../docs/reference/tasks/images.md");
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn the_documented_examples_work() -> anyhow::Result<()> {
     if !can_have_hosts() || !has(&["nginx"]) {
         return Ok(());

@@ -13,6 +13,7 @@ const QUEUE: &str = "trap 'echo signal $0; touch /tmp/stop; wait; exit' $0; \
                      sh -c 'echo up; until test -e /tmp/stop; do sleep 0.05; done; echo job finished' & wait";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn only_the_main_process_gets_the_stop_signal() -> anyhow::Result<()> {
     require_isolation!();
     if !has(&["podman", "runc", "tini-static"]) {

@@ -23,6 +23,7 @@ const READ: &str =
 const READY: &str = "touch /mnt/mesos/sandbox/marker; exec sleep 1000";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn files_and_volumes_are_usable_after_su_and_closed_to_the_host() -> anyhow::Result<()> {
     require_isolation!();
     if !has(&["podman", "runc"]) {

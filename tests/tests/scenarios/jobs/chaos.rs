@@ -30,6 +30,7 @@ fn fails(index: usize, attempt: u32) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn tasks_run_as_their_jobs_allow_during_a_few_kills() -> anyhow::Result<()> {
     run("jobs-chaos-short", 6, 240).await
 }

@@ -25,6 +25,7 @@ async fn start_another_scheduler(teams: &mut Teams) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn a_wait_that_begins_without_a_scheduler_outlasts_its_restart() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = start(Cluster::builder("jobs-outage")).await?;
@@ -47,6 +48,7 @@ async fn a_wait_that_begins_without_a_scheduler_outlasts_its_restart() -> anyhow
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn a_lost_agent_uses_no_retry_and_makes_an_outcome_unknown() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = start(Cluster::builder("jobs-lost").master_arg("--agent-ping-interval=1s")).await?;
@@ -77,6 +79,7 @@ async fn a_lost_agent_uses_no_retry_and_makes_an_outcome_unknown() -> anyhow::Re
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn a_failover_keeps_exit_codes_and_neither_repeats_nor_loses_a_scheduled_run() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = start(Cluster::builder("jobs-schedule")).await?;

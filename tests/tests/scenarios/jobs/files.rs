@@ -38,6 +38,7 @@ pub(super) async fn fails(caller: &Caller, args: &[&str], code: i32, expected: &
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn a_directory_reaches_every_task_and_outputs_return_to_their_team() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-files").agents(2).cpus(1.0)).await?;
@@ -159,6 +160,7 @@ async fn an_upload_survives_a_failover_and_a_lost_one_is_reported_and_restored()
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn one_command_gets_an_upload_a_port_or_a_terminal_and_can_be_detached() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-run")).await?;

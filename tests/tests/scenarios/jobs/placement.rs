@@ -33,6 +33,7 @@ async fn start_two_hosts(name: &str) -> anyhow::Result<Teams> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn the_oldest_job_has_a_reservation_that_only_short_jobs_backfill() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-backfill").cpus(2.0)).await?;
@@ -79,6 +80,7 @@ async fn the_oldest_job_has_a_reservation_that_only_short_jobs_backfill() -> any
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn gangs_of_two_roles_take_turns_within_their_limits() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start_two_hosts("jobs-gangs").await?;
@@ -112,6 +114,7 @@ async fn gangs_of_two_roles_take_turns_within_their_limits() -> anyhow::Result<(
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn tasks_are_retried_away_from_a_faulty_agent() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start_two_hosts("jobs-faulty").await?;

@@ -35,6 +35,7 @@ pub(crate) async fn run_tests(python: &OsStr, teams: &Teams, file: &str) -> anyh
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn the_python_package_submits_jobs_and_waits_for_them() -> anyhow::Result<()> {
     require_isolation!();
     let Some(python) = interpreter() else { return Ok(()) };

@@ -36,6 +36,7 @@ fn sandbox(teams: &mut Teams, prefix: &str) -> anyhow::Result<PathBuf> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn inputs_reach_another_agent_and_lost_outputs_are_reported_and_written_again() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("jobs-inputs").agents(2).cpus(1.0);
@@ -129,6 +130,7 @@ async fn until_shown(caller: &Caller, id: &str, expected: &str) -> anyhow::Resul
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-results-room").disk(20)).await?;
@@ -175,6 +177,7 @@ async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() ->
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn the_logs_of_a_run_leave_out_discarded_steps_and_name_other_runs() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-discarded")).await?;

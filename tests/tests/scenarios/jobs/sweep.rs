@@ -50,6 +50,7 @@ async fn tasks(teams: &Teams) -> anyhow::Result<Vec<Value>> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run jobs"]
 async fn a_sweep_with_bugs_is_finished_and_merged_after_an_election() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("jobs-sweep").masters(3).agents(0)).await?;

@@ -57,6 +57,7 @@ fn records(root: &Path, file: &str, message: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run frameworks"]
 async fn rsyslog_stores_output_by_role_and_workload_across_restarts() -> anyhow::Result<()> {
     require_isolation!();
     if !Path::new(RSYSLOGD).exists() || !Path::new("/usr/bin/socat").exists() {

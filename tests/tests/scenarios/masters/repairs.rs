@@ -51,6 +51,7 @@ async fn repair_reported_disk(cluster: &mut Cluster, master: usize) -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_leader_whose_disk_hangs_hands_over_and_is_reported() -> anyhow::Result<()> {
     let mut cluster = start("hung-leader", 3, 0).await?;
     cluster.caught_up().await?;
@@ -64,6 +65,7 @@ async fn a_leader_whose_disk_hangs_hands_over_and_is_reported() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_single_master_reports_its_hung_disk() -> anyhow::Result<()> {
     let mut cluster = start("hung-master", 1, 0).await?;
     hang_disk(&mut cluster, 0)?;
@@ -76,6 +78,7 @@ async fn a_single_master_reports_its_hung_disk() -> anyhow::Result<()> {
 
 /// A client that cannot reach the leader looks to the masters like one that never follows a redirect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_leader_hands_over_only_if_no_agent_or_client_reaches_it() -> anyhow::Result<()> {
     let mut cluster = start("unreachable-leader", 3, 1).await?;
     cluster.caught_up().await?;
@@ -150,6 +153,7 @@ fn empty(work: &Path) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn an_old_copy_of_a_master_stays_refused_and_its_remedies_work() -> anyhow::Result<()> {
     let mut cluster = start("old-copy", 3, 0).await?;
     let masters = cluster.addresses();

@@ -29,6 +29,7 @@ async fn offer_with_failure(framework: &mut TestFramework, has_failed: bool) -> 
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn the_agent_reports_a_new_firewall_and_recovers_after_the_remedy() -> anyhow::Result<()> {
     require_isolation!();
     on_hosts("firewall", async |scene: TwoHosts| {

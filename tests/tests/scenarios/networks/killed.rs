@@ -50,6 +50,7 @@ fn every_place_is_a_step() {
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn an_agent_killed_in_any_step_leaves_nothing_and_breaks_no_connection() -> anyhow::Result<()> {
     require_isolation!();
     if !Path::new("/usr/lib/cni/bridge").exists() {

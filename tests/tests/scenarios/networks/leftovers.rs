@@ -15,6 +15,7 @@ use crate::until;
 const TOGETHER: usize = 50;
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn a_hundred_containers_leave_nothing() -> anyhow::Result<()> {
     leave_nothing("hundred", 100)
 }

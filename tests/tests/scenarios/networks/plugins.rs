@@ -10,6 +10,7 @@ use crate::services::Services;
 use crate::until;
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn a_task_joins_a_network_of_plugins() -> anyhow::Result<()> {
     require_isolation!();
     if !Path::new("/usr/lib/cni/bridge").exists() {

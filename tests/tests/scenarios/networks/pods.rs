@@ -16,6 +16,7 @@ fn default() -> NetworkInfo {
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn tasks_of_a_group_share_127_0_0_1() -> anyhow::Result<()> {
     require_isolation!();
     on_hosts("pods", async |scene: TwoHosts| {

@@ -8,6 +8,7 @@ use super::{TwoHosts, addresses, container, get, mapped, on_hosts, server, writt
 use crate::{proffer, shell, until};
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn a_port_leads_to_a_task_while_the_agent_is_killed_and_the_table_flushed() -> anyhow::Result<()> {
     require_isolation!();
     on_hosts("reach", async |scene: TwoHosts| {
@@ -83,6 +84,7 @@ print("end", flush=True)
 "#;
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn a_task_reaches_the_health_of_its_agent_and_host_ports_alone() -> anyhow::Result<()> {
     require_isolation!();
     on_hosts("ask", async |scene: TwoHosts| {

@@ -74,6 +74,7 @@ fn resolves_with(name: &'static str, programs: &'static [(&str, &str, &str)]) ->
 }
 
 #[test]
+#[ignore = "run by .ci/run agent"]
 fn static_musl_programs_and_nslookup_resolve_services() -> anyhow::Result<()> {
     const BUILD: &str = "T=$(uname -m)-linux-musl; gcc -static -nostdinc -nostdlib -isystem $MUSL/include/$T -o lookup \
                          $MUSL/lib/$T/crt1.o $SOURCES/lookup.c $MUSL/lib/$T/libc.a -lgcc";

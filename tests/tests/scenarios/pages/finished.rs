@@ -23,6 +23,7 @@ async fn page_with(caller: &Caller, address: &str, path: &str, status: u16, text
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_finished_task_outlasts_its_framework_and_the_leader() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("pages-finished").agents(1)).await?;
@@ -74,6 +75,7 @@ async fn a_finished_task_outlasts_its_framework_and_the_leader() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
 async fn a_kill_on_one_agent_pauses_no_rollout_and_stays_visible_after_a_drain() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("pages-oom")

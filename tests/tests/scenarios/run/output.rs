@@ -71,6 +71,7 @@ async fn until_blocked(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_slow_reader_makes_the_command_wait_also_while_the_agent_restarts() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("run_slow").agent_arg("--max-log-bytes=2MiB");
@@ -92,6 +93,7 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_small_disk_of_the_agent_loses_nothing_and_a_full_one_is_reported() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("run_disk").agent_arg("--disk-isolation=du");
@@ -115,6 +117,7 @@ async fn a_small_disk_of_the_agent_loses_nothing_and_a_full_one_is_reported() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_failure_around_a_command_reaches_the_exit_code() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("run_failures").start().await?;
@@ -167,6 +170,7 @@ fn curl(cluster: &mut Cluster, framework: &str, task: &TaskInfo, route: &str) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn watchers_do_not_block_a_task_and_report_what_they_miss() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("run_watchers").agent_arg("--max-log-bytes=1MiB");

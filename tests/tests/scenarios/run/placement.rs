@@ -13,6 +13,7 @@ use crate::succeed;
 const SMALL: [&str; 3] = ["run", "--cpus=0.1", "--mem=32MiB"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_waiting_command_names_what_no_agent_has() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("run_unmet").cpus(1.8).start().await?;
@@ -37,6 +38,7 @@ async fn a_waiting_command_names_what_no_agent_has() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn a_network_is_a_placement_constraint() -> anyhow::Result<()> {
     require_isolation!();
     if !Path::new("/usr/lib/cni/loopback").exists() {
@@ -69,6 +71,7 @@ async fn a_network_is_a_placement_constraint() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run agent"]
 async fn arguments_go_to_the_entry_point_of_an_image() -> anyhow::Result<()> {
     require_isolation!();
     if !has(&[]) {

@@ -5,11 +5,13 @@ use proffer_tests::chaos::{self, Campaign};
 use proffer_tests::{Cluster, require_isolation};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn there_is_exactly_what_is_wanted_after_a_few_kills_during_updates() -> anyhow::Result<()> {
     small("services-chaos-small", 0).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn so_there_is_of_instances_with_sidecars() -> anyhow::Result<()> {
     small("services-chaos-sidecars", 1).await
 }

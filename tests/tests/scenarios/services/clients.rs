@@ -7,6 +7,7 @@ use tokio::process::Command;
 const GENERATED_CLIENT_TEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi/deploy.py");
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn the_python_package_applies_services_and_waits_for_them() -> anyhow::Result<()> {
     require_isolation!();
     let Some(python) = crate::jobs::python::interpreter() else {
@@ -19,6 +20,7 @@ async fn the_python_package_applies_services_and_waits_for_them() -> anyhow::Res
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_generated_client_drives_a_deployment() -> anyhow::Result<()> {
     require_isolation!();
     let Some(python) = crate::jobs::python::interpreter() else {

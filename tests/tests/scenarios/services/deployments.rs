@@ -35,6 +35,7 @@ async fn expect(caller: &Caller, line: &str, code: i32, texts: &[&str]) -> anyho
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_pipeline_plans_applies_and_removes_a_service() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start("deployment-pipeline").await?;
@@ -117,6 +118,7 @@ async fn a_pipeline_plans_applies_and_removes_a_service() -> anyhow::Result<()> 
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_server_on_loopback_fails_the_wait() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start("deployment-loopback").await?;
@@ -163,6 +165,7 @@ server.serve_forever()
 "#;
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn checks_take_headers_and_https_and_sidecars_take_files_and_readiness() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start("deployment-checks").await?;
@@ -202,6 +205,7 @@ async fn checks_take_headers_and_https_and_sidecars_take_files_and_readiness() -
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn a_job_names_the_address_and_the_generated_values_of_a_service() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = start("deployment-migration").await?;

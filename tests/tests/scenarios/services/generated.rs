@@ -9,6 +9,7 @@ use crate::access::secrets::put as put_secret;
 use crate::{proffer, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_service_keeps_its_password_with_its_data_and_follows_its_secret() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-generated").role("db").start().await?;

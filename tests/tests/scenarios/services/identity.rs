@@ -9,6 +9,7 @@ use super::{AGENTS, Services, kill_instance};
 use crate::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn members_keep_their_addresses_and_resources_on_a_full_cluster() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("services-members").role("db").role("batch");

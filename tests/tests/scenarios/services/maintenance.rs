@@ -8,6 +8,7 @@ use super::Services;
 use crate::{administer, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-leaving").agents(2).start().await?;

@@ -25,6 +25,7 @@ update: {min_ready_seconds: 0}
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_directory_is_run_inspected_compared_and_followed() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("service-manifests").start().await?;

@@ -221,6 +221,7 @@ impl Model {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_successful_wait_means_that_the_cluster_runs_what_was_asked_for() -> anyhow::Result<()> {
     require_isolation!();
     let seed = std::env::var("PROFFER_SEED").map_or(Ok(1), |seed| seed.parse())?;

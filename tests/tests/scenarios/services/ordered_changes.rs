@@ -11,6 +11,7 @@ use crate::{administer, proffer, proffer_as_administrator, succeed, until};
 const GATE: &str = "test -e data/open || { echo closed in member {{instance}}; exit 3; }";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn members_stop_one_at_a_time_after_their_gate() -> anyhow::Result<()> {
     require_isolation!();
     let cluster = Cluster::builder("services-ordered").role("data").agents(3).cpus(1.0);

@@ -9,6 +9,7 @@ use super::{AGENTS, Services};
 use crate::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn an_instance_moves_off_a_drained_agent_and_its_dependents_follow() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("services-move").role("data").as_administrator();
@@ -78,6 +79,7 @@ async fn an_instance_moves_off_a_drained_agent_and_its_dependents_follow() -> an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_move_is_not_cancelled_while_its_source_is_lost() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("services-cancel").role("data").agents(AGENTS);
@@ -124,6 +126,7 @@ async fn a_move_is_not_cancelled_while_its_source_is_lost() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_move_is_cancelled_by_its_timeout_and_after_the_service_has_stopped() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("services-move-timeout").role("data");
@@ -172,6 +175,7 @@ async fn a_move_is_cancelled_by_its_timeout_and_after_the_service_has_stopped() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_held_replacement_can_be_forced_and_a_service_can_start_over() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-quorum").role("data").start().await?;

@@ -12,6 +12,7 @@ use super::Services;
 use crate::{administer, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_per_agent_service_follows_agents_that_join_fill_up_and_leave() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-per-agent").agents(1).start().await?;
@@ -68,6 +69,7 @@ async fn a_per_agent_service_follows_agents_that_join_fill_up_and_leave() -> any
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn services_scale_by_cpu_use_and_by_a_reported_number_across_a_failover() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-autoscale").agents(1).start().await?;

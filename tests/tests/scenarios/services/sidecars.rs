@@ -13,6 +13,7 @@ use super::{Services, Tasks, containers};
 use crate::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn a_web_service_and_the_reader_of_its_log_live_and_end_together() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-sidecars").agents(2).start().await?;
@@ -134,6 +135,7 @@ async fn pids_of(cluster: &mut Cluster, tasks: &Tasks) -> anyhow::Result<BTreeMa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn an_instance_with_a_volume_comes_back_to_it_when_its_sidecar_is_sick() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-sick-sidecar")

@@ -9,6 +9,7 @@ use super::Services;
 use crate::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn one_of_two_schedulers_takes_over_and_no_instance_notices() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-standby").agents(2).start().await?;

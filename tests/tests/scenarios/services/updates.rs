@@ -58,6 +58,7 @@ async fn a_canary_that_fails_is_taken_back_and_a_new_side_takes_over_at_once() -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn with_default_settings_a_version_that_crashes_after_its_start_is_reverted() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-crashing-update").start().await?;

@@ -105,6 +105,7 @@ async fn a_database_has_every_row_after_restarts_an_update_and_a_kill() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
 async fn wait_names_a_pending_growth_and_succeeds_without_one() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-growth").role("db").start().await?;

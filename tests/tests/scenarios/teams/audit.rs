@@ -7,6 +7,7 @@ use proffer_tests::{Cluster, Teams};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn refusals_are_limited_and_changes_follow_a_renamed_file() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let (audit, renamed) = (directory.path().join("audit"), directory.path().join("old"));

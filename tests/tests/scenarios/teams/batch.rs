@@ -18,6 +18,7 @@ async fn until_printed(caller: &Caller, args: &[&str], text: &str) -> anyhow::Re
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn two_teams_each_have_a_job_with_one_name() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("teams-batch-names")).await?;
@@ -88,6 +89,7 @@ async fn two_teams_each_have_a_job_with_one_name() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn a_schedule_stops_when_its_owner_may_no_longer_run_it() -> anyhow::Result<()> {
     let mut teams = Teams::start(Cluster::builder("teams-batch-owners")).await?;
     teams.start_jobs().await?;

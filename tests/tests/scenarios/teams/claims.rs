@@ -33,6 +33,7 @@ async fn prints(caller: &Caller, args: &[&str], text: &str) -> anyhow::Result<St
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn names_and_ports_stay_with_their_role_until_they_are_released() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("teams_claims").agents(1)).await?;

@@ -101,6 +101,7 @@ fn suggestion(message: &str) -> anyhow::Result<&str> {
 }
 
 #[test]
+#[ignore = "run by .ci/run teams"]
 fn a_colleague_needs_only_her_token() -> anyhow::Result<()> {
     let layout = Layout {
         name: "colleague",

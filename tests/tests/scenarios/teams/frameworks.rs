@@ -187,6 +187,7 @@ pub(super) async fn put_secret(teams: &Teams, caller: &Caller, name: &str) -> an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn each_team_has_its_own_secrets_logs_and_sessions_in_a_shared_scheduler() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("ownership").agents(1)).await?;

@@ -64,6 +64,7 @@ async fn run(framework: &mut TestFramework, role: &str, id: &str, line: &str, st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_finished_task_is_found_and_read_by_its_role_while_its_sandbox_exists() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("finished-tasks").masters(1).agents(1)).await?;
@@ -174,6 +175,7 @@ async fn a_finished_task_is_found_and_read_by_its_role_while_its_sandbox_exists(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn the_leader_merges_the_histories_of_many_agents() -> anyhow::Result<()> {
     const FINISHED: usize = 2_000;
     let mut teams = Teams::start(Cluster::builder("task-search").masters(3).agents(0)).await?;

@@ -65,6 +65,7 @@ fn directories(store: &Path, name: &str) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn two_teams_share_a_scheduler_and_a_store() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("teams-jobs").agents(1)).await?;
@@ -214,6 +215,7 @@ async fn snapshots_are_private_and_never_shared(teams: &Teams) -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_scheduler_serves_the_roles_of_its_credential_and_survives_their_loss() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("teams-jobs-grants").agents(1)).await?;

@@ -103,6 +103,7 @@ async fn readable_files(teams: &Teams, user: &str, directory: &Path) -> anyhow::
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn a_secret_of_one_team_reaches_nobody_else() -> anyhow::Result<()> {
     require_isolation!();
     let private = tempfile::tempdir()?;

@@ -47,6 +47,7 @@ async fn spec(teams: &Teams, id: &str) -> anyhow::Result<Value> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn an_upgrade_by_the_administrator_gives_an_installation_no_new_privileges() -> anyhow::Result<()> {
     let teams = start("package-privileges").await?;
     let (admin, bert) = (&teams.admin, &teams.b);
@@ -119,6 +120,7 @@ async fn an_upgrade_by_the_administrator_gives_an_installation_no_new_privileges
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn an_action_stays_within_the_privileges_and_services_of_its_installation() -> anyhow::Result<()> {
     let teams = start("package-actions").await?;
     let (admin, bert) = (&teams.admin, &teams.b);
@@ -186,6 +188,7 @@ async fn the_name_of_an_installation_belongs_to_its_role() -> anyhow::Result<()>
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn stored_templates_cannot_exhaust_the_administrators_command() -> anyhow::Result<()> {
     let teams = start("package-limits").await?;
     let doubling = "{% set n = namespace(a=1) %}{% for _ in range(60) %}{% set n.a = [n.a, n.a] %}{% endfor %}";

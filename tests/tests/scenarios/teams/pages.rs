@@ -155,6 +155,7 @@ async fn run_service(teams: &Teams, caller: &Caller, name: &str, spec: &str) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn each_caller_sees_and_changes_only_what_its_permissions_allow() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("teams-pages").agents(1)).await?;

@@ -247,6 +247,7 @@ async fn wait_for_all(site: &Site, clients: &[Client], allowed: &str) -> anyhow:
 }
 
 #[test]
+#[ignore = "run by .ci/run teams"]
 fn a_private_port_admits_only_its_roles_and_networks() -> anyhow::Result<()> {
     LAYOUT.run(async |site: &mut Site| {
         for name in ["clients", "seen"] {

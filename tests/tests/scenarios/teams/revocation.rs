@@ -91,6 +91,7 @@ struct World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn expiry_and_revocation_close_every_kind_of_connection() -> anyhow::Result<()> {
     require_isolation!();
     let world = World::start().await?;

@@ -35,6 +35,7 @@ async fn task_of(caller: &Caller, id: &str) -> anyhow::Result<Value> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn one_scheduler_serves_teams_by_their_roles_users_quotas_and_secrets() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("teams_services").agents(1)).await?;

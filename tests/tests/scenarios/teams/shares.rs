@@ -104,6 +104,7 @@ fn the_table_names_every_shared_limit() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn a_team_at_its_share_leaves_room_for_the_others() -> anyhow::Result<()> {
     let builder = Cluster::builder("teams_shares").master_arg("--state-bytes-max=32MiB");
     let mut teams = Teams::start(builder).await?;

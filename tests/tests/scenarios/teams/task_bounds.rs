@@ -67,6 +67,7 @@ async fn running_work_is_not_stopped_for_refused_tasks(teams: &Teams) -> anyhow:
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn a_limit_bounds_each_task_and_refusals_name_their_remedy() -> anyhow::Result<()> {
     require_isolation!();
     let mut teams = Teams::start(Cluster::builder("teams_task_bounds")).await?;

@@ -38,6 +38,7 @@ async fn begin_import(caller: &Caller, args: &[&str], input: &[u8]) -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run teams"]
 async fn a_team_exports_and_imports_its_own_volumes() -> anyhow::Result<()> {
     require_isolation!();
     let directory = tempfile::tempdir()?;

@@ -438,6 +438,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "run by .ci/run services"]
     fn no_bound_is_broken_and_every_update_ends(
         instances in 0..6_u32,
         policy in proptest::sample::select(vec![

@@ -162,6 +162,7 @@ fn schema() -> Value {
 }
 
 #[test]
+#[ignore = "run by .ci/run services"]
 fn schema_and_parser_agree() {
     let schema = schema();
     let compared = [full(), compiled(), of_image(), side_by_side(), members()]

@@ -128,6 +128,7 @@ fn wait(what: &str, job: &thread::JoinHandle<Outcome>, is_done: impl Fn() -> boo
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn every_aggregate_of_every_type_survives_epochs_and_restarts() {
     check(false, [1, 2]);
 }

@@ -224,6 +224,7 @@ fn feeds(ahead: Mode, behind: Mode) -> (Feed, Feed) {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_source_waits_for_a_backlog_and_for_nothing_else() {
     thread::scope(|scope| {
         for (workers, modes) in [
@@ -248,6 +249,7 @@ fn a_source_waits_for_a_backlog_and_for_nothing_else() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_splits_of_a_source_are_aligned_despite_outliers_and_can_be_drained_or_stopped() {
     for (workers, outcome) in [(1, Outcome::Stopped), (2, Outcome::Finished)] {
         let (ahead, behind) = feeds(Mode::Backlog, Mode::Outliers);

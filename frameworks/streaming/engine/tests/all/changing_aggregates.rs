@@ -215,6 +215,7 @@ const EXTREME_DOUBLES: [f64; 12] = [
 ];
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn results_depend_only_on_the_remaining_rows() {
     let aggregates = all_aggregates();
     for seed in 0..12_u64 {

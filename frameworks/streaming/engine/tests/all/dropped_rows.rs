@@ -52,6 +52,7 @@ fn counts(handle: &Handle) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn late_rows_and_rows_without_a_time_are_counted_also_after_a_restart() {
     let mut problems = Vec::new();
     for (query, restarts) in queries().iter().flat_map(|query| [(query, false), (query, true)]) {

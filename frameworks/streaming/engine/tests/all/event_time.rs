@@ -73,6 +73,7 @@ fn a_log_that_pauses_for_longer_than_it_may_loses_no_row() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn files_that_land_close_their_windows_and_those_that_land_together_lose_no_row() {
     let cases = ["json", "json.gz"].into_iter().flat_map(|kind| [(kind, 1), (kind, 3)]);
     std::thread::scope(|scope| {
@@ -110,6 +111,7 @@ fn a_rotated_log_holds_back_no_window() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_slow_log_beside_others_is_named_and_loses_no_row() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
@@ -180,6 +182,7 @@ fn a_source_that_rests_holds_back_no_other() {
 
 /// Lateness must depend only on the data, because users test their scripts with files.
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_same_file_has_the_same_late_rows_in_every_run() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("t.json");

@@ -238,6 +238,7 @@ fn torment(seed: u64, orders: u64) -> u32 {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn files_are_read_and_written_exactly_once_whatever_is_stopped() {
     let stops: u32 = (0..3).map(|seed| torment(seed, 100_000)).sum();
     assert!(stops >= 3, "{stops} stops");
@@ -300,6 +301,7 @@ fn a_job_ends_with_the_reason_where_no_waiting_helps() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_damaged_archive_ends_a_bounded_job() {
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     std::io::Write::write_all(&mut packed, b"id,name\n1,a\n").unwrap();

@@ -167,6 +167,7 @@ fn an_invalid_function_or_call_is_refused() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn functions_that_double_at_each_level_are_refused() {
     let chain = |first: &str, body: &str, levels: usize| {
         let level = |level: usize| {

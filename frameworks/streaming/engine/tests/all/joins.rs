@@ -154,13 +154,14 @@ const TOP: Job = Job {
 };
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn joins_give_on_any_number_of_workers_what_one_computation_gives() {
     on_any_number_of_workers(&NEAR, 30_000);
     on_any_number_of_workers(&TOP, 30_000);
 }
 
 #[test]
-#[ignore = "run by .ci/run slow"]
+#[ignore = "run by .ci/run sql"]
 fn joins_that_are_stopped_at_any_moment_lose_and_double_nothing() {
     let stops = (0..2).map(|seed| torment(&NEAR, seed, 30_000, 150_000) + torment(&TOP, seed, 30_000, 150_000));
     let stops: u32 = stops.sum();

@@ -139,6 +139,7 @@ fn a_regression_and_pipelines_predict_like_scikit_learn() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_forest_gives_the_labels_and_probabilities_of_scikit_learn_with_and_without_zipmap() {
     let trained = trained!();
     for (forest, label_type) in [("forest", "BIGINT"), ("named", "VARCHAR")] {
@@ -222,6 +223,7 @@ fn a_new_model_takes_over_at_a_savepoint_and_the_job_keeps_its_state() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_model_that_cannot_run_fails_the_job_before_the_first_row() {
     let trained = trained!();
     fs::write(trained.path("rows.json"), "").unwrap();
@@ -264,6 +266,7 @@ fn a_model_that_cannot_run_fails_the_job_before_the_first_row() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_failed_inference_fails_the_job() {
     let trained = trained!();
     let encoded = trained.model("m", "DOUBLE", "encoded", "");

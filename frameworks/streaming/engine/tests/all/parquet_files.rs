@@ -215,6 +215,7 @@ fn bytes_and_times_are_read_as_they_were_written() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_damaged_page_ends_a_bounded_job_and_is_never_reported_as_resolved() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("t.parquet");

@@ -114,6 +114,7 @@ fn what_is_missing_is_no_value() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_table_has_the_same_rows_however_it_was_saved() {
     for text in [
         "id,amount\n1,5\n2,7\n",
@@ -211,6 +212,7 @@ fn what_cannot_be_declared_is_refused_with_the_cause() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn every_keyword_is_printed_so_that_it_names_its_column() {
     for words in sqlparser::keywords::ALL_KEYWORDS.chunks(300) {
         let record: Value = words.iter().map(|word| (word.to_lowercase(), 7)).collect();
@@ -299,6 +301,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "run by .ci/run engine"]
     fn any_json_file_is_read_whole(name in names(), records in prop::collection::vec(objects(values()), 1..4)) {
         let text = records.iter().fold(String::new(), |text, record| format!("{text}{record}\n"));
         let (statement, rows) = read(&format!("{}.json", name.replace('/', "")), text.as_bytes(), "*");
@@ -307,6 +310,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "run by .ci/run engine"]
     fn any_csv_file_is_read_whole(
         columns in prop::collection::vec((names(), prop::collection::vec(cells(), 1..3)), 1..5),
         delimiter in "[,;\t|]",

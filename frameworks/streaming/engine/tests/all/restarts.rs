@@ -213,6 +213,7 @@ pub(crate) fn torment(job: &Job, seed: u64, rows: u64, rate: u64) -> u32 {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn stopped_at_any_moment_and_rescaled_nothing_is_lost_or_doubled() {
     let stops: u32 = (0..6).map(|seed| torment(&COUNTS, seed, 60_000, 200_000)).sum();
     assert!(stops >= 6, "{stops} stops");
@@ -255,6 +256,7 @@ fn run_until(
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_job_that_is_stopped_with_a_savepoint_goes_on_behind_its_last_row() {
     const ROWS: u64 = 200_000;
     let dir = tempfile::tempdir().unwrap();

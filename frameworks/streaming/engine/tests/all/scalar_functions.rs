@@ -118,6 +118,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
+    #[ignore = "run by .ci/run engine"]
     fn a_pattern_from_a_column_matches_like_a_constant(
         texts in prop::collection::vec("[aAσςΣßẞıİiſs%!\n]{0,4}", 200),
         pattern in "([aσΣßıİIS_\n]|%|%|![%_!a]){0,4}",

@@ -128,6 +128,7 @@ fn config(cases: u32) -> ProptestConfig {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn mutated_records_are_rows_or_dead_letters() {
     let avro = WriterSchema::compile("AVRO", AVRO, &[]);
     let protobuf = WriterSchema::compile("PROTOBUF", PROTOBUF, &[]);

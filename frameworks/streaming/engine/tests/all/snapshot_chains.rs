@@ -143,6 +143,7 @@ fn write_log(store: &Path, version: u32, workers: usize, snapshots: u32, seen: &
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn small_changes_and_restarts_do_not_rewrite_a_large_state() {
     let (store, seen) = (tempfile::tempdir().unwrap(), Arc::default());
     let (bases, manifest) = write_log(store.path(), 3, 1, 140, &seen);
@@ -167,6 +168,7 @@ fn the_snapshots_of_older_planner_versions_stay_readable_for_older_releases() {
 
 /// Each attempt changes a few rows. The net output of all attempts must be that of one run over all rows.
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn sql_steps_continue_their_snapshots() {
     let directory = tempfile::tempdir().unwrap();
     let (path, store) = (directory.path().join("t.json"), directory.path().join("store"));

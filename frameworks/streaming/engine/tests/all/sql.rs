@@ -204,6 +204,7 @@ fn a_query_that_goes_on_may_be_a_source_with_dead_letters_as_it_is() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn what_is_nested_without_end_is_refused() {
     let many = |text: &str| text.repeat(20_000);
     for (before, again, behind) in [
@@ -237,6 +238,7 @@ fn views_of_views_do_not_grow_without_end() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_script_that_expands_past_the_budget_is_refused() {
     let nested = |levels, wrap: &dyn Fn(String) -> String| (0..levels).fold("price".to_owned(), |inner, _| wrap(inner));
     let branches: String = (0..50).map(|n| format!(" WHEN {n} THEN {n}")).collect();
@@ -297,6 +299,7 @@ fn a_script_that_expands_past_the_budget_is_refused() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn large_scripts_fit_the_budget_and_stored_ones_are_exempt() {
     let ids: Vec<String> = (0..20_000).map(|id| id.to_string()).collect();
     let columns: Vec<String> = (0..900).map(|n| format!("price * {n} + bidder AS c{n}")).collect();
@@ -525,6 +528,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "run by .ci/run engine"]
     fn any_words_are_a_script_or_refused(seed: u64) {
         for script in (0..10).map(|more| altered(seed.wrapping_add(more))) {
             if let Ok(plan) = sql::plan(&script) {

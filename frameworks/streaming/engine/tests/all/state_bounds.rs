@@ -95,6 +95,7 @@ fn memory_triples(case: &Case, step: &str) -> bool {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn state_levels_off_under_new_keys_unless_explain_marks_it_as_unbounded() {
     check_all(|case, problems| {
         let results = [false, true].map(|restarts| {
@@ -141,6 +142,7 @@ fn state_levels_off_under_new_keys_unless_explain_marks_it_as_unbounded() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_delta_after_one_row_is_small_and_restores_the_same_state() {
     const ROWS: i64 = 300;
     const DELTA_BYTES_MAX: usize = 1_000;

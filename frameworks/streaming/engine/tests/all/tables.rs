@@ -45,6 +45,7 @@ fn names(orders: u64, users: u64) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_stream_begins_when_its_tables_were_read() {
     let dir = tempfile::tempdir().unwrap();
     for (orders, users) in [(2, 2), (20_000, 1_000), (10, 30_000)] {

@@ -59,6 +59,7 @@ fn everything() -> impl Strategy<Value = Everything> {
 
 proptest! {
     #[test]
+    #[ignore = "run by .ci/run engine"]
     fn records_become_columns_and_records_again(given in prop::collection::vec(everything(), 0..20)) {
         let batches = batches(given.clone());
         let back: Vec<Everything> = batches.iter().flat_map(records::<Everything>).collect();
@@ -285,6 +286,7 @@ impl Process<i64, Bid> for Pauses {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn state_and_timers_outlive_stops_at_any_moment_with_any_number_of_workers() {
     const ROWS: u64 = 40_000;
     let mut stops = 0;

@@ -217,6 +217,7 @@ fn torment(query: &Query, seed: u64, rows: u64, rate: u64) -> u32 {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn what_is_left_of_all_changes_is_the_result_whatever_was_stopped() {
     let each = (0..).zip(&QUERIES);
     let stops: u32 = each.map(|(seed, query)| torment(query, seed, 20_000, 100_000)).sum();

@@ -107,6 +107,7 @@ const ROWS: &str = "connector = 'blackhole'";
 const CHANGES: &str = "connector = 'files', path = '/nowhere', operation = 'op'";
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_table_gives_the_result_of_its_final_rows_however_it_is_wrapped() {
     let directory = tempfile::tempdir().unwrap();
     write_tables(directory.path());
@@ -172,6 +173,7 @@ fn visit((page, second): (&str, u64)) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_corrected_row_of_a_window_replaces_the_first() {
     let in_time = [("a", 1), ("a", 2), ("b", 3), ("a", 12), ("b", 14), ("c", 45)];
     let late = [[("b", 4), ("a", 5), ("c", 6)], [("b", 7), ("b", 8), ("a", 22)]];

@@ -161,6 +161,7 @@ fn compare_with_bounded(queries: &[&str], seed: u64, emits_updates: bool) {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn changelogs_equal_the_bounded_results_across_restarts() {
     compare_with_bounded(&UPDATING, 1, true);
 }

@@ -82,6 +82,7 @@ fn run_with_random_kills(seed: u64, rows: u64, rate: u64) -> u32 {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn random_kills_and_rescaling_lose_and_duplicate_nothing() {
     let kills: u32 = (0..2).map(|seed| run_with_random_kills(seed, 60_000, 60_000)).sum();
     assert!(kills >= 2, "{kills} kills");
@@ -105,6 +106,7 @@ fn snapshots_can_be_stored_in_s3() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn snapshots_can_be_stored_in_moto() {
     let Some(mut moto) = Moto::start() else { return };
     check_bucket(
@@ -141,6 +143,7 @@ fn check_bucket(mut job: Job, environment: Vec<(String, String)>, mut objects: i
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn the_others_end_when_one_is_killed_or_stopped() {
     let mut job = Job::new(None, Some(10_000));
     for signal in [Signal::KILL, Signal::STOP] {
@@ -173,6 +176,7 @@ fn an_attempt_that_was_replaced_commits_nothing_more() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_job_goes_on_while_no_master_answers_and_commits_later() {
     let mut job = Job::new(None, Some(10_000));
     job.begin(2);
@@ -197,6 +201,7 @@ fn a_job_goes_on_while_no_master_answers_and_commits_later() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_savepoint_is_retained_and_a_stopped_job_resumes_from_it() {
     let mut job = Job::new(None, Some(20_000));
     job.begin(2);
@@ -245,6 +250,7 @@ fn a_drained_job_shows_what_it_has_read() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_restoring_worker_misses_no_command() {
     for (mode, ended) in [("drain", Ended::Finished), ("savepoint", Ended::Savepoint)] {
         let mut job = Job::new(None, Some(20_000));
@@ -334,6 +340,7 @@ fn reads_are_open_and_commands_need_the_token() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_job_that_hangs_is_given_up() {
     let mut job = Job::new(None, Some(10_000));
     job.tuning.stall_ms = 3_000;
@@ -379,6 +386,7 @@ fn a_failed_job_reports_its_error() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn an_unshared_store_fails_the_job_before_the_first_commit() {
     let mut job = Job::new(None, Some(10_000));
     job.stores_apart = true;

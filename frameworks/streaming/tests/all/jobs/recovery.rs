@@ -28,6 +28,7 @@ fn bound(job: &mut Job) -> u64 {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn restored_masters_continue_from_the_newest_commit_with_an_unused_attempt() {
     let mut job = Job::new(None, Some(20_000));
     job.begin(2);
@@ -79,6 +80,7 @@ fn restored_masters_continue_from_the_newest_commit_with_an_unused_attempt() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_job_without_a_usable_snapshot_fails_for_good_and_names_the_remedies() {
     let mut job = Job::new(None, Some(20_000));
     job.begin(1);
@@ -158,6 +160,7 @@ fn deliver(mut far: &TcpStream, mut near: &TcpStream, is_slow: &AtomicBool) -> s
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_restore_that_makes_progress_outlasts_every_timeout() {
     let mut job = Job::new(None, Some(20_000));
     let bucket = Bucket::start(&job.runtime);
@@ -199,6 +202,7 @@ fn a_restore_that_makes_progress_outlasts_every_timeout() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn an_unresponsive_store_is_reported() {
     let mut job = Job::new(None, Some(20_000));
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -215,6 +219,7 @@ fn an_unresponsive_store_is_reported() {
 }
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_worker_that_restores_for_long_takes_the_rows_of_its_peers() {
     let mut job = Job::new(None, None);
     let script = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', splits = 2, rate = 4000);

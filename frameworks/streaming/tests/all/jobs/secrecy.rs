@@ -13,6 +13,7 @@ const ELSEWHERE: &str = "127.0.0.9";
 const HERE: &str = "127.0.0.1";
 
 #[test]
+#[ignore = "run by .ci/run streaming"]
 fn a_worker_with_the_secret_of_another_attempt_is_refused() {
     for host in [HERE, ELSEWHERE] {
         let mut job = Job::new(Some(1_000), None);

@@ -171,6 +171,7 @@ async fn task_fields_reach_the_workers_and_outlive_the_scheduler() {
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run streaming"]
 async fn a_waiting_job_reports_its_obstacles_without_any_offer() {
     let cluster = Cluster::start().await;
     let agent = |name: &str, resources: &str, disk_full: bool| Agent {

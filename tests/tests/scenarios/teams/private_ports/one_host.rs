@@ -16,6 +16,7 @@ sidecars: [{name: server, command: exec /usr/bin/python3 -m http.server $PORT0, 
 ";
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn agents_of_one_host_keep_a_pod_private_and_grant_networks() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("private_ports_one_host").agents(2).agent_arg(NO_CNI);

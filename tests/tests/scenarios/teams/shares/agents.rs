@@ -68,6 +68,7 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn a_stalled_fetch_delays_only_its_team() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("teams_fetches").agent_arg("--fetch-parallel=2");

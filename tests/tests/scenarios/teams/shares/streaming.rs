@@ -59,6 +59,7 @@ async fn exhaust(teams: &Teams, control: &str, role: fn(usize) -> String, bytes:
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn a_team_with_a_full_share_of_streaming_jobs_can_still_change_them() -> anyhow::Result<()> {
     let builder = Cluster::builder("teams_stream_bytes").master_arg("--state-bytes-max=4MiB");
     let mut teams = Teams::start(builder).await?;
@@ -89,6 +90,7 @@ async fn a_team_with_a_full_share_of_streaming_jobs_can_still_change_them() -> a
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run teams"]
 async fn a_team_cannot_use_up_the_roles_of_streaming_jobs() -> anyhow::Result<()> {
     let mut teams = Teams::start(Cluster::builder("teams_stream_roles")).await?;
     let control = teams.start_streaming().await?;

@@ -153,6 +153,7 @@ proptest! {
 
     /// Rows are at most 10 ms out of order, and the watermark lags by as much, so none is late.
     #[test]
+    #[ignore = "run by .ci/run engine"]
     fn windows_match_the_batch_result_across_restarts(
         window in window(),
         text in any::<bool>(),
@@ -218,6 +219,7 @@ proptest! {
 
     /// Like the test above, but most rows are pre-aggregated.
     #[test]
+    #[ignore = "run by .ci/run engine"]
     fn pre_aggregation_gives_the_same_results(
         window in window(),
         text in any::<bool>(),

@@ -99,6 +99,7 @@ fn check_foreign(path: &Path, options: &str) {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn pandas_pyarrow_and_duckdb_read_partitioned_parquet() {
     let directory = tempfile::tempdir().unwrap();
     for (name, more) in [("values", &[][..]), ("nulls", &["NULL", "''"])] {
@@ -116,6 +117,7 @@ fn pandas_pyarrow_and_duckdb_read_partitioned_parquet() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_partition_columns_of_pyarrow_and_duckdb_are_read() {
     let directory = tempfile::tempdir().unwrap();
     if python("write", directory.path()).is_none() {

@@ -32,6 +32,7 @@ fn measure(handle: &Handle, step: &str, of: impl Fn(&proffer_stream_engine::data
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn an_unbounded_stream_keeps_its_event_time_and_is_not_stored() {
     for from in ["events LEFT JOIN tiers", "tiers RIGHT JOIN events"] {
         let running = start(&tiers("rate = 50000", "rows = 20", from), 2, None);
@@ -116,6 +117,7 @@ fn unmatched_rows_of_a_full_join_that_no_key_tells_apart_are_both_written() {
 
 /// A lookup in an ended side takes another path if its keys are unique and dense, or if its texts repeat.
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn every_kind_of_build_side_gives_the_same_pairs() {
     const BUILD: i64 = 5_000;
     type Key = fn(i64) -> i64;

@@ -33,6 +33,7 @@ fn a_record_that_is_too_large_is_a_dead_letter() {
 
 #[cfg(feature = "avro")]
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_row_that_does_not_fit_the_schema_deletes_its_key() {
     use krafka::Record;
     use proffer_stream_engine::local::{Handle, Local};

@@ -200,6 +200,7 @@ fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn each_result_is_seen_once_whatever_is_stopped_and_broken() {
     let stops: u32 = [(0, 1), (1, 2), (2, 1)]
         .map(|(seed, transaction_version)| torment(seed, 10_000, transaction_version))

@@ -99,6 +99,7 @@ fn flinks_key_options_decode_keys_and_tombstones() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_topic_of_a_keyed_sink_is_read_back_as_the_same_table() {
     let layouts = [
         ("id", ""),

@@ -110,6 +110,7 @@ fn an_epoch_is_seen_when_it_is_committed_by_whomever_and_again() {
 
 /// With late or lost responses, the worker writes its next snapshot before it learns of the commit.
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn what_a_snapshot_names_can_be_committed_again_and_nothing_else_is_with_it() {
     let late = || Control::Delay(Duration::from_millis(200));
     let lost = || Control::DelayThen(Duration::from_millis(200), Box::new(Control::Disconnect));
@@ -225,6 +226,7 @@ fn a_job_fails_before_its_transaction_expires_and_aborts_it() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn renamed_and_dropped_sinks_commit_their_output_once() {
     let kafka = Kafka::start(&former_sinks::TARGETS.map(|topic| (topic, 1)));
     let brokers = kafka.broker.bootstrap_servers();

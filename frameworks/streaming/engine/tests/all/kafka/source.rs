@@ -87,6 +87,7 @@ fn rows_know_where_they_were_and_what_is_no_row_is_told_with_its_place() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn new_partitions_are_found_and_those_that_vanish_are_missed() {
     let kafka = Kafka::start(&[("a1", 1), ("a2", 1), ("b1", 1)]);
     let options = [("topic_pattern", "a[0-9]"), ("look_ms", "10"), ("start", "latest")];
@@ -211,6 +212,7 @@ fn a_topic_that_is_not_there_is_named_at_the_start() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn an_outage_is_reported_with_its_cause_and_ends() {
     let kafka = Kafka::start(&[("t", 1)]);
     kafka.write([number("t", 0, 1)]);
@@ -233,6 +235,7 @@ fn an_outage_is_reported_with_its_cause_and_ends() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn fetches_that_take_longer_than_the_request_timeout_get_through() {
     let kafka = Kafka::start(&[("t", 1)]);
     kafka.write([number("t", 0, 1)]);

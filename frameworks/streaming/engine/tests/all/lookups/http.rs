@@ -57,6 +57,7 @@ fn rows_keep_their_order_on_the_way_to_an_https_sink_and_each_key_is_requested_o
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_cache_is_limited_by_its_ttl_and_its_rows() {
     let Some(service) = Service::start() else { return };
     // The keys 1, 2, 2, 1. A cache of one row has lost the key 1 by the end.
@@ -81,6 +82,7 @@ fn the_cache_is_limited_by_its_ttl_and_its_rows() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn outages_and_restarts_lose_and_repeat_no_row() {
     let Some(mut service) = Service::start() else { return };
     let mut job = names_job(&format!(

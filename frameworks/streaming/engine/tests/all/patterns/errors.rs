@@ -112,6 +112,7 @@ fn unsupported_parts_are_rejected_with_a_reason() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_planning_budget_covers_automata_names_and_topic_patterns() {
     let plan_many = |statement: &str, count: usize| {
         let statements = (0..count).map(|number| statement.replace('#', &number.to_string()));
@@ -167,6 +168,7 @@ fn updating_input_is_rejected() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn mutated_clauses_are_planned_or_rejected_without_a_panic() {
     let valid = "( SELECT * FROM t ) AS s MATCH_RECOGNIZE ( PARTITION BY k ORDER BY ts , v MEASURES SUM ( A.v ) AS a , \
                  FINAL COUNT ( U.* ) AS b ALL ROWS PER MATCH AFTER MATCH SKIP TO B \

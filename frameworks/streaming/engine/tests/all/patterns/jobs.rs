@@ -64,6 +64,7 @@ fn any_number_of_workers_finds_the_matches_of_a_batch_computation() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn stops_and_rescaling_lose_and_double_no_match() {
     let stops: u32 = (0..3).map(|seed| torment(&REBOUNDS, seed, 20_000, 50_000)).sum();
     assert!(stops >= 3, "{stops} stops");
@@ -100,6 +101,7 @@ const RISES: restarts::Job = restarts::Job {
 };
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn stops_and_rescaling_keep_the_numbers_and_all_rows_of_matches() {
     assert!(torment(&RISES, 0, 10_000, 25_000) > 0);
 }

@@ -32,6 +32,7 @@ fn wait_for_problem(handle: &Handle, seen: usize, vertex: &str) -> String {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_job_waits_for_a_store_that_is_down_and_copies_each_row_once() {
     let (Some(bucket), store) = (Bucket::create(), tempfile::tempdir().unwrap()) else {
         return;
@@ -72,6 +73,7 @@ fn a_job_waits_for_a_store_that_is_down_and_copies_each_row_once() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn objects_that_wait_for_a_reader_hold_back_event_time() {
     let Some(bucket) = Bucket::create() else { return };
     for object in 0..20 {
@@ -167,6 +169,7 @@ pub(super) mod parquet {
     }
 
     #[test]
+    #[ignore = "run by .ci/run engine"]
     pub(in super::super) fn duckdb_reads_each_row_once_after_kills_and_rescaling() {
         let Some(bucket) = Bucket::create() else { return };
         let copy = write_with_kills(&bucket);
@@ -210,6 +213,7 @@ pub(super) mod parquet {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn renamed_and_dropped_sinks_commit_their_output_once() {
     let Some(bucket) = Bucket::create() else { return };
     let copy = tempfile::tempdir().unwrap();

@@ -5,12 +5,14 @@ use super::store::on_seaweedfs;
 use super::{sink, source};
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_sink_works() {
     on_seaweedfs(sink::staged_objects_are_invisible_until_committed_and_the_rest_is_swept);
     on_seaweedfs(sink::a_repeated_commit_does_not_restore_an_object_that_a_consumer_removed);
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn the_source_works() {
     on_seaweedfs(source::every_format_is_written_and_read_and_resumes_inside_an_object);
     on_seaweedfs(source::paths_select_objects);
@@ -20,6 +22,7 @@ fn the_source_works() {
 
 #[test]
 #[cfg(feature = "parquet")]
+#[ignore = "run by .ci/run engine"]
 fn a_job_finishes_after_kills_and_rescaling() {
     on_seaweedfs(super::jobs::parquet::duckdb_reads_each_row_once_after_kills_and_rescaling);
 }

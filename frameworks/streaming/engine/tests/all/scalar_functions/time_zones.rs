@@ -124,6 +124,7 @@ fn check_transitions(since: i64, class: fn(&str, i64) -> i64) {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn all_units_are_right_at_each_kind_of_transition_since_1970() {
     check_transitions(0, |unit, local| {
         // Longer units differ from days only at their own bounds.

@@ -108,6 +108,7 @@ const QUERIES: [&str; 10] = [
 ];
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn changelogs_converge_through_random_updates_kills_and_rescales() {
     let (files, mut job, mut dice) = (Files::new(), Job::new(), Dice(3));
     // A query can need a column that is not stored. The files are complete, so reading them again loses nothing.
@@ -139,6 +140,7 @@ fn remove_descriptor(job: &Job) {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn removing_and_adding_queries_affects_no_other_query() {
     for has_descriptor in [true, false] {
         let (files, mut job, mut dice) = (Files::new(), Job::new(), Dice(1));

@@ -494,6 +494,7 @@ fn check(seed: u64) -> usize {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn matches_equal_those_of_an_exhaustive_search_across_restarts_and_rescaling() {
     let matches: usize = (0..500).map(check).sum();
     assert!(matches > 1_000, "only {matches} matches");

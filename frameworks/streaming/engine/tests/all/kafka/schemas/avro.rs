@@ -119,6 +119,7 @@ pub(super) fn orders(peers: &mut Peers, schema: &str, ids: &str) -> Vec<Vec<u8>>
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn schemas_evolve_while_a_job_runs_and_rows_keep_their_order() {
     let Some(mut peers) = Peers::start(None) else { return };
     let old = orders(&mut peers, ORDER_V1, "range(0, 300, 2)");
@@ -190,6 +191,7 @@ fn an_invalid_record_is_a_dead_letter_and_leaves_nothing_in_the_batch() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_schema_file_replaces_the_registry() {
     let Some(mut peers) = Peers::start(None) else { return };
     let schema = r#"{"type": "record", "name": "Sale", "fields": [
@@ -261,6 +263,7 @@ fn a_schema_file_replaces_the_registry() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn upserts_with_avro_keys_are_read_back_as_a_table() {
     let Some(mut peers) = Peers::start(None) else { return };
     let records = orders(&mut peers, ORDER_V1, "[1, 2, 1, 3, 3, 3]");

@@ -189,6 +189,7 @@ pub(super) fn check_interoperability(peers: &mut Peers) {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn records_pass_between_jobs_and_confluents_serializers() {
     let Some(mut peers) = Peers::start(None) else { return };
     check_interoperability(&mut peers);

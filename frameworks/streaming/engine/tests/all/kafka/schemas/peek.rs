@@ -23,6 +23,7 @@ fn peek(peers: &Peers, topic: &str, options: &[(&str, &str)]) -> String {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn columns_come_from_the_schemas_of_the_records() {
     let Some(mut peers) = Peers::start(None) else { return };
     let url = peers.registry.clone();
@@ -92,6 +93,7 @@ fn columns_come_from_the_schemas_of_the_records() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn columns_come_from_the_values_of_json_records() {
     let Some(peers) = Peers::start(None) else { return };
     let bytes = |text: &str| text.as_bytes().to_vec();

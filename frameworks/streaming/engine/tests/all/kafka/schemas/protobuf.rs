@@ -112,6 +112,7 @@ fn messages_and_versions_share_a_topic_and_invalid_ones_are_dead_letters() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn schema_files_are_read_and_written() {
     let Some(mut peers) = Peers::start(None) else { return };
     let directory = tempfile::tempdir().unwrap();

@@ -26,6 +26,7 @@ fn script(options: &str) -> String {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_source_waits_for_the_registry_even_across_a_restart_and_a_drain() {
     let Some(mut peers) = Peers::start(None) else { return };
     let (old, new) = (
@@ -72,6 +73,7 @@ fn an_unknown_id_holds_the_partition_until_it_is_registered() {
 }
 
 #[test]
+#[ignore = "run by .ci/run engine"]
 fn a_sink_waits_for_the_registry_and_fails_if_its_schema_is_refused() {
     let Some(mut peers) = Peers::start(None) else { return };
     peers.create("out");
