@@ -169,10 +169,10 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         atomic::write_atomically(path, &masters)
             .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))?;
     }
-    tokio::select! {
-        result = watch(&mut cluster, &mut schedulers) => result?,
-        () = end_of_input(), if args.until_eof => {}
-    }
+    let result = tokio::select! {
+        result = watch(&mut cluster, &mut schedulers) => result,
+        () = end_of_input(), if args.until_eof => Ok(()),
+    };
     eprintln!("stopping");
     if let Some(schedulers) = schedulers {
         schedulers.stop().await;
@@ -180,7 +180,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     // The masters forget the volumes of an agent that leaves.
     let members = agents::stateful_addresses(&cluster).await;
     cluster.stop_keeping(&members).await;
-    Ok(())
+    result
 }
 
 /// Creates the cluster's directory. Returns it, and whether it is the default one.

@@ -14,7 +14,7 @@ use proffer_http::client::Request;
 use proffer_proto::v1::TaskState;
 use proffer_tests::cluster::built;
 use proffer_tests::{DEADLINE, TestFramework, require_isolation};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
@@ -217,4 +217,35 @@ async fn services_and_jobs_run_on_dev_without_further_ado() -> anyhow::Result<()
         "{said}"
     );
     dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_stops_its_tasks_when_its_master_dies() -> anyhow::Result<()> {
+    require_isolation!();
+    let args = ["--no-schedulers", "--allow-root-tasks"];
+    let mut dev = Dev::start("dev-failure", &args).await?;
+    let info = proffer_sdk::Framework::new("dev").build();
+    let mut framework = TestFramework::subscribe(dev.master.parse()?, info).await?;
+    let offer = framework.next_offer().await?;
+    let seconds = format!("600.{}", std::process::id());
+    framework.launch(offer, shell(&format!("exec sleep {seconds}"))).await?;
+    let task_runs = || crate::kill::command_lines().iter().any(|line| line.contains(&seconds));
+    proffer_tests::until("the task to start", async || Ok(task_runs())).await?;
+
+    let master_directory = dev.directory.join("master").display().to_string();
+    let master = std::fs::read_dir("/proc")?.flatten().find(|process| {
+        let line = std::fs::read_to_string(process.path().join("cmdline"));
+        line.is_ok_and(|line| line.contains(&master_directory))
+    });
+    let pid = master
+        .context("no master runs")?
+        .file_name()
+        .to_string_lossy()
+        .parse()?;
+    kill_process(Pid::from_raw(pid).context("a pid")?, Signal::KILL)?;
+
+    let status = tokio::time::timeout(DEADLINE, dev.child.wait()).await??;
+    ensure!(status.code() == Some(1), "{status}");
+    ensure!(!task_runs(), "the task has outlived the cluster");
+    Ok(std::fs::remove_dir_all(&dev.directory)?)
 }
