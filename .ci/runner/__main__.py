@@ -10,11 +10,14 @@ The change includes uncommitted and untracked files.
 """
 
 import argparse
+import fcntl
 import math
 import os
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NoReturn
 
@@ -75,7 +78,7 @@ def selected_stages(config: Config, cache: Path, since: str | None) -> list[Stag
     elif commit := repository.merge_base(since):
         base = Base(commit, "from --since")
     else:
-        refuse(f"--since: {since!r} is no commit that shares its history with HEAD")
+        refuse(f"--since: {since!r} is no commit that shares its history with HEAD; a shallow clone may lack it")
 
     selection = select(config, base)
     print(selection.description)
@@ -86,8 +89,28 @@ def selected_stages(config: Config, cache: Path, since: str | None) -> list[Stag
     return list(selection.stages)
 
 
+@contextmanager
+def lock_clone() -> Iterator[None]:
+    """Two runs in one clone would overwrite each other's logs and tools."""
+    (repository.ROOT / "target").mkdir(exist_ok=True)
+    with (repository.ROOT / "target/ci.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            refuse("another .ci/run is running in this clone; wait for it, or use another clone")
+        yield
+
+
+def interrupt(signal_number: int, _frame: object) -> NoReturn:
+    print("\ninterrupted; the logs are in target/ci", file=sys.stderr)
+    sys.exit(128 + signal_number)
+
+
 def main() -> int:
-    config = load()
+    try:
+        config = load()
+    except (KeyError, TypeError, ValueError) as error:
+        refuse(f".ci/stages.toml is invalid: {error}")
     arguments = parse_arguments(config)
     required = required_stages(config, arguments.stages)
     cache = Path(subprocess.check_output([repository.ROOT / ".ci/cache", "directory"], text=True).removesuffix("\n"))
@@ -106,17 +129,20 @@ def main() -> int:
         os.environ["PROFFER_RETRIES"] = "0"
     commit = repository.clean_head()
     run = Run(config, cache, budget)
-    run.execute(required, optional)
+    with lock_clone():
+        run.execute(required, optional)
     run.print_summary()
 
-    covers_the_change = arguments.stages in ([], ["all"]) and arguments.since is None
-    if run.passed and covers_the_change and commit and commit == repository.clean_head():
-        run.history.record_pass(commit, run.left_out)
+    if commit and commit == repository.clean_head():
+        run.record(commit, covers_the_change=arguments.stages in ([], ["changed"], ["all"]) and arguments.since is None)
     return 0 if run.passed else 1
 
 
 if __name__ == "__main__":
     # The steps have their own sessions and get no signal from the terminal. An exception stops them.
     for stop_signal in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
-        signal.signal(stop_signal, lambda number, _frame: sys.exit(128 + number))
-    sys.exit(main())
+        signal.signal(stop_signal, interrupt)
+    try:
+        sys.exit(main())
+    except BrokenPipeError:
+        sys.exit(128 + signal.SIGPIPE)

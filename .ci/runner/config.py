@@ -3,7 +3,7 @@
 import tomllib
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
+from typing import Literal, get_args
 
 from .repository import ROOT
 
@@ -40,6 +40,16 @@ class Config:
     grace_minutes: float
     stages: dict[str, Stage]
     rules: list[Rule]
+
+    def __post_init__(self) -> None:
+        # These typos would otherwise drop checks silently.
+        for stage in self.stages.values():
+            if stage.when not in get_args(When):
+                raise ValueError(f"`when` of the stage {stage.name} must be one of {get_args(When)}")
+        selectable = {stage.name for stage in self.stages_that_run("changed")}
+        for rule in self.rules:
+            if unknown := sorted(set(rule.stages) - selectable):
+                raise ValueError(f"a rule names {unknown[0]!r}, which is no stage that a change can select")
 
     def stages_that_run(self, when: When) -> list[Stage]:
         return [stage for stage in self.stages.values() if stage.when == when]

@@ -1,6 +1,8 @@
 """Results of earlier runs on this machine, which are kept in the cache."""
 
+import json
 import sys
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote, unquote
 
@@ -13,17 +15,17 @@ class History:
     """Each record is a file of its own, so that concurrent runs lose none."""
 
     def __init__(self, cache: Path) -> None:
-        self.passed = cache / "passed"
+        self.due = cache / "due"
         self.flaky = cache / "flaky"
 
-    def record_pass(self, commit: str, left_out: list[str]) -> None:
-        _write(self.passed / commit, " ".join(left_out))
+    def record_due(self, commit: str, stages: set[str]) -> None:
+        """Records the stages that a commit needs and has not passed, because they failed or were left out."""
+        _write(self.due / commit, json.dumps(sorted(stages)))
 
-    def last_pass(self) -> tuple[str, list[str]] | None:
-        """Returns the newest commit of this branch that passed, and the stages that its run left out."""
-        for commit in (git("rev-list", "HEAD") or "").split():
-            if (self.passed / commit).exists():
-                return commit, (self.passed / commit).read_text().split()
+    def due_at(self, commit: str) -> set[str] | None:
+        """Returns `None` if the commit has no record, or a damaged one."""
+        with suppress(OSError, TypeError, ValueError):
+            return set(json.loads((self.due / commit).read_text()))
         return None
 
     def record_flaky(self, test: str) -> None:
@@ -31,7 +33,9 @@ class History:
 
     def flaky_tests(self) -> list[str]:
         """Returns the tests that needed a retry, except those that a later commit has fixed."""
-        records = {unquote(path.name): path.read_text() for path in self.flaky.glob("[!.]*")}
+        records = {
+            unquote(path.name): path.read_text(errors="ignore").replace("\0", "") for path in self.flaky.glob("[!.]*")
+        }
         return [test for test, commit in records.items() if not _is_fixed(test, commit)]
 
 

@@ -72,6 +72,15 @@ class Run:
         for test in result.flaky:
             self.history.record_flaky(test)
 
+    def record(self, commit: str, covers_the_change: bool) -> None:
+        """Stores the stages that the commit still needs. A run of named stages only updates an existing record."""
+        due = set[str]() if covers_the_change else self.history.due_at(commit)
+        if due is None:
+            return
+        due -= {result.name for result in self.results}
+        due |= {result.name for result in self.results if not result.passed}
+        self.history.record_due(commit, due | set(self.left_out))
+
     def print_summary(self) -> None:
         print()
         for result in self.results:

@@ -14,8 +14,8 @@ class Base:
 
     commit: str
     description: str
-    # The stages that are still due for this commit.
-    left_out: list[str] = field(default_factory=list)
+    # The stages that failed on this commit, or were left out.
+    due: set[str] = field(default_factory=set)
 
 
 @dataclass(frozen=True)
@@ -26,16 +26,14 @@ class Selection:
 
 
 def find_base(history: History) -> Base | None:
-    """Returns the newest commit that counts as checked. A fresh clone on a new machine has none."""
+    """Returns a commit that counts as checked. A fresh clone on a new machine has none."""
+    for commit in (repository.git("rev-list", "HEAD") or "").split():
+        if (due := history.due_at(commit)) is not None:
+            return Base(commit, "the last commit that was checked on this machine", due)
+
     branch = "origin/main" if repository.merge_base("origin/main") else "main"
     fork = repository.merge_base(branch)
-    is_ahead = fork is not None and fork != repository.head()
-
-    if last_pass := history.last_pass():
-        commit, left_out = last_pass
-        if not is_ahead or repository.git("merge-base", commit, branch) == fork:
-            return Base(commit, "the last commit that passed on this machine", left_out)
-    if fork and is_ahead:
+    if fork and fork != repository.head():
         return Base(fork, f"where this branch left {branch}")
     if (head := repository.head()) and not repository.clean_head():
         return Base(head, "the last commit")
@@ -56,11 +54,11 @@ def select(config: Config, base: Base | None) -> Selection:
             first_paths.setdefault(name, path)
 
     concerned = _in_turn([stage for stage in candidates if stage.name in first_paths])
-    # A stage that did not fit last time goes first.
-    concerned.sort(key=lambda stage: stage.name not in base.left_out)
+    # A stage that has already waited goes first.
+    concerned.sort(key=lambda stage: stage.name not in base.due)
     stages = {stage: f"for {first_paths[stage.name]!r}" for stage in concerned}
-    for stage in _in_turn([stage for stage in candidates if stage.name in base.left_out]):
-        stages.setdefault(stage, "left out of the last run")
+    for stage in _in_turn([stage for stage in candidates if stage.name in base.due]):
+        stages.setdefault(stage, "still due from an earlier run")
     return Selection(f"paths changed since {base.commit[:8]}, {base.description}: {len(paths)}", stages)
 
 

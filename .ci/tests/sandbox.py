@@ -22,7 +22,7 @@ lint = { command = 'eval "$LINT"', when = "always", background = true }
 test = { command = 'eval "$TEST" && echo 5 passed, 0 failed, 1 skipped', when = "always" }
 a = { command = "echo === 2 passed, 9 deselected in 1.00s ===", minutes = 1 }
 b = { command = "true", minutes = 1, cache_entry = "tool-*", uncached_minutes = 30 }
-c = { command = "true", minutes = 1 }
+c = { command = 'eval "$C"', minutes = 1 }
 weekly = { command = "false", when = "named" }
 """
 

@@ -11,10 +11,9 @@ SELECTABLE = {stage.name for stage in CONFIG.stages_that_run("changed")}
 
 
 class Rules(unittest.TestCase):
-    def test_rules_name_existing_paths_and_stages(self):
+    def test_rules_name_existing_paths(self):
         files = repository.git("ls-files", "--cached", "--others", "--exclude-standard").splitlines()
         for rule in CONFIG.rules:
-            self.assertLessEqual(set(rule.stages), SELECTABLE)
             for pattern in rule.paths:
                 self.assertTrue(fnmatch.filter(files, pattern), pattern)
 

@@ -39,12 +39,11 @@ class Selection(Sandbox):
         self.commit()
         self.assertCountEqual(self.plan("--since", "HEAD~1"), "bc")
 
-    def test_a_fresh_clone_continues_from_the_last_commit_that_passed(self):
+    def test_a_fresh_clone_continues_from_the_last_checked_commit(self):
         self.call(".ci/run", "--budget=20")
         self.write("a/file")
         self.commit()
         self.clone()
-        self.call(".ci/run", code=1, TEST="false")
         self.call(".ci/run", "--since=HEAD")
         self.assertEqual(self.plan(), ["a", "b"])
         self.call(".ci/run")
@@ -55,6 +54,32 @@ class Selection(Sandbox):
         self.call(".ci/run")
         (self.root / "a/file").unlink()
         self.assertCountEqual(self.plan(), "abc")
+
+    def test_a_failed_stage_stays_selected_until_it_passes(self):
+        self.call(".ci/run", code=1, C="false")
+        self.commit()
+        self.clone()
+        self.write("README.md")
+        self.commit()
+        self.assertEqual(self.plan(), ["c"])
+        self.call(".ci/run", code=1, PREPARE="false")
+        self.assertEqual(passed_steps(self.call(".ci/run", "changed")), ["prepare", "c"])
+        self.assertEqual(self.plan(), [])
+
+    def test_a_damaged_record_counts_as_none(self):
+        self.call(".ci/run", TEST="echo flaky, to be repaired: x")
+        for record in self.cache.glob("*/*"):
+            record.write_bytes(b"\xff{\0")
+        self.assertCountEqual(self.plan(), "abc")
+        self.assertEqual(self.call(".ci/run")[-2], "flaky, to be repaired: x")
+
+    def test_typos_in_the_configuration_are_refused(self):
+        for right, wrong in [('"always"', '"alway"'), ('["a"]', '["aa"]'), (" minutes", " minuts")]:
+            self.write(".ci/stages.toml", STAGES.replace(right, wrong))
+            self.assertRegex(self.call(".ci/run", code=2)[0], "^.ci/stages.toml is invalid")
+
+    def test_a_second_run_in_one_clone_is_refused(self):
+        self.assertIn("another .ci/run is running", "".join(self.call(".ci/run", "test", code=1, TEST=".ci/run a")))
 
     def test_mistakes_are_refused(self):
         for arguments in ["--since=mian", "--since=", "--budget=-1", "--budget=1 a", "--since=HEAD a", "all a"]:
@@ -67,6 +92,7 @@ class Budget(Sandbox):
         self.assertCountEqual(passed_steps(lines), ["prepare", "test", "a", "c", "lint"])
         remedy = lines[-2].removeprefix("left out; to run them: ")
         self.assertEqual(passed_steps(self.call(*remedy.split())), ["prepare", "b"])
+        self.assertEqual(self.plan(), [])
 
     def test_only_the_first_stage_may_exceed_the_budget(self):
         first = self.plan()[0]
@@ -86,7 +112,7 @@ class Budget(Sandbox):
 
 class Summary(Sandbox):
     def test_each_failed_step_fails_the_run(self):
-        for step, passed in [("PREPARE", 0), ("LINT", 7), ("TEST", 2)]:
+        for step, passed in [("PREPARE", 0), ("LINT", 7), ("TEST", 0)]:
             self.assertRegex(self.call(".ci/run", code=1, **{step: "false"})[-1], f"^{passed} passed, 1 failed")
 
     def test_a_flaky_test_is_listed_until_a_later_commit_fixes_it(self):

@@ -53,7 +53,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
 fn mentioned_paths(page: &str) -> impl Iterator<Item = &str> {
     let quoted = page.split('`').skip(1).step_by(2);
     quoted.filter(|text| {
-        let is_in_repository = !text.starts_with('/') && !text.starts_with("target/");
+        let is_in_repository = !text.starts_with(['/', '~']) && !text.starts_with("target/");
         text.contains('/') && is_in_repository && !text.contains([' ', '*']) && !text.contains(PLACEHOLDER)
     })
 }
