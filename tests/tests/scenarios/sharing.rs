@@ -61,11 +61,12 @@ async fn status_reports_an_idle_cluster_with_demand_that_fits() -> anyhow::Resul
     ensure!(status.contains("proffer why '*'"), "{status}");
     let (table, _) = succeed(&cluster.addresses(), &["why", "*"]).await?;
     ensure!(table.contains("sitter"), "{table}");
-    let (_, metrics) = administrator.http("GET", &cluster.addresses(), "/metrics", "").await?;
-    ensure!(
-        metrics.contains("proffer_master_allocation_stalls{finding=\"cluster-idle\"} 1"),
-        "{metrics}"
-    );
+    // The master caches its metrics for a second, and `status` may have read them just before the finding.
+    proffer_tests::until("the metric of the finding", async || {
+        let (_, metrics) = administrator.http("GET", &cluster.addresses(), "/metrics", "").await?;
+        Ok(metrics.contains("proffer_master_allocation_stalls{finding=\"cluster-idle\"} 1"))
+    })
+    .await?;
 
     framework.calls().request(Vec::new()).await?;
     proffer_tests::until("a healthy cluster", async || {
