@@ -25,7 +25,7 @@ from . import repository
 from .config import Config, Stage, load
 from .history import History
 from .run import Run
-from .selection import Base, find_base, select
+from .selection import Base, Selection, find_base, select
 
 
 def refuse(message: str) -> NoReturn:
@@ -71,7 +71,7 @@ def required_stages(config: Config, names: list[str]) -> list[Stage]:
     return [stage for stage in config.stages.values() if stage.name in names]
 
 
-def selected_stages(config: Config, cache: Path, since: str | None) -> list[Stage]:
+def selected_stages(config: Config, cache: Path, since: str | None) -> Selection:
     """Prints and returns the stages that the change concerns."""
     if since is None:
         base = find_base(History(cache))
@@ -86,7 +86,7 @@ def selected_stages(config: Config, cache: Path, since: str | None) -> list[Stag
         print(f"  {stage.name:11} {stage.expected_minutes(cache):3g} min  {reason}")
     if not selection.stages:
         print("the change concerns no stage besides `lint` and `test`")
-    return list(selection.stages)
+    return selection
 
 
 @contextmanager
@@ -117,7 +117,12 @@ def main() -> int:
 
     if required:
         print("stages:", *(stage.name for stage in required))
-    optional = selected_stages(config, cache, arguments.since) if arguments.stages in ([], ["changed"]) else []
+    selection = Selection("", {})
+    if arguments.stages in ([], ["changed"]):
+        selection = selected_stages(config, cache, arguments.since)
+    required += selection.failed
+    optional = [stage for stage in selection.stages if stage not in required]
+
     budget = math.inf
     if not arguments.stages:
         budget = config.budget_minutes if arguments.budget is None else arguments.budget
@@ -134,7 +139,8 @@ def main() -> int:
     run.print_summary()
 
     if commit and commit == repository.clean_head():
-        run.record(commit, covers_the_change=arguments.stages in ([], ["changed"], ["all"]) and arguments.since is None)
+        covers_the_change = arguments.stages in ([], ["changed"], ["all"]) and arguments.since is None
+        run.record(commit, selection.failed, covers_the_change)
     return 0 if run.passed else 1
 
 

@@ -9,6 +9,9 @@ from urllib.parse import quote, unquote
 from .repository import git, head
 
 FIX_TRAILER = "Fixes-flaky"
+# The reasons for which a stage is still due.
+FAILED = "failed"
+LEFT_OUT = "left out"
 
 
 class History:
@@ -18,14 +21,14 @@ class History:
         self.due = cache / "due"
         self.flaky = cache / "flaky"
 
-    def record_due(self, commit: str, stages: set[str]) -> None:
-        """Records the stages that a commit needs and has not passed, because they failed or were left out."""
-        _write(self.due / commit, json.dumps(sorted(stages)))
+    def record_due(self, commit: str, stages: dict[str, str]) -> None:
+        """Records the stages that a commit needs and has not passed, each with the reason."""
+        _write(self.due / commit, json.dumps(stages))
 
-    def due_at(self, commit: str) -> set[str] | None:
+    def due_at(self, commit: str) -> dict[str, str] | None:
         """Returns `None` if the commit has no record, or a damaged one."""
         with suppress(OSError, TypeError, ValueError):
-            return set(json.loads((self.due / commit).read_text()))
+            return {**json.loads((self.due / commit).read_text())}
         return None
 
     def record_flaky(self, test: str) -> None:

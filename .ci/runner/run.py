@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from .config import Config, Stage
-from .history import FIX_TRAILER, History
+from .history import FAILED, FIX_TRAILER, LEFT_OUT, History
 from .repository import ROOT
 from .step import FLAKY_PREFIX, LOGS, Result, Step
 
@@ -72,14 +72,19 @@ class Run:
         for test in result.flaky:
             self.history.record_flaky(test)
 
-    def record(self, commit: str, covers_the_change: bool) -> None:
+    def record(self, commit: str, failed_before: list[Stage], covers_the_change: bool) -> None:
         """Stores the stages that the commit still needs. A run of named stages only updates an existing record."""
-        due = set[str]() if covers_the_change else self.history.due_at(commit)
+        due = {stage.name: FAILED for stage in failed_before} if covers_the_change else self.history.due_at(commit)
         if due is None:
             return
-        due -= {result.name for result in self.results}
-        due |= {result.name for result in self.results if not result.passed}
-        self.history.record_due(commit, due | set(self.left_out))
+        for name in self.left_out:
+            due.setdefault(name, LEFT_OUT)
+        for result in self.results:
+            if result.passed:
+                due.pop(result.name, None)
+            else:
+                due[result.name] = FAILED
+        self.history.record_due(commit, due)
 
     def print_summary(self) -> None:
         print()

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from . import repository
 from .concerns import Concerns
 from .config import Config, Stage
-from .history import History
+from .history import FAILED, History
 
 
 @dataclass(frozen=True)
@@ -15,7 +15,7 @@ class Base:
     commit: str
     description: str
     # The stages that failed on this commit, or were left out.
-    due: set[str] = field(default_factory=set)
+    due: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -23,6 +23,8 @@ class Selection:
     description: str
     # The stages in the order in which they run, each with the reason for it.
     stages: dict[Stage, str]
+    # Those of them that failed in an earlier run. The budget may not leave them out.
+    failed: list[Stage] = field(default_factory=list)
 
 
 def find_base(history: History) -> Base | None:
@@ -59,7 +61,8 @@ def select(config: Config, base: Base | None) -> Selection:
     stages = {stage: f"for {first_paths[stage.name]!r}" for stage in concerned}
     for stage in _in_turn([stage for stage in candidates if stage.name in base.due]):
         stages.setdefault(stage, "still due from an earlier run")
-    return Selection(f"paths changed since {base.commit[:8]}, {base.description}: {len(paths)}", stages)
+    failed = [stage for stage in stages if base.due.get(stage.name) == FAILED]
+    return Selection(f"paths changed since {base.commit[:8]}, {base.description}: {len(paths)}", stages, failed)
 
 
 def _in_turn(stages: list[Stage]) -> list[Stage]:

@@ -99,6 +99,14 @@ class Budget(Sandbox):
         (self.cache / "tool-1").mkdir()
         self.assertEqual(passed_steps(self.call(".ci/run", "--budget=0")), ["prepare", "test", first, "lint"])
 
+    def test_a_failed_stage_is_never_left_out(self):
+        self.call(".ci/run", code=1, C="false")
+        for number in range(3):
+            self.write("file", str(number))
+            self.commit()
+            self.call(".ci/run", code=1, PREPARE="false")
+            self.call(".ci/run", "--budget=0", code=1, C="false")
+
     def test_a_cached_stage_takes_less_of_the_budget(self):
         (self.cache / "tool-1").mkdir(parents=True)
         self.assertIn("b", passed_steps(self.call(".ci/run", "--budget=20")))
