@@ -48,7 +48,7 @@ use crate::launch::persistent_volumes::PersistentVolumes;
 use crate::launch::task_spec;
 use crate::link::{self, history::HistoryService};
 use crate::logging;
-use crate::monitor::{discovery, housekeeping, network};
+use crate::monitor::{batch_priority, discovery, housekeeping, network};
 use crate::shares::Shares;
 use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::layout::Layout;
@@ -200,6 +200,7 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
     .await?;
     let recovered = private_ports.recover(crate::launch::launcher::private_ports::recovered(&core, &networks));
     recovered.map_err(system_error(format!("enforce {}", layout.private_ports().display())))?;
+    let adjust_priorities = batch_priority::recover(&core, &containerizer);
     let discovered = discovery::offered(&config, &containerizer);
     start_core(&mut core, found_volumes, &discovered, &images, &mut initial_effects)?;
     let fetch_cache = layout.fetch_cache();
@@ -242,6 +243,7 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
     }
     tracing::info!(%address, "listening");
     let mut background = start_housekeeping(&launcher, &events, &history, discovered);
+    background.spawn(adjust_priorities);
     let history = HistoryService::new(history, events.clone());
     background.spawn(history.clone().remove_old_records());
     background.spawn(forward_stop_requests(stop, events.clone()));

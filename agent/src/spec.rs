@@ -110,6 +110,8 @@ pub struct Resources {
     pub cpus_revocable_thousandths: u64,
     /// The quota, in thousandths of a CPU.
     pub cpus_limit: Limit,
+    /// True if the container runs only batch work, from which others may take a CPU at once.
+    pub is_batch: bool,
     /// The requested memory. It is also the hard limit if `memory_limit` is `Requested`.
     pub memory_bytes: u64,
     /// The hard limit, in bytes.

@@ -1,4 +1,4 @@
-//! Labels that describe a task: its workload, and its resource usage when it has finished.
+//! Labels that describe a task: its workload, its CPU priority, and its resource usage when it has finished.
 
 use std::time::Duration;
 
@@ -11,6 +11,10 @@ pub const SERVICE: &str = "service";
 pub const STREAMING_JOB: &str = "job";
 /// The workload kind of a batch job.
 pub const BATCH_JOB: &str = "batch";
+
+/// The task label whose value `true` marks batch work. Other tasks take a CPU from such a task without waiting for its
+/// time slice, as long as it still gets its allocation. Agents before 0.1.4 ignore the label.
+pub const BATCH_PRIORITY: &str = "proffer/batch-priority";
 
 /// The label of a terminal status with the container's CPU time in microseconds.
 pub const CPU_TIME: &str = "cpu_time_us";
@@ -31,6 +35,11 @@ pub fn workload_with<'a>(task_id: &str, label: impl Fn(&str) -> Option<&'a str>)
         Some((BATCH_JOB, run.split_once('.')?.0))
     };
     service.or_else(streaming).or_else(batch)
+}
+
+/// Returns true if a task has the label [`BATCH_PRIORITY`].
+pub fn has_batch_priority(labels: Option<&v1::Labels>) -> bool {
+    value(labels, BATCH_PRIORITY) == Some("true")
 }
 
 /// Returns the CPU time of a terminal status, if the agent could measure it.

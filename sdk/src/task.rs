@@ -7,7 +7,7 @@ use proffer_proto::v1::{
     Label, Labels, Port, Ports, Resource, Secret, TaskId, TaskInfo, Volume, command_info, container_info,
     discovery_info, environment, image, value, volume,
 };
-use proffer_proto::{demand, secrets};
+use proffer_proto::{demand, secrets, task_labels};
 
 use crate::offers::{Constraint, Placement, Strategy, TaskShape, WantedPort};
 use crate::operations::scalar;
@@ -307,6 +307,16 @@ impl Task {
     /// Marks a task that does not finish by itself. The master never holds resources in the hope that it will.
     pub fn long_running(self) -> Self {
         self.label(demand::LONG_RUNNING, "true")
+    }
+
+    /// Marks the task as batch work, so that the requests of other tasks do not wait for its time slices. It still gets
+    /// the CPUs that it was allocated.
+    ///
+    /// ```
+    /// let task = proffer_sdk::Task::command("render", "./render").cpus(4.0).batch_priority();
+    /// ```
+    pub fn batch_priority(self) -> Self {
+        self.label(task_labels::BATCH_PRIORITY, "true")
     }
 
     /// Lets the master preempt the task while its role is above its fair share and another role waits. The scheduler

@@ -258,6 +258,8 @@ pub struct ResourceShare {
     pub resources: Vec<v1::Resource>,
     /// The limits, where they differ from the requests.
     pub limits: BTreeMap<String, v1::value::Scalar>,
+    /// True if it accepts the CPU priority of batch work.
+    pub is_batch: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use proffer_proto::task_labels::has_batch_priority;
 use proffer_proto::v1;
 
 use crate::container::shell;
@@ -76,7 +77,7 @@ pub(crate) fn window(size: &v1::tty_info::WindowSize) -> WindowSize {
     }
 }
 
-fn resources(task: &v1::TaskInfo, devices: &[String]) -> Result<Resources, String> {
+pub(crate) fn resources(task: &v1::TaskInfo, devices: &[String]) -> Result<Resources, String> {
     let mut resources = requested(&task.resources, devices)?;
     if resources.memory_bytes == 0 {
         resources.memory_bytes = DEFAULT_MEMORY_BYTES;
@@ -84,6 +85,7 @@ fn resources(task: &v1::TaskInfo, devices: &[String]) -> Result<Resources, Strin
     if resources.cpus_thousandths == 0 {
         resources.cpus_thousandths = DEFAULT_CPUS_THOUSANDTHS;
     }
+    resources.is_batch = has_batch_priority(task.labels.as_ref());
     with_limits(resources, &task.limits)
 }
 
@@ -123,6 +125,7 @@ pub(crate) fn sum(shares: &[ResourceShare], pids_max: u64, devices: &[String]) -
         limits.0 = add(limits.0, share.cpus_limit, share.cpus_thousandths);
         limits.1 = add(limits.1, share.memory_limit, share.memory_bytes);
     }
+    sum.is_batch = shares.iter().all(|share| share.is_batch);
     sum.disk_bytes = executor_disk_bytes(shares)?;
     sum.memory_bytes = sum.memory_bytes.max(EXECUTOR_MEMORY_BYTES_MIN);
     sum.cpus_thousandths = sum.cpus_thousandths.max(EXECUTOR_CPUS_THOUSANDTHS_MIN);
@@ -388,6 +391,7 @@ mod tests {
         let part = |cpus, mem, limits| ResourceShare {
             resources: vec![scalar("cpus", cpus), scalar("mem", mem)],
             limits,
+            is_batch: false,
         };
         let limits = BTreeMap::from([("cpus".to_owned(), Scalar { value: 2.0 })]);
         let shares = [part(0.5, 32.0, BTreeMap::new()), part(1.0, 64.0, limits)];
@@ -408,6 +412,7 @@ mod tests {
         let share = |resource, limits| ResourceShare {
             resources: vec![scalar(resource, 50.0)],
             limits,
+            is_batch: false,
         };
         let shares = [
             share("mem", BTreeMap::new()),

@@ -1,6 +1,7 @@
 //! Periodic work: health checks and other commands in tasks, usage sampling, disk checks, garbage collection,
-//! network repair and device discovery.
+//! network repair, device discovery and CPU priorities.
 
+pub(crate) mod batch_priority;
 pub(crate) mod checks;
 pub(crate) mod commands;
 pub(crate) mod discovery;

@@ -13,7 +13,7 @@ const RUNS: [&str; 3] = [
      containerizer::enter::a_program_that_enters_is_confined containerizer::io:: containerizer::isolation:: \
      containerizer::launch::a_kill containerizer::launch::what_the_main_process containerizer::ports::a_port_outside \
      containerizer::recovery::a_recovered containerizer::recovery::what_nobody containerizer::usage:: \
-     --skip tmp_dev_and --skip nobody_has",
+     containerizer::batch_priority:: --skip tmp_dev_and --skip nobody_has",
     // xfs and ext4 with quotas, and the online resize of ext4, which other test machines lack.
     "--test-threads=1 disk::back_ends::xfs disk::back_ends::ext4 disk::tasks::a_task_cannot disk::volumes::an_open_volume",
     "--test-threads=2 the_sum_of grows_and_shrinks images::a_program_sees images::a_container_of images::a_server_in \

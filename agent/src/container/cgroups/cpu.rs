@@ -10,24 +10,67 @@ use super::{Controller, Error, Hierarchy, UpdateOutcome, Version};
 use crate::spec::{ContainerId, Limit, Resources, Usage};
 
 /// The kernel's default period.
-const PERIOD_USEC: u64 = 100_000;
+pub(super) const PERIOD_USEC: u64 = 100_000;
 /// The kernel's minimum quota.
 const QUOTA_USEC_MIN: u64 = 1_000;
+/// Where the kernel lacks `cpu.idle`, a container's weight is divided by this number instead.
+const IDLE_WEIGHT_DIVISOR: u64 = 100;
 
 #[derive(Debug)]
 pub struct Cpu {
     pub(super) hierarchy: Arc<Hierarchy>,
+    /// True if the kernel has `cpu.idle`, which Linux 5.15 added to both cgroup versions.
+    has_idle: bool,
 }
 
 impl Cpu {
-    /// Changes the CPU limits of a running container or pod (a group of containers under one parent cgroup). cgroup v1
+    pub(super) fn new(hierarchy: Arc<Hierarchy>) -> Self {
+        let has_idle = hierarchy.root_has("cpu.idle");
+        Self { hierarchy, has_idle }
+    }
+
+    /// Changes the CPU quota of a running container or pod (a group of containers under one parent cgroup). cgroup v1
     /// rejects a pod quota that is below the quota of one of its children, even a child that has exited and is not
     /// removed yet. The outcome is then `Partial`.
-    pub fn update_limits(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        match self.apply(container, resources) {
+    pub fn update_quota(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
+        match self.write_quota(container, resources) {
             Err(error) if self.hierarchy.version == Version::V1 && error.is(Errno::INVAL) => Ok(UpdateOutcome::Partial),
             result => result.map(|()| UpdateOutcome::Complete),
         }
+    }
+
+    /// Lets the container's siblings take a CPU from it at once.
+    pub(super) fn set_idle(&self, container: &ContainerId, weight_thousandths: u64) -> Result<(), Error> {
+        if self.has_idle {
+            return self.hierarchy.write(container, "cpu.idle", "1");
+        }
+        self.write_weight(container, weight_thousandths / IDLE_WEIGHT_DIVISOR)
+    }
+
+    /// Sets the weight of a container that may be idle.
+    pub(super) fn restore_weight(&self, container: &ContainerId, thousandths: u64) -> Result<(), Error> {
+        // The kernel rejects a weight for an idle cgroup, and resets the weight when `cpu.idle` is cleared.
+        if self.has_idle {
+            self.hierarchy.write(container, "cpu.idle", "0")?;
+        }
+        self.write_weight(container, thousandths)
+    }
+
+    fn write_weight(&self, container: &ContainerId, thousandths: u64) -> Result<(), Error> {
+        let (file, value) = match self.hierarchy.version {
+            Version::V1 => ("cpu.shares", shares(thousandths)),
+            Version::V2 => ("cpu.weight", weight(thousandths)),
+        };
+        self.hierarchy.write(container, file, &value.to_string())
+    }
+
+    fn write_quota(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
+        let (file, unlimited) = match self.hierarchy.version {
+            Version::V1 => ("cpu.cfs_quota_us", "-1"),
+            Version::V2 => ("cpu.max", "max"),
+        };
+        let value = quota_usec(resources).map_or(unlimited.into(), |quota| quota.to_string());
+        self.hierarchy.write(container, file, &value)
     }
 }
 
@@ -37,18 +80,8 @@ impl Controller for Cpu {
     }
 
     fn apply(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
-        let write = |file: &str, value: String| self.hierarchy.write(container, file, &value);
-        let quota = quota_usec(resources);
-        match self.hierarchy.version {
-            Version::V1 => {
-                write("cpu.shares", shares(resources.weight_thousandths()).to_string())?;
-                write("cpu.cfs_quota_us", quota.map_or("-1".into(), |quota| quota.to_string()))
-            }
-            Version::V2 => {
-                write("cpu.weight", weight(resources.weight_thousandths()).to_string())?;
-                write("cpu.max", quota.map_or("max".into(), |quota| quota.to_string()))
-            }
-        }
+        self.write_weight(container, resources.weight_thousandths())?;
+        self.write_quota(container, resources)
     }
 
     fn stat_files(&self) -> &'static [StatFile] {
@@ -133,6 +166,25 @@ mod tests {
             (10, 1)
         );
         assert_eq!(quota_usec(&lent), Some(100_000));
+    }
+
+    #[test]
+    fn without_cpu_idle_batch_priority_is_a_low_weight() {
+        for (version, file, low, normal) in [
+            (Version::V1, "cpu.shares", "40", "4096"),
+            (Version::V2, "cpu.weight", "4", "400"),
+        ] {
+            let mount = tempfile::tempdir().unwrap();
+            let cpu = Cpu::new(Arc::new(Hierarchy::open(version, mount.path(), "agent", &[]).unwrap()));
+            let id = ContainerId("c".into());
+            cpu.hierarchy.create(&id).unwrap();
+            std::fs::write(cpu.hierarchy.path(&id, file), "").unwrap();
+
+            cpu.set_idle(&id, 4000).unwrap();
+            assert_eq!(cpu.hierarchy.read(&id, file).unwrap(), low);
+            cpu.restore_weight(&id, 4000).unwrap();
+            assert_eq!(cpu.hierarchy.read(&id, file).unwrap(), normal);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! if the controllers are in v1 hierarchies, because it provides `cgroup.kill`, `cpu.stat` and the BPF hooks for port
 //! isolation.
 
+mod batch_priority;
 mod cpu;
 mod delegation;
 mod hierarchy;
@@ -20,6 +21,7 @@ mod unified;
 use std::fmt;
 use std::sync::Arc;
 
+pub use batch_priority::BatchPriority;
 pub use cpu::Cpu;
 pub use delegation::delegated;
 pub(crate) use delegation::enable_controllers;

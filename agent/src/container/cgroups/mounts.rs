@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::stat_reader::StatReader;
-use super::{Controller, Cpu, Error, Hierarchy, Io, Memory, Pids, Unified, Version};
+use super::{BatchPriority, Controller, Cpu, Error, Hierarchy, Io, Memory, Pids, Unified, Version};
 use crate::spec::{ContainerId, Usage};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,6 +69,8 @@ pub fn parse_mounts(mountinfo: &str) -> Mounted {
 #[derive(Debug)]
 pub struct Cgroups {
     pub cpu: Option<Arc<Cpu>>,
+    /// Present whenever `cpu` is.
+    pub batch_priority: Option<Arc<BatchPriority>>,
     pub memory: Option<Arc<Memory>>,
     pub pids: Option<Arc<Pids>>,
     pub io: Option<Arc<Io>>,
@@ -117,7 +119,10 @@ impl Cgroups {
             all.push(opened.clone());
             Ok(Some(opened))
         };
-        let cpu = controller("cpu")?.map(|hierarchy| Arc::new(Cpu { hierarchy }));
+        let cpu = controller("cpu")?.map(|hierarchy| Arc::new(Cpu::new(hierarchy)));
+        let batch_priority = cpu
+            .clone()
+            .map(|cpu| Arc::new(BatchPriority::new(cpu, unified.clone())));
         let memory = controller("memory")?.map(|hierarchy| Arc::new(Memory { hierarchy }));
         let pids = controller("pids")?.map(|hierarchy| Arc::new(Pids { hierarchy }));
         let io = controller("io")?.map(|hierarchy| Arc::new(Io { hierarchy }));
@@ -138,6 +143,7 @@ impl Cgroups {
         let unified = unified.map(|hierarchy| Arc::new(Unified { hierarchy }));
         Ok(Cgroups {
             cpu,
+            batch_priority,
             memory,
             pids,
             io,

@@ -55,6 +55,11 @@ pub(super) fn launch(
         }
     })?;
     let (pid, shim_pid) = (container.task_pid(), container.supervisor_pid());
+    if spec.resources.is_batch
+        && let Some(priority) = &inner.cgroups.batch_priority
+    {
+        priority.start(&spec.id, &spec.resources);
+    }
     inner.insert(container);
     if plan.pid_namespace {
         inner.starter.prefork();

@@ -42,7 +42,7 @@ use self::edit_records::EditRecords;
 use self::records::StateFiles;
 use self::starter::Starter;
 use self::user_namespace::UserNamespaces;
-use crate::container::cgroups::{self, Cgroups, Hierarchy, UpdateOutcome};
+use crate::container::cgroups::{self, BatchPriority, Cgroups, Hierarchy, UpdateOutcome};
 use crate::container::inventory::Inventory;
 use crate::container::isolators::{self, Isolator};
 use crate::faults;
@@ -443,6 +443,11 @@ impl Containerizer {
         let unified = self.inner.cgroups.unified.as_ref();
         let unified = unified.filter(|_| self.inner.rootless.is_none())?;
         Some(unified.hierarchy())
+    }
+
+    /// Returns the priorities of batch containers, if the isolator `cpu` is in use.
+    pub fn batch_priority(&self) -> Option<&Arc<BatchPriority>> {
+        self.inner.cgroups.batch_priority.as_ref()
     }
 
     /// Returns the CPU time of all containers, including exited ones, if the kernel accounts it.

@@ -1,20 +1,22 @@
-//! The `cpu` isolator: a hard quota and a weight.
+//! The `cpu` isolator: a hard quota, a weight, and the lower priority of batch work.
 
 use std::sync::Arc;
 
 use super::{Error, Isolator, LaunchPlan, missing, version_note};
-use crate::container::cgroups::{Cgroups, Controller, Cpu, UpdateOutcome};
+use crate::container::cgroups::{BatchPriority, Cgroups, Controller, Cpu, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
 #[derive(Debug)]
 pub(super) struct CpuIsolator {
     cpu: Arc<Cpu>,
+    batch_priority: Arc<BatchPriority>,
 }
 
 impl CpuIsolator {
     pub(super) fn new(cgroups: &Cgroups) -> Result<Self, Error> {
         Ok(CpuIsolator {
             cpu: cgroups.cpu.clone().ok_or_else(|| missing("cpu"))?,
+            batch_priority: cgroups.batch_priority.clone().ok_or_else(|| missing("cpu"))?,
         })
     }
 }
@@ -33,6 +35,11 @@ impl Isolator for CpuIsolator {
     }
 
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
-        Ok(self.cpu.update_limits(container, resources)?)
+        self.batch_priority.update(container, resources)?;
+        Ok(self.cpu.update_quota(container, resources)?)
+    }
+
+    fn cleanup(&self, container: &ContainerId) {
+        self.batch_priority.forget(container);
     }
 }

@@ -24,6 +24,7 @@ mod update_share;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_proto::task_labels::has_batch_priority;
 use proffer_proto::v1;
 use proffer_proto::v1::executor_info::Type;
 
@@ -257,6 +258,8 @@ impl Core {
         let executor = self.executors.get(name)?;
         let mut shares = vec![ResourceShare {
             resources: executor.info.resources.clone(),
+            // An executor has the priority of its tasks.
+            is_batch: !executor.tasks.is_empty(),
             ..ResourceShare::default()
         }];
         for task in &executor.tasks {
@@ -264,6 +267,7 @@ impl Core {
                 shares.push(ResourceShare {
                     resources: task.info.resources.clone(),
                     limits: task.info.limits.clone(),
+                    is_batch: has_batch_priority(task.info.labels.as_ref()),
                 });
             }
         }

@@ -3,6 +3,7 @@
 //!
 //! The binary is its own payload (see `payload`), so that a static build also runs in a VM that has only a shell.
 
+mod batch_priority;
 mod confinement;
 mod devices;
 mod enter;
