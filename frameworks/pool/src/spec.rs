@@ -40,6 +40,7 @@ pub(crate) struct Spec {
     stop_signal: Option<String>,
     kill_grace_seconds: f64,
     elastic: Option<bool>,
+    batch_priority: bool,
     /// See [`Spec::workload`].
     workload: String,
 }
@@ -91,6 +92,7 @@ impl Spec {
             stop_signal: fields.optional("stop_signal", "a string"),
             kill_grace_seconds: fields.seconds("kill_grace_seconds", KILL_GRACE_SECONDS_DEFAULT),
             elastic: fields.optional("elastic", "true or false"),
+            batch_priority: fields.optional("batch_priority", "true or false").unwrap_or(false),
             workload: String::new(),
         };
         fields.finish(spec)
@@ -164,6 +166,9 @@ impl Spec {
             .kill_grace(self.kill_grace())
             .label(ORDERED_DRAIN_LABEL, "true")
             .long_running();
+        if self.batch_priority {
+            task = task.batch_priority();
+        }
         task = self.image.iter().fold(task, Task::image);
         task = self.ports.iter().fold(task, Task::port);
         task = self.fetch.iter().fold(task, Task::artifact);

@@ -8,6 +8,7 @@ mod agent_addresses;
 mod agent_recovery;
 mod backup;
 mod bad_calls;
+mod batch_priority;
 mod binary_location;
 mod builds;
 mod cgroup_v2;

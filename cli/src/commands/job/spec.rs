@@ -108,6 +108,9 @@ struct FieldArgs {
     /// Also use resources that other roles lend. Such tasks can be preempted.
     #[arg(long)]
     revocable: bool,
+    /// Give the tasks the CPU priority of services, instead of that of batch work.
+    #[arg(long)]
+    latency_sensitive: bool,
     /// Unix user of the tasks; by default the scheduler's if you may use it, or else your first.
     #[arg(long, short)]
     user: Option<String>,

@@ -505,6 +505,16 @@ fn the_first_stored_format_is_read() {
 }
 
 #[test]
+fn only_an_opt_out_of_batch_priority_is_stored() {
+    let world = World::with("name: a, command: x");
+    assert!(!String::from_utf8_lossy(&world.stored["spec/1"]).contains("latency_sensitive"));
+
+    let fixture = include_str!("../../fixtures/latency-sensitive-spec.json");
+    let spec: JobSpec = serde_json::from_str(fixture).unwrap();
+    assert_eq!(serde_json::json!(spec)["steps"][0]["latency_sensitive"], true);
+}
+
+#[test]
 fn failures_by_agent_are_stored_until_the_run_is_retried() {
     let mut world = World::with("name: a, command: x");
     let fixture = include_bytes!("../../fixtures/run-with-agent-failures.json");

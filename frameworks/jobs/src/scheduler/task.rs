@@ -52,7 +52,10 @@ pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership
         limits: task.resources.task_limits(),
         ..TaskInfo::default()
     };
-    let built = Task::from(info).label("job", run.id()).label("step", &spec.name);
+    let mut built = Task::from(info).label("job", run.id()).label("step", &spec.name);
+    if !spec.latency_sensitive {
+        built = built.batch_priority();
+    }
     match spec.time_limit() {
         Some(limit) => built.max_completion_time(limit),
         None => built,

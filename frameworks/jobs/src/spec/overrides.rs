@@ -11,7 +11,7 @@ use super::{BYTES_MAX, STEPS_MAX, too_large};
 type Fields = Map<String, Value>;
 
 /// The fields of a step that can have a default.
-const SHARED: [&str; 21] = [
+const SHARED: [&str; 22] = [
     "image",
     "cpus",
     "mem",
@@ -33,6 +33,7 @@ const SHARED: [&str; 21] = [
     "time_limit",
     "at_most_once",
     "revocable",
+    "latency_sensitive",
 ];
 
 /// The other fields of a step.

@@ -56,6 +56,9 @@ pub(crate) struct StepSpec {
     pub(crate) at_most_once: bool,
     /// True if the tasks may use revocable resources, and so may be preempted.
     pub(crate) revocable: bool,
+    /// True if the tasks have the CPU priority of services. Omitted if false, because older releases reject the field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) latency_sensitive: bool,
     /// The files and directories of each sandbox that can be downloaded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) outputs: Vec<String>,
@@ -105,6 +108,7 @@ impl StepSpec {
             time_limit: fields.nested("time_limit", read_seconds),
             at_most_once: fields.optional("at_most_once", "true or false").unwrap_or(false),
             revocable: fields.optional("revocable", "true or false").unwrap_or(false),
+            latency_sensitive: fields.optional("latency_sensitive", "true or false").unwrap_or(false),
             outputs: fields
                 .strings("outputs", "a path, or a list of them")
                 .into_iter()

@@ -205,6 +205,16 @@ fn constraints_select_the_agent() {
 }
 
 #[test]
+fn a_worker_can_request_batch_priority() {
+    let mut pool = Harness::new();
+    pool.run("a");
+    pool.request(json!({"type": "start", "id": "b", "command": "true", "cpus": 1, "mem": 32, "batch_priority": true}));
+    pool.offer();
+    let is_batch = |id: &str| proffer_proto::task_labels::has_batch_priority(pool.tasks[id].labels.as_ref());
+    assert!(!is_batch("a") && is_batch("b"));
+}
+
+#[test]
 fn an_elastic_worker_leaves_at_the_notice_of_the_master() {
     let mut pool = Harness::new();
     pool.pool.settings.elastic = true;

@@ -63,6 +63,7 @@ class WorkerOptions(TypedDict, total=False):
     attributes: dict[str, str]
     constraints: list[list[str]]
     elastic: bool
+    batch_priority: bool
     stop_signal: str
     kill_grace_seconds: float
 

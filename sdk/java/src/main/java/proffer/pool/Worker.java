@@ -127,6 +127,12 @@ public final class Worker {
         return this;
     }
 
+    /** Marks the worker as batch work, so that the requests of other tasks do not wait for its time slices. */
+    public Worker batchPriority() {
+        request.addProperty("batch_priority", true);
+        return this;
+    }
+
     String toJson() {
         return request.toString();
     }
