@@ -4,8 +4,12 @@
 //! - `fill PORT` allocates memory without end, and sends the time to a loopback UDP port before each 256 KiB.
 //! - `talk PORT` sends ten datagrams of 100 bytes from a UDP port to itself.
 //! - `hog MIB` allocates and touches that much memory, and keeps running.
+//! - `serve PORT MICROSECONDS` answers each HTTP request after that much CPU time, one connection at a time.
 
+use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+
+use rustix::time::{ClockId, clock_gettime};
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -14,8 +18,15 @@ fn main() {
         ["fill", port] => fill(port.parse().expect("a port is a number")),
         ["talk", port] => talk(port.parse().expect("a port is a number")),
         ["hog", mib] => hog(mib.parse().expect("an amount is a number")),
+        ["serve", port, microseconds] => serve(
+            port.parse().expect("a port is a number"),
+            microseconds.parse().expect("a time is a number"),
+        ),
         _ => {
-            eprintln!("usage: proffer-probe bind tcp4|udp4|tcp6|mapped PORT… | fill PORT | talk PORT | hog MIB");
+            eprintln!(
+                "usage: proffer-probe bind tcp4|udp4|tcp6|mapped PORT… | fill PORT | talk PORT | hog MIB | \
+                 serve PORT MICROSECONDS"
+            );
             std::process::exit(2);
         }
     }
@@ -43,6 +54,22 @@ fn hog(mib: usize) {
     let memory = vec![1_u8; mib << 20];
     std::hint::black_box(&memory);
     std::thread::park();
+}
+
+fn serve(port: u16, microseconds: i64) {
+    let cpu_microseconds = || {
+        let time = clock_gettime(ClockId::ThreadCPUTime);
+        time.tv_sec * 1_000_000 + time.tv_nsec / 1000
+    };
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("bind");
+    for connection in listener.incoming().map_while(Result::ok) {
+        let lines = BufReader::new(&connection).lines().map_while(Result::ok);
+        for _end_of_request in lines.filter(String::is_empty) {
+            let done = cpu_microseconds() + microseconds;
+            while cpu_microseconds() < done {}
+            let _ = (&connection).write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
+        }
+    }
 }
 
 #[allow(clippy::print_stdout)]
