@@ -35,6 +35,8 @@ struct Level {
 
 pub(crate) fn start(args: &Args) {
     let subscriber = tracing_subscriber::fmt()
+        // Reporting a failed write, as on a full disk, would panic.
+        .log_internal_errors(false)
         .with_env_filter(EnvFilter::new(&args.log_level))
         .with_writer(io::stderr);
     let (started, reload): (_, Reload) = match args.log_format {

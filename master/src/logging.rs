@@ -33,6 +33,8 @@ struct CurrentLevel {
 /// Starts logging to standard error.
 pub(crate) fn start(config: &Config) {
     let subscriber = fmt()
+        // Reporting a failed write, as on a full disk, would panic.
+        .log_internal_errors(false)
         .with_env_filter(EnvFilter::new(&config.log_level))
         .with_writer(io::stderr);
     // An embedding program keeps the logger that it installed.

@@ -41,6 +41,8 @@ pub fn main<P: Program>(
 /// Logs to stderr with the given level or filter directives, unless logging is already set up.
 pub fn start_logging(log_level: &str) {
     let _ = tracing_subscriber::fmt()
+        // Reporting a failed write, as on a full disk, would panic.
+        .log_internal_errors(false)
         .with_env_filter(EnvFilter::new(log_level))
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
