@@ -1,7 +1,7 @@
 //! The leader's knowledge of masters that run but make no progress.
 //!
 //! Raft shows which followers lag. A follower whose disk hangs sends no raft messages, so it reports that in its
-//! handshakes, together with the redirects that `cut_off.rs` evaluates.
+//! handshakes, together with its free space and the redirects that `cut_off.rs` evaluates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,12 @@ use proffer_replication::Progress;
 use tokio::time::Instant;
 
 use super::{Driver, raft_ticks};
+use crate::log::FreeSpace;
 
 /// A follower repeats the report of a stalled disk every second. Without a repetition, the report expires.
-const REPORT_TTL: Duration = Duration::from_secs(5);
+const STALL_TTL: Duration = Duration::from_secs(5);
+/// A follower repeats its free space every ten seconds.
+const FREE_SPACE_TTL: Duration = Duration::from_secs(30);
 
 /// A master that is not in sync, although it may be reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,14 +28,26 @@ pub struct MemberHealth {
     pub disk_stalled_for: Option<Duration>,
 }
 
-/// For each follower with a stalled disk: the time of its last report, and the duration of the stall at that time.
+/// The latest report of each follower about its disk.
 #[derive(Debug, Default)]
-pub(super) struct StalledDisks(BTreeMap<u64, (Instant, Duration)>);
+pub(super) struct DiskReports(BTreeMap<u64, DiskReport>);
 
-impl StalledDisks {
+#[derive(Debug)]
+struct DiskReport {
+    at: Instant,
+    stalled_for: Option<Duration>,
+    free_space: Option<FreeSpace>,
+}
+
+impl DiskReports {
     fn stalled_for(&self, id: u64) -> Option<Duration> {
-        let (reported_at, duration) = self.0.get(&id)?;
-        (reported_at.elapsed() < REPORT_TTL).then(|| duration.saturating_add(reported_at.elapsed()))
+        let report = self.0.get(&id).filter(|report| report.at.elapsed() < STALL_TTL)?;
+        Some(report.stalled_for?.saturating_add(report.at.elapsed()))
+    }
+
+    fn free_space(&self, id: u64) -> Option<FreeSpace> {
+        let report = self.0.get(&id).filter(|report| report.at.elapsed() < FREE_SPACE_TTL)?;
+        report.free_space
     }
 }
 
@@ -40,8 +55,9 @@ impl Driver {
     /// Collects what the transport has observed, and updates the report to the leader.
     pub(super) fn tick_health(&mut self) {
         self.observe_callers();
-        let stalled_for = self.writer.progress().stalled_for();
-        self.peers.report(stalled_for, self.callers.redirects());
+        let progress = self.writer.progress();
+        self.peers
+            .report(progress.stalled_for(), progress.free_space(), self.callers.redirects());
     }
 
     fn observe_callers(&mut self) {
@@ -53,10 +69,13 @@ impl Driver {
     /// Handles a follower's handshake on the leader.
     pub(super) fn handle_report(&mut self, peer: &Handshake) {
         let now = Instant::now();
-        match peer.disk_stalled_ms.map(Duration::from_millis) {
-            Some(duration) => self.stalled_disks.0.insert(peer.member, (now, duration)),
-            None => self.stalled_disks.0.remove(&peer.member),
+        let is_low = peer.is_disk_low();
+        let report = DiskReport {
+            at: now,
+            stalled_for: peer.disk_stalled_ms.map(Duration::from_millis),
+            free_space: peer.disk_free_bytes.map(|bytes| FreeSpace { bytes, is_low }),
         };
+        self.disk_reports.0.insert(peer.member, report);
         if !peer.has_redirected() || peer.disk_stalled_ms.is_some() {
             return;
         }
@@ -75,6 +94,14 @@ impl Driver {
         }
     }
 
+    /// Returns the free space of the masters by id. Only the leader knows that of the others.
+    pub(super) fn free_space(&self) -> BTreeMap<u64, FreeSpace> {
+        let members = self.master.members().keys();
+        let reported = members.filter_map(|id| Some((*id, self.disk_reports.free_space(*id)?)));
+        let own = self.writer.progress().free_space().map(|free| (self.me.member, free));
+        reported.chain(own).collect()
+    }
+
     /// Returns the masters that lag or whose disk hangs. Only the leader knows them.
     pub(super) fn unhealthy_members(&self) -> Vec<MemberHealth> {
         let health = |member: &Progress| MemberHealth {
@@ -82,7 +109,7 @@ impl Driver {
             behind_for: member.behind_ticks.map(|ticks| raft_ticks::PERIOD * ticks as u32),
             disk_stalled_for: match member.id == self.me.member {
                 true => self.writer.progress().stalled_for(),
-                false => self.stalled_disks.stalled_for(member.id),
+                false => self.disk_reports.stalled_for(member.id),
             },
         };
         let is_unhealthy = |health: &MemberHealth| health.behind_for.or(health.disk_stalled_for).is_some();

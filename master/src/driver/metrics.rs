@@ -3,10 +3,13 @@
 //! The master's event loop (`Driver`) only collects cheap inputs (`PendingMetrics`); the requester counts agents and
 //! tasks on another thread.
 
+use std::collections::BTreeMap;
+
 use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;
 
 use super::{Driver, MemberHealth, Stream};
+use crate::log::FreeSpace;
 
 #[derive(Debug, Clone)]
 pub struct MasterMetrics<C = Cluster> {
@@ -16,6 +19,8 @@ pub struct MasterMetrics<C = Cluster> {
     pub masters: MastersList,
     /// The masters that lag or whose disk hangs, on the leader only.
     pub unhealthy: Vec<MemberHealth>,
+    /// The free disk space of the masters, by id.
+    pub free_space: BTreeMap<u64, FreeSpace>,
     /// The lengths of the outbound queues.
     pub waiting: QueueLengths,
 }
@@ -38,6 +43,7 @@ impl MasterMetrics<PendingMetrics> {
             cluster: self.cluster.map(PendingMetrics::count),
             masters: self.masters,
             unhealthy: self.unhealthy,
+            free_space: self.free_space,
             waiting: self.waiting,
         }
     }
@@ -60,6 +66,7 @@ impl Driver {
             cluster: self.master.metrics(self.clock.now()),
             masters: self.masters_list(),
             unhealthy: self.unhealthy_members(),
+            free_space: self.free_space(),
             waiting,
         }
     }

@@ -56,8 +56,8 @@ pub use handle::{
     ClosedStream, EventCursor, Handle, MastersCall, MastersError, QUEUED_PER_AGENT_MAX, RegistryBackup, Request,
 };
 use handle::{Reply, ViewReply};
+use health::DiskReports;
 pub use health::MemberHealth;
-use health::StalledDisks;
 use join_tokens::PendingSpends;
 pub use join_tokens::SpendError;
 use launch_audit::LaunchAudit;
@@ -224,7 +224,7 @@ struct Driver {
     snapshots: SnapshotPolicy,
     ticks: Ticks,
     overload: OverloadDetector,
-    stalled_disks: StalledDisks,
+    disk_reports: DiskReports,
     callers: Arc<CallerActivity>,
     cut_off: CutOffDetector,
     /// None without a transport.

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use super::backpressure::DrainedStreams;
 use super::cut_off::CutOffDetector;
 use super::handle::PEER_EVENTS_LENGTH;
-use super::health::StalledDisks;
+use super::health::DiskReports;
 use super::join_tokens::PendingSpends;
 use super::launch_audit::LaunchAudit;
 use super::overload::OverloadDetector;
@@ -180,7 +180,7 @@ impl Driver {
             snapshots,
             ticks: Ticks::start(),
             overload: OverloadDetector::for_current_runtime(),
-            stalled_disks: StalledDisks::default(),
+            disk_reports: DiskReports::default(),
             callers: Arc::default(),
             cut_off: CutOffDetector::new(tokio::time::Instant::now()),
             prober: None,

@@ -53,6 +53,8 @@ struct State {
     fuel: Option<u64>,
     /// Makes the next file sync fail, as on a temporarily full disk.
     sync_fails: bool,
+    /// New segments get no reserve, and the active one has a large one.
+    is_full: bool,
 }
 
 #[derive(Clone, Default)]
@@ -214,6 +216,17 @@ impl Disk for FakeDisk {
             state.removed.insert(name.to_owned(), file);
         })
     }
+
+    fn allocate(&self, _: &String, _: u64) -> io::Result<()> {
+        if self.0.lock().unwrap().is_full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+
+    fn allocated(&self, _: &String) -> u64 {
+        if self.0.lock().unwrap().is_full { 100_000 } else { 0 }
+    }
 }
 
 /// The expected content of the log.
@@ -355,6 +368,7 @@ fn acknowledged_batches_survive_any_crash_and_an_interrupted_one_is_whole_or_abs
         let (mut disk, mut wal, mut model) = fresh();
         for crash in 0..40u64 {
             disk.0.lock().unwrap().fuel = Some(random.below(60));
+            disk.0.lock().unwrap().is_full = crash % 4 == 3;
             let in_flight = loop {
                 let (result, after) = operation(&mut random, &mut wal, &model, crash + 2);
                 match result {

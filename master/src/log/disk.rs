@@ -2,12 +2,28 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{FileExt, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use proffer_files::modes;
+use rustix::fs::{FallocateFlags, fallocate};
 
 const CHUNK: usize = 16 << 10;
+
+/// Space is low below a tenth of the disk, within these bounds.
+const LOW_BYTES_MIN: u64 = 32 << 20;
+const LOW_BYTES_MAX: u64 = 2 << 30;
+/// Inodes are low below a tenth of all, up to this number.
+const LOW_INODES_MAX: u64 = 20_000;
+
+/// The free space on the disk of a master's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FreeSpace {
+    /// The space available to unprivileged users.
+    pub bytes: u64,
+    /// True if space or inodes are about to run out.
+    pub is_low: bool,
+}
 
 /// One directory of files.
 pub trait Disk: Send {
@@ -33,6 +49,18 @@ pub trait Disk: Send {
     /// Makes file creations and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
+    /// Allocates the first `bytes` of a file, without changing its length. Truncation releases them.
+    fn allocate(&self, _file: &Self::File, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+    /// Returns the length up to which a file can be written even on a full disk.
+    fn allocated(&self, _file: &Self::File) -> u64 {
+        0
+    }
+    /// Returns the free space, if the file system reports it.
+    fn free_space(&self) -> Option<FreeSpace> {
+        None
+    }
 }
 
 /// A [`Disk`] backed by a real directory.
@@ -95,7 +123,7 @@ impl Disk for Directory {
             .mode(modes::PRIVATE_FILE)
             .open(self.path.join(name))?;
         // Preallocation makes syncs cheaper, but is optional.
-        let _ = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, reserve);
+        let _ = fallocate(&file, FallocateFlags::empty(), 0, reserve);
         Ok(file)
     }
 
@@ -122,4 +150,36 @@ impl Disk for Directory {
     fn remove(&self, name: &str) -> io::Result<()> {
         std::fs::remove_file(self.path.join(name))
     }
+
+    fn allocate(&self, file: &File, bytes: u64) -> io::Result<()> {
+        // A failed `fallocate` would keep what it got, and leave the disk full.
+        let missing = bytes.saturating_sub(self.allocated(file));
+        if self.free_space().is_some_and(|free| free.bytes < missing) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes)?)
+    }
+
+    fn allocated(&self, file: &File) -> u64 {
+        file.metadata().map_or(0, |metadata| metadata.blocks() * 512)
+    }
+
+    fn free_space(&self) -> Option<FreeSpace> {
+        let status = rustix::fs::statvfs(&self.path)
+            .ok()
+            .filter(|status| status.f_blocks > 0)?;
+        let size = status.f_blocks.saturating_mul(status.f_frsize);
+        let bytes = status.f_bavail.saturating_mul(status.f_frsize);
+        let lacks_space = bytes < (size / 10).clamp(LOW_BYTES_MIN, LOW_BYTES_MAX);
+        let lacks_inodes = status.f_favail < (status.f_files / 10).min(LOW_INODES_MAX);
+        Some(FreeSpace {
+            bytes,
+            is_low: lacks_space || lacks_inodes,
+        })
+    }
+}
+
+/// Returns true if an operation failed for lack of space or inodes.
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -21,7 +21,7 @@ use std::io;
 
 use proffer_replication::eraftpb::{Entry, HardState};
 
-pub use disk::{Directory, Disk};
+pub use disk::{Directory, Disk, FreeSpace};
 pub use proffer_replication::Position;
 pub use wal::{Options, Wal};
 pub use writer::{Totals, WriteError, WriteProgress, Writer};
@@ -56,6 +56,11 @@ pub trait LogStore: Send {
 
     /// Removes the entries that a durable snapshot covers. A snapshot older than the log's current one is ignored.
     fn compact(&mut self, snapshot: Position, snapshot_bytes: u64) -> Result<(), Error>;
+
+    /// Measures the free space on the log's disk.
+    fn free_space(&self) -> Option<FreeSpace> {
+        None
+    }
 }
 
 /// A failure to read or write the log.

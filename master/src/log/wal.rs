@@ -2,13 +2,17 @@
 //!
 //! Appends use group commit: the changes of several raft steps (one [`Batch`] each) are written as one checksummed
 //! frame, with one sync. Compaction deletes the segments that a snapshot covers.
+//!
+//! The active segment has a *reserve*: allocated space beyond its capacity, in which the log continues while the disk
+//! is full. A ballast file would not do, because the process that has filled the disk would take its space as soon as
+//! it is deleted.
 
 use std::collections::VecDeque;
 use std::io;
 
 use proffer_replication::eraftpb::HardState;
 
-use super::disk::Disk;
+use super::disk::{Disk, FreeSpace, is_full};
 use super::frame::{FrameBuilder, LENGTH_MAX, SegmentId};
 use super::{Batch, Directory, Error, LogStore, Position, Recovered, recover, segment};
 use crate::faults;
@@ -33,6 +37,7 @@ impl Default for Options {
 
 /// The segment capacity is the latest snapshot's size divided by this.
 const SNAPSHOT_TO_SEGMENT_RATIO: u64 = 8;
+const RESERVE_BYTES: u64 = 16 << 20;
 
 /// A segment that is no longer appended to.
 #[derive(Debug)]
@@ -98,7 +103,13 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// The disk failed, or the log is corrupt or incomplete. A corrupt or incomplete log is left unmodified.
     pub fn open(disk: D, options: Options) -> Result<(Self, Recovered), Error> {
-        recover::open(disk, options)
+        let (wal, recovered) = recover::open(disk, options)?;
+        // Without room for a reserve, the next rotation tries again.
+        let _ = wal.disk.allocate(
+            &wal.active.file,
+            wal.segment_capacity.max(wal.active.offset) + RESERVE_BYTES,
+        );
+        Ok((wal, recovered))
     }
 
     /// Returns true if the disk has a log, even a corrupt one.
@@ -113,22 +124,51 @@ impl<D: Disk> Wal<D> {
         self.segment_capacity = (snapshot_bytes / SNAPSHOT_TO_SEGMENT_RATIO).clamp(min, max);
     }
 
-    fn rotate(&mut self) -> Result<(), Error> {
+    /// Starts a new segment. On a full disk the active one stays, if its reserve has room for `frame_bytes` more.
+    fn rotate(&mut self, frame_bytes: u64) -> Result<(), Error> {
+        let can_stay = self.active.offset + frame_bytes <= self.disk.allocated(&self.active.file);
+        let needed = self.segment_capacity + RESERVE_BYTES;
+        if can_stay && self.disk.free_space().is_some_and(|free| free.bytes < needed) {
+            return Ok(());
+        }
+
         let sequence = self.active.sequence + 1;
-        let next = create_segment(
+        let created = create_segment(
             &self.disk,
             self.segment_capacity,
             sequence,
             self.last_index,
             self.snapshot,
             &self.hard_state,
-        )?;
+        );
+        let next = match created {
+            Err(Error::Io { source, .. }) if can_stay && is_full(&source) => return self.cancel_rotation(),
+            created => created?,
+        };
+        let reserved = self.disk.allocate(&next.file, needed);
+        if can_stay && reserved.is_err_and(|error| is_full(&error)) {
+            return self.cancel_rotation();
+        }
+
         let old = std::mem::replace(&mut self.active, next);
+        // Releases the old reserve. If that fails, compaction does it.
+        let _ = self.disk.set_length(&old.file, old.offset);
         self.closed.push_back(ClosedSegment {
             name: old.name,
             last_index: self.last_index,
         });
         Ok(())
+    }
+
+    /// Removes the next segment. That must be durable before the active one grows, or recovery would find two segments
+    /// that do not fit together.
+    fn cancel_rotation(&self) -> Result<(), Error> {
+        let name = segment::name(self.active.sequence + 1, self.last_index + 1);
+        match self.disk.remove(&name) {
+            Ok(()) => self.disk.sync_directory().map_err(io_error("sync", "the directory")),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(io_error("remove", &name)(error)),
+        }
     }
 
     fn write(&mut self, batches: &[Batch<'_>], keep_entries: bool) -> Result<(), Error> {
@@ -181,7 +221,7 @@ impl<D: Disk> Wal<D> {
             return Err(io_error("write", &self.active.name)(source));
         }
         if self.active.offset + length as u64 > self.segment_capacity {
-            self.rotate()?;
+            self.rotate(length as u64)?;
         }
         let active = &mut self.active;
         let frame = self.builder.seal(&active.id, active.offset);
@@ -241,10 +281,14 @@ impl<D: Disk> LogStore for Wal<D> {
             };
             wal.write(&[marker], true)?;
             if wal.active.offset > wal.segment_capacity / 2 {
-                wal.rotate()?;
+                wal.rotate(0)?;
             }
             wal.remove_compacted_segments()
         })
+    }
+
+    fn free_space(&self) -> Option<FreeSpace> {
+        self.disk.free_space()
     }
 }
 

@@ -22,7 +22,8 @@ use proffer_replication::{Position, Write, position};
 use serde::Serialize;
 use tokio::sync::Notify;
 
-use super::{Batch, LogStore};
+use super::disk::is_full;
+use super::{Batch, FreeSpace, LogStore};
 use crate::log::snapshots::{self, Snapshots};
 use crate::{fatal, faults};
 
@@ -33,6 +34,7 @@ const DEFER_MAX: Duration = Duration::from_millis(100);
 
 /// A disk counts as stalled once a write has been pending for this long.
 const STALL_THRESHOLD: Duration = Duration::from_secs(3);
+const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The buckets of the write latency histogram, in seconds: from fast storage to disks slow enough to cause elections.
 const LATENCY_BUCKETS: [f64; 12] = [
@@ -70,6 +72,7 @@ pub struct WriteProgress {
     times: Histogram,
     /// The start of the thread's current disk operations. `None` while it waits for jobs.
     busy_since: Mutex<Option<Instant>>,
+    free_space: Mutex<Option<FreeSpace>>,
     failure: Mutex<Option<WriteError>>,
     /// Notified on every change.
     notify: Arc<Notify>,
@@ -102,6 +105,11 @@ impl WriteProgress {
     /// Returns for how long the current write has been pending, if the disk counts as stalled.
     pub fn stalled_for(&self) -> Option<Duration> {
         Some(self.pending_for()).filter(|pending| *pending >= STALL_THRESHOLD)
+    }
+
+    /// Returns the latest measurement of the free space.
+    pub fn free_space(&self) -> Option<FreeSpace> {
+        *self.free_space.lock()
     }
 
     /// Returns the histogram of write latencies, including the sync.
@@ -160,6 +168,7 @@ impl Writer {
             bytes: AtomicU64::new(0),
             times: Histogram::new(&LATENCY_BUCKETS),
             busy_since: Mutex::default(),
+            free_space: Mutex::new(log.free_space()),
             failure: Mutex::default(),
             notify,
         });
@@ -263,7 +272,13 @@ struct Worker {
 
 impl Worker {
     fn run(&mut self) -> Result<(), WriteError> {
+        let mut measured_at = Instant::now();
         loop {
+            if measured_at.elapsed() >= FREE_SPACE_INTERVAL {
+                let free_space = self.log.free_space();
+                *self.written.free_space.lock() = free_space;
+                measured_at = Instant::now();
+            }
             *self.written.busy_since.lock() = None;
             let mut next = self.receive();
             *self.written.busy_since.lock() = Some(Instant::now());
@@ -299,12 +314,13 @@ impl Worker {
         }
     }
 
-    /// Waits for the next job. Returns `None` when the deferred writes are due.
+    /// Waits for the next job. Returns `None` when the deferred writes or a measurement of the free space are due.
     fn receive(&self) -> Option<Job> {
-        let Some(since) = self.pending.since else {
-            return Some(self.jobs.recv().unwrap_or(Job::Stop));
+        let timeout = match self.pending.since {
+            Some(since) => DEFER_MAX.saturating_sub(since.elapsed()),
+            None => FREE_SPACE_INTERVAL,
         };
-        match self.jobs.recv_timeout(DEFER_MAX.saturating_sub(since.elapsed())) {
+        match self.jobs.recv_timeout(timeout) {
             Ok(job) => Some(job),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => Some(Job::Stop),
@@ -375,6 +391,13 @@ impl Worker {
         } = saving;
         // A panic on that thread aborts the process.
         let Ok(result) = thread.join() else { return Ok(()) };
+        if let Err(snapshots::Error::Io { source, .. }) = &result
+            && is_full(source)
+        {
+            tracing::warn!("the disk is too full for a snapshot; the raft log grows until the next one");
+            self.snapshots.remove_others(self.newest);
+            return Ok(());
+        }
         result?;
         if position.index > self.newest.index {
             self.log.compact(position, bytes)?;

@@ -9,6 +9,7 @@ use proffer_units::backoff::Backoff;
 
 use super::PROTOCOL;
 use super::{LocalMember, Shared, dial};
+use crate::log::FreeSpace;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -18,12 +19,22 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between the handshakes that a changing report causes.
 const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// The state of a follower that raft messages do not show. Each change causes a handshake.
+/// The state of a follower that raft messages do not show. Each change causes a handshake, except one of the
+/// free bytes while they are not low.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) disk_stalled_seconds: Option<u64>,
+    pub(super) free_space: Option<FreeSpace>,
     /// The number of callers that were redirected to a leader since startup.
     pub(super) redirects: u64,
+}
+
+impl Report {
+    /// Returns the part whose change cannot wait for the next periodic handshake.
+    pub(super) fn urgent(self) -> Self {
+        let free_space = self.free_space.filter(|free| free.is_low);
+        Self { free_space, ..self }
+    }
 }
 
 impl LocalMember {
@@ -97,6 +108,8 @@ async fn handshake_repeatedly(shared: &Shared, id: u64) {
         let report = *reports.borrow_and_update();
         let handshake = Handshake {
             disk_stalled_ms: report.disk_stalled_seconds.map(|seconds| seconds * 1000),
+            disk_free_bytes: report.free_space.map(|free| free.bytes),
+            is_disk_low: report.free_space.map(|free| free.is_low),
             has_redirected: Some(std::mem::replace(&mut reported_redirects, report.redirects) != report.redirects),
             ..shared.me.handshake(None)
         };

@@ -31,6 +31,7 @@ use introduce::Report;
 use send_queue::{Queue, QueueLimits};
 
 use crate::clock::LeaderClock;
+use crate::log::FreeSpace;
 
 pub use dial::Dial;
 pub(crate) use dial::reason_of;
@@ -232,16 +233,17 @@ impl Peers {
         &self.shared.leader_clock
     }
 
-    /// Sets what this master reports to the leader: for how long its disk has been stalled, and how many callers it has
-    /// redirected since startup.
-    pub fn report(&self, disk_stalled_for: Option<Duration>, redirects: u64) {
+    /// Sets what this master reports to the leader: for how long its disk has been stalled, its free space, and how
+    /// many callers it has redirected since startup.
+    pub fn report(&self, disk_stalled_for: Option<Duration>, free_space: Option<FreeSpace>, redirects: u64) {
         let report = Report {
             disk_stalled_seconds: disk_stalled_for.map(|duration| duration.as_secs()),
+            free_space,
             redirects,
         };
         self.shared
             .report
-            .send_if_modified(|current| std::mem::replace(current, report) != report);
+            .send_if_modified(|current| std::mem::replace(current, report).urgent() != report.urgent());
     }
 
     /// Queues a message for its recipient, or drops it. Never blocks.

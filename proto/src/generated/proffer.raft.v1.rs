@@ -143,6 +143,11 @@ pub struct Introduction {
     /// From a follower to the leader: it has redirected an agent or a client since its last handshake.
     #[prost(bool, optional, tag = "12")]
     pub has_redirected: ::core::option::Option<bool>,
+    /// From a follower to the leader: the free space on the disk of its work directory, and whether space or inodes are low.
+    #[prost(uint64, optional, tag = "13")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "14")]
+    pub is_disk_low: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Introduction {
     const NAME: &'static str = "Introduction";

@@ -1,8 +1,8 @@
-//! Health findings about the masters: no leader, members that are not in sync, overload, and low state space.
+//! Health findings about the masters: no leader, members that are not in sync, overload, and low disk or state space.
 //!
 //! State space is the capacity of the key-value store that the masters offer to frameworks.
 
-use super::{Finding, IgnoreFilter, has_lasted};
+use super::{Finding, IgnoreFilter, Severity, has_lasted};
 use crate::model::{Master, Millis, Model};
 use crate::text;
 
@@ -10,6 +10,8 @@ use crate::text;
 const RESTART_GRACE: Millis = 10_000;
 /// Bursts, such as the registrations after an election, end within this time.
 const OVERLOAD_GRACE: Millis = 10_000;
+/// With less free space, a master cannot renew the reserve of its log.
+const DISK_FULL_BYTES: u64 = 17 << 20;
 
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     if model.leader.is_none() {
@@ -27,6 +29,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             .iter()
             .filter_map(|master| lack_of_progress(master, filter)),
     );
+    findings.extend(model.masters.iter().filter_map(|master| low_disk(master, filter)));
     findings.extend(lack_of_voters(model, now, filter));
     findings.extend(overload(model, now, filter));
     if let Some((used, limit)) = model.state_bytes
@@ -43,6 +46,24 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             ..finding("space-low", sentence)
         });
     }
+}
+
+fn low_disk(master: &Master, filter: &mut IgnoreFilter<'_>) -> Option<Finding> {
+    let address = &master.address;
+    let free_bytes = master.disk_free_bytes.filter(|_| master.is_disk_low)?;
+    let free = text::bytes(free_bytes);
+    let sentence = format!("The disk of the master {address} is low on space or inodes: {free} free.");
+    filter.should_report("space-low", address).then(|| Finding {
+        severity: if free_bytes < DISK_FULL_BYTES {
+            Severity::Bad
+        } else {
+            Severity::Warn
+        },
+        reason: "Delete files there. On a full disk, the master stops once its log has used its reserve.".to_owned(),
+        names: vec![address.clone()],
+        command: String::new(),
+        ..finding("space-low", sentence)
+    })
 }
 
 /// Reports a master that runs, but whose disk hangs or that lags.

@@ -26,6 +26,10 @@ pub struct Master {
     pub behind_since: Option<i64>,
     /// When the log write began that still hangs.
     pub disk_stalled_since: Option<i64>,
+    /// The free space on the disk of its log, if it has reported that.
+    pub disk_free_bytes: Option<u64>,
+    /// True if that disk is low on space or inodes.
+    pub is_disk_low: bool,
 }
 
 impl Master {
@@ -37,6 +41,16 @@ impl Master {
     /// Returns the name of the metric with the time for which a member's disk has hung. It is otherwise absent.
     pub fn disk_stalled_metric(id: u64) -> String {
         format!("proffer/masters/{id}/disk_stalled_for_ms")
+    }
+
+    /// Returns the name of the metric with the free space on a member's disk.
+    pub fn disk_free_metric(id: u64) -> String {
+        format!("proffer/masters/{id}/disk_free_bytes")
+    }
+
+    /// Returns the name of the metric that is 1 if a member's disk is low on space or inodes.
+    pub fn disk_low_metric(id: u64) -> String {
+        format!("proffer/masters/{id}/disk_low")
     }
 
     /// Builds the masters from their list and the leader's metrics.
@@ -58,6 +72,10 @@ impl Master {
             unreachable_since: None,
             behind_since: since(Self::behind_metric(master.id)),
             disk_stalled_since: since(Self::disk_stalled_metric(master.id)),
+            disk_free_bytes: metrics
+                .get(&*Self::disk_free_metric(master.id))
+                .map(|bytes| bytes.unsigned_abs()),
+            is_disk_low: metrics.get(&*Self::disk_low_metric(master.id)) == Some(&1),
         };
         list.masters.iter().map(read).collect()
     }

@@ -78,6 +78,16 @@ pub(super) fn masters_table(view: &View<'_>) -> Section {
             |level| level.to_string(),
             |master| master.level.into(),
         ),
+        Col::number(
+            "disk",
+            "Free disk",
+            |master| master.disk_free_bytes.unwrap_or_default().into(),
+            |master| {
+                master
+                    .disk_free_bytes
+                    .map_or_else(Cell::none, |bytes| Cell::Text(text::bytes(bytes)))
+            },
+        ),
     ];
     let list = List {
         columns,

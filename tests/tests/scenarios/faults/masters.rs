@@ -88,7 +88,7 @@ async fn a_master_whose_disk_fails_ends_with_advice_and_comes_back() -> anyhow::
     for (place, error) in [
         (LOG_BEFORE_WRITE, ENOSPC),
         (LOG_WRITTEN, EIO),
-        (SNAPSHOT_BEFORE_RENAME, ENOSPC),
+        (SNAPSHOT_BEFORE_RENAME, EIO),
     ] {
         let ends = cluster.leader().await?;
         faults::arm(cluster.local().master_at(ends), &format!("{}=error({error})", place.0))?;

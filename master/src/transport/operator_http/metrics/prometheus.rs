@@ -155,6 +155,12 @@ fn log(page: &mut Page, context: &Context) {
         "Time for which the current log write has been pending; 0 if there is none",
     )
     .is(context.handle.log_progress().pending_for().as_secs_f64());
+    if let Some(free) = context.handle.log_progress().free_space() {
+        page.gauge("proffer_master_disk_free_bytes", "Free space on the disk of the log")
+            .is(free.bytes);
+        page.gauge("proffer_master_disk_low", "Whether that disk is low on space or inodes")
+            .is(u64::from(free.is_low));
+    }
     page.histogram(
         "proffer_master_log_write_duration_seconds",
         "Duration of a log write, including its sync",

@@ -58,6 +58,7 @@ pub(super) fn metrics(
         .chain(extensions(cluster, visibility, throttled))
         .chain(queue_delays(context))
         .chain(unhealthy_masters(master_metrics))
+        .chain(free_space(master_metrics))
         .collect()
 }
 
@@ -82,6 +83,15 @@ fn unhealthy_masters(master_metrics: &MasterMetrics) -> impl Iterator<Item = Nam
         ]
     });
     durations.filter_map(|(name, duration)| Some((name, duration?.as_millis() as f64)))
+}
+
+fn free_space(master_metrics: &MasterMetrics) -> impl Iterator<Item = Named> {
+    master_metrics.free_space.iter().flat_map(|(id, free)| {
+        [
+            (Master::disk_free_metric(*id), free.bytes as f64),
+            (Master::disk_low_metric(*id), f64::from(free.is_low)),
+        ]
+    })
 }
 
 fn tasks(cluster: &Cluster) -> Vec<Named> {
