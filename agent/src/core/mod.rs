@@ -151,6 +151,8 @@ pub enum Input {
     ConnectionsRefused(ContainerId, RefusedConnections),
     /// This container, or this pod's shared directory, has exceeded its disk limit.
     DiskExceeded(ContainerId),
+    /// This container, or this pod's shared directory, must give up its space on a nearly full disk.
+    Evicted(ContainerId),
     VolumesApplied(VolumesApplied),
     /// A call from an executor, to be answered by [`Effect::Respond`].
     Executor(ExecutorCall),
@@ -387,12 +389,8 @@ impl Core {
             Input::Attributes(attributes) => register::update_attributes(self, attributes, effects),
             Input::Discovered(amounts) => register::update_discovered_resources(self, &amounts, effects),
             Input::Joined(container, infos) => self.joined(container, infos),
-            Input::DiskExceeded(container) => match self.containers.get(&container).cloned() {
-                // Without a grace period, in which the task could write more.
-                Some(Owner::Task(name)) => terminate::terminate(self, now, &name, Cause::Disk, Duration::ZERO, effects),
-                Some(Owner::Executor(name)) => executors::disk_exceeded(self, now, &name, effects),
-                None => {}
-            },
+            Input::DiskExceeded(container) => terminate::stop_writing(self, now, &container, Cause::Disk, effects),
+            Input::Evicted(container) => terminate::stop_writing(self, now, &container, Cause::DiskPressure, effects),
             Input::Checked(container, kind, result) => {
                 if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
                     checks::handle_result(self, now, &name, kind, &result, effects);
@@ -675,6 +673,12 @@ fn cause_status(cause: Cause) -> (v1::TaskState, Option<v1::task_status::Reason>
             TaskFailed,
             Some(Reason::ContainerLimitationDisk),
             "it exceeded its disk limit",
+        ),
+        Cause::DiskPressure => (
+            TaskFailed,
+            Some(Reason::ContainerLimitationDisk),
+            "its agent's disk was nearly full, and it had the largest sandbox that `disk` does not cover: write less, \
+             or set `disk` to the space that it needs",
         ),
         Cause::AgentLeaving => (
             TaskKilled,

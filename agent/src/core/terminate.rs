@@ -12,7 +12,8 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
-use super::{Core, Effect, Phase, TaskName, Timestamp, cause_status, stop, to_duration};
+use super::{Core, Effect, Owner, Phase, TaskName, Timestamp, cause_status, stop, to_duration};
+use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
 /// Handles a kill request from the master, which comes from the framework, an operator, or the draining of this agent.
@@ -38,6 +39,21 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
     terminate(core, now, &name, cause, grace, effects);
     if let Some(member) = member {
         executors::terminate_group(core, now, &member, group_cause, grace_max, effects);
+    }
+}
+
+/// Kills a task, an executor or a pod without a grace period, in which it could write more to the disk.
+pub(super) fn stop_writing(
+    core: &mut Core,
+    now: Timestamp,
+    container: &ContainerId,
+    cause: Cause,
+    effects: &mut Vec<Effect>,
+) {
+    match core.containers.get(container).cloned() {
+        Some(Owner::Task(name)) => terminate(core, now, &name, cause, Duration::ZERO, effects),
+        Some(Owner::Executor(name)) => executors::disk_exceeded(core, now, &name, cause, effects),
+        None => {}
     }
 }
 

@@ -1,5 +1,9 @@
-//! Housekeeping: garbage collection of sandboxes and images, scans of directories without a kernel quota, and
-//! inspections of persistent volumes.
+//! Housekeeping: garbage collection of sandboxes and images, eviction under disk pressure, scans of directories
+//! without a kernel quota, and inspections of persistent volumes.
+
+mod deleted_files;
+mod eviction;
+mod pressure;
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -11,6 +15,8 @@ use proffer_images::Reclaim;
 use proffer_units::unix_time;
 use tokio::sync::mpsc;
 
+use self::eviction::Evictor;
+use self::pressure::Pressure;
 use crate::core::{Core, Input};
 use crate::event::Event;
 use crate::launch::launcher::{Launcher, sandbox_path};
@@ -29,6 +35,11 @@ const LEASE_GRACE: Duration = Duration::from_secs(3600);
 const SHARE_INTERVAL: Duration = Duration::from_secs(2);
 /// The time for which even such a team can read the output of a finished task.
 const SHARE_GRACE: Duration = Duration::from_secs(5);
+/// The interval between checks for disk pressure.
+const PRESSURE_INTERVAL: Duration = Duration::from_millis(250);
+/// The bounds of the pause after a scan under disk pressure that has found nothing to evict.
+const EVICTION_PAUSE_MIN: Duration = Duration::from_secs(1);
+const EVICTION_PAUSE_MAX: Duration = Duration::from_secs(10);
 const VOLUME_INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a disk scan lasts this many times as long as the scan, which bounds the share of time spent
 /// scanning.
@@ -129,8 +140,39 @@ pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, history: History, e
     launcher.fetcher.reclaim_from(Box::new(sandboxes.clone()));
     tokio::join!(
         sandboxes.clone().watch_shares(),
+        watch_pressure(Arc::clone(&launcher), sandboxes.clone(), events),
         collect_periodically(launcher, sandboxes)
     );
+}
+
+/// Frees space whenever the disk is about to be full: by garbage collection, and then by eviction.
+async fn watch_pressure(launcher: Arc<Launcher>, sandboxes: SandboxCollector, events: mpsc::Sender<Event>) {
+    // Exists for as long as the pressure lasts.
+    let mut evictor: Option<Evictor> = None;
+    loop {
+        let launcher = Arc::clone(&launcher);
+        let sandboxes = sandboxes.clone();
+        let events = events.clone();
+        let round = tokio::task::spawn_blocking(move || {
+            if Pressure::measure(&launcher.layout).is_none() {
+                return (None, PRESSURE_INTERVAL);
+            }
+            let mut evictor = evictor.unwrap_or_else(|| {
+                collect(&launcher, &sandboxes);
+                Evictor::new(launcher, events)
+            });
+            let _guard = sandboxes.removal_lock.lock();
+            let started = Instant::now();
+            let pause = match evictor.evict_one() {
+                Some(()) => PRESSURE_INTERVAL,
+                None => (started.elapsed() * SCAN_PAUSE_FACTOR).clamp(EVICTION_PAUSE_MIN, EVICTION_PAUSE_MAX),
+            };
+            (Some(evictor), pause)
+        });
+        let (next, pause) = round.await.unwrap_or((None, EVICTION_PAUSE_MAX));
+        evictor = next;
+        tokio::time::sleep(pause).await;
+    }
 }
 
 async fn collect_periodically(launcher: Arc<Launcher>, sandboxes: SandboxCollector) {

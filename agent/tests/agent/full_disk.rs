@@ -1,5 +1,7 @@
 //! Tests of an agent with a full disk: it logs the problem, waits for space, and loses nothing.
 
+mod eviction;
+
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +23,7 @@ impl SmallDisk {
     fn new(path: PathBuf) -> anyhow::Result<Option<Self>> {
         std::fs::create_dir_all(&path)?;
         let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", "size=8m,mode=755", "proffer-test"])
+            .args(["-t", "tmpfs", "-o", "size=8m,nr_inodes=2000,mode=755", "proffer-test"])
             .arg(&path)
             .status()?;
         if !mounted.success() {

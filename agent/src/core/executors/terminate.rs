@@ -89,8 +89,14 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
     core.set_executor_timer(name);
 }
 
-/// Kills an executor, or a pod's tasks, for exceeding the disk limit. There is no grace period in which to write more.
-pub(in crate::core) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &ExecutorName, effects: &mut Vec<Effect>) {
+/// Kills an executor, or a pod's tasks, at once for using too much of the disk.
+pub(in crate::core) fn disk_exceeded(
+    core: &mut Core,
+    now: Timestamp,
+    name: &ExecutorName,
+    cause: Cause,
+    effects: &mut Vec<Effect>,
+) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
@@ -98,10 +104,10 @@ pub(in crate::core) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &Exe
         Phase::Pod => {
             let names: Vec<TaskName> = executor.tasks.iter().map(|task| task_name(name, task)).collect();
             for task in names {
-                tasks::terminate(core, now, &task, Cause::Disk, Duration::ZERO, effects);
+                tasks::terminate(core, now, &task, cause, Duration::ZERO, effects);
             }
         }
-        Phase::Running { pid } => destroy(core, now, name, pid, Cause::Disk, effects),
+        Phase::Running { pid } => destroy(core, now, name, pid, cause, effects),
         Phase::Launching { .. } | Phase::Recovering { .. } | Phase::Terminating(_) => {}
     }
 }

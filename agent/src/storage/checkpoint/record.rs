@@ -374,6 +374,8 @@ pub enum Cause {
     NotResubscribed = 7,
     /// It exceeded its disk limit.
     Disk = 40,
+    /// It was evicted from a nearly full disk. Older agents read this as `Killed`.
+    DiskPressure = 41,
 }
 
 impl From<RecordBody> for Record {

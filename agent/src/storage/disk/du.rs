@@ -16,11 +16,18 @@ use crate::storage::confined_path;
 
 pub(super) const NAME: &str = "du";
 /// The unit of `st_blocks`.
-pub(super) const BLOCK_BYTES: u64 = 512;
+pub(crate) const BLOCK_BYTES: u64 = 512;
 /// The interval between scans. It is extended if scans take long.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// A directory tree that is deeper than this counts as exceeding every limit.
 const DEPTH_MAX: u32 = 256;
+
+/// An amount of a file system's space and inodes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Usage {
+    pub(crate) bytes: u64,
+    pub(crate) inodes: u64,
+}
 
 #[derive(Debug)]
 pub(super) struct Du;
@@ -67,11 +74,23 @@ pub(crate) fn measure(directory: &Path) -> io::Result<u64> {
 
 /// Like [`measure`], with a timeout. Also returns whether the scan completed.
 pub(crate) fn measure_within(directory: &Path, timeout: Duration) -> io::Result<(u64, bool)> {
-    let root = open_directory(directory)?;
-    let (mut total, mut inodes) = (0, HashSet::new());
+    let mut total = Usage::default();
     let deadline = Instant::now().checked_add(timeout);
-    let is_complete = add_usage(&root, 0, deadline, &mut total, &mut inodes)?;
-    Ok((total, is_complete))
+    let is_complete = add_usage(
+        &open_directory(directory)?,
+        0,
+        deadline,
+        &mut total,
+        &mut HashSet::new(),
+    )?;
+    Ok((total.bytes, is_complete))
+}
+
+/// Like [`measure`], and also counts the inodes.
+pub(crate) fn usage(directory: &Path) -> io::Result<Usage> {
+    let mut total = Usage::default();
+    add_usage(&open_directory(directory)?, 0, None, &mut total, &mut HashSet::new())?;
+    Ok(total)
 }
 
 /// Returns false on a timeout.
@@ -79,7 +98,7 @@ fn add_usage(
     directory: &OwnedFd,
     depth: u32,
     deadline: Option<Instant>,
-    total: &mut u64,
+    total: &mut Usage,
     inodes: &mut HashSet<u64>,
 ) -> io::Result<bool> {
     if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
@@ -100,10 +119,15 @@ fn add_usage(
             continue;
         }
         let bytes = u64::try_from(status.st_blocks).unwrap_or(0).saturating_mul(BLOCK_BYTES);
-        *total = total.saturating_add(bytes);
+        total.bytes = total.bytes.saturating_add(bytes);
+        total.inodes += 1;
         if FileType::from_raw_mode(status.st_mode).is_dir() {
             if depth >= DEPTH_MAX {
-                *total = u64::MAX;
+                // Half of the range leaves room for the inodes that are still counted.
+                *total = Usage {
+                    bytes: u64::MAX,
+                    inodes: u64::MAX / 2,
+                };
                 return Ok(true);
             }
             let path = std::ffi::OsStr::from_bytes(name.to_bytes());

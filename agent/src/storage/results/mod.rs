@@ -342,6 +342,19 @@ impl Results {
         true
     }
 
+    pub(crate) fn is_kept(&self, sandbox: &Path) -> bool {
+        let container = sandbox.file_name().unwrap_or_default().to_string_lossy();
+        self.index.lock().is_kept(&container)
+    }
+
+    /// Removes all files of a finished sandbox, except its logs and the outputs that are kept.
+    pub(crate) fn trim(&self, disk: &Disk, sandbox: &Path) -> io::Result<()> {
+        if self.spare(disk, sandbox) {
+            return Ok(());
+        }
+        disk.modify(sandbox, &|root| trim::trim(root, &Manifest::default()))
+    }
+
     /// Removes the fetched files that a container has not changed, unless they are its outputs.
     pub(crate) fn remove_copies(&self, container: &str) -> io::Result<()> {
         let Some(copies) = copies::take(&self.layout, container)? else {

@@ -111,9 +111,7 @@ pub(crate) fn remove_beyond_shares(
     owners: &dyn Fn(&HashSet<String>) -> Owners,
     spare: &dyn Fn(&Path) -> bool,
 ) -> u64 {
-    let tasks = subdirectories(&layout.sandboxes()).flat_map(|framework| subdirectories(&framework));
-    let runs = tasks.flat_map(|task| subdirectories(&task));
-    let named = runs.filter_map(|run| Some((run.file_name()?.to_str()?.to_owned(), run)));
+    let named = runs(layout).filter_map(|run| Some((run.file_name()?.to_str()?.to_owned(), run)));
     let finished = named.filter(|(name, _)| !live.contains(name));
     let mut runs = Vec::from_iter(finished.map(|(name, run)| (footprint(disk, &run), name, run)));
     let total = runs.iter().fold(0, |total: u64, run| total.saturating_add(run.0));
@@ -145,13 +143,24 @@ pub(crate) fn remove_beyond_shares(
     removed
 }
 
+/// Lists the sandboxes of all containers and pods.
+pub(crate) fn runs(layout: &Layout) -> impl Iterator<Item = PathBuf> {
+    let tasks = subdirectories(&layout.sandboxes()).flat_map(|framework| subdirectories(&framework));
+    tasks.flat_map(|task| subdirectories(&task))
+}
+
+/// Returns the directories of a container's or a pod's sandbox that can each have a limit.
+pub(crate) fn parts(run: &Path) -> Vec<PathBuf> {
+    if is_pod(run) {
+        subdirectories(&run.join(TASKS)).chain([run.join(SHARED)]).collect()
+    } else {
+        vec![run.to_owned()]
+    }
+}
+
 /// Returns the space of a container's or a pod's sandbox. It is capped, because a very deep tree has no measure.
 fn footprint(disk: &Disk, run: &Path) -> u64 {
-    let parts = match is_pod(run) {
-        true => subdirectories(&run.join(TASKS)).chain([run.join(SHARED)]).collect(),
-        false => vec![run.to_owned()],
-    };
-    let bytes = parts.iter().map(|part| disk.footprint(part).unwrap_or(0));
+    let bytes = parts(run).into_iter().map(|part| disk.footprint(&part).unwrap_or(0));
     bytes.fold(0, u64::saturating_add).min(1 << 44)
 }
 
