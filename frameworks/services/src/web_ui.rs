@@ -1,8 +1,11 @@
 //! Publishes the status of services to the masters, for the web UI and `proffer status`. In the masters' API, a
 //! workload is a `Subject`, its metrics are `Figure`s, and its instances are `Part`s.
 
+mod availability;
+
 use std::cmp::Reverse;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use proffer_control_api::services::Details;
 use proffer_proto::v1::scheduler::Subject;
@@ -12,6 +15,7 @@ use proffer_units::format_duration;
 use serde_json::json;
 use tokio::sync::watch;
 
+use self::availability::{Availability, minimum_ready};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, UpdateState};
 use crate::plan::restart_backoff::{FREQUENT_RESTARTS, RESTART_WINDOW};
 
@@ -21,6 +25,9 @@ const KIND: &str = "service";
 /// The minimum interval between publications.
 const INTERVAL: Duration = Duration::from_millis(250);
 
+/// The interval between publications while a service may start or stop counting as flapping without any change.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The maximum number of volume ids in a workload's details.
 const VOLUMES_MAX: usize = 200;
 
@@ -29,20 +36,31 @@ const PARTS_MAX: usize = 5_000;
 
 /// Publishes each change until the catalogue's sender is dropped.
 pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher: Publisher) {
+    let mut histories: BTreeMap<String, Availability> = BTreeMap::new();
     loop {
         {
             let catalogue = catalogue.borrow_and_update();
+            histories.retain(|id, _| catalogue.services.contains_key(id));
             // Skip a service if the scheduler's credential has no permission for its role, because the masters would
             // reject the whole call.
             let services = catalogue
                 .services
                 .iter()
                 .filter(|(_, service)| service.blocked_reason.is_none());
-            publisher.publish_all(KIND, services.map(|(id, service)| to_workload(id, service)));
+            let workloads = services.map(|(id, service)| {
+                let availability = histories.entry(id.clone()).or_default();
+                availability.observe(Instant::now(), service);
+                availability.amend(to_workload(id, service))
+            });
+            publisher.publish_all(KIND, workloads);
         }
         tokio::time::sleep(INTERVAL).await;
-        if catalogue.changed().await.is_err() {
-            return;
+        let needs_polling = histories.values().any(Availability::needs_polling);
+        tokio::select! {
+            changed = catalogue.changed() => if changed.is_err() {
+                return;
+            },
+            () = tokio::time::sleep(POLL_INTERVAL), if needs_polling => {}
         }
     }
 }
@@ -55,7 +73,6 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
         value,
         unit: None,
     };
-    let minimum = service.spec.update.minimum_healthy.unwrap_or_default() * f64::from(wanted);
     let mut instances: Vec<&Instance> = service.instances.iter().collect();
     instances.sort_by_key(|instance| (instance.ready, Reverse(instance.crash_looping), instance.index));
     // The masters advise a replacement only for a lost volume in this list. For any other, such as one that a restore
@@ -78,7 +95,7 @@ fn to_workload(id: &str, service: &ServiceStatus) -> Subject {
         figures: vec![
             metric("ready", service.ready.into()),
             metric("wanted", wanted.into()),
-            metric("minimum", minimum.ceil().max(f64::from(wanted.min(1)))),
+            metric("minimum", minimum_ready(service, wanted).into()),
             metric("outdated", service.update.outdated.into()),
             metric("version", service.version as f64),
             metric("restarts", service.restarts as f64),

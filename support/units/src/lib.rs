@@ -1,9 +1,11 @@
-//! The Gregorian calendar, Unix time, backoff, seeded random numbers, and formatting of timestamps, durations and sizes.
+//! The Gregorian calendar, Unix time, backoff, downtime, seeded random numbers, and formatting of timestamps, durations
+//! and sizes.
 
 #![warn(missing_docs)]
 
 pub mod backoff;
 pub mod calendar;
+pub mod downtime;
 mod format;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]

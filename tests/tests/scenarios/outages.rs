@@ -8,6 +8,7 @@
 //! minutes.
 
 mod client;
+mod flapping;
 mod full_disk;
 mod status;
 mod workloads;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use proffer_control_api::streaming::{Details, Savepoint, Step, Worker};
 use proffer_sdk::Publisher;
+use proffer_sdk::proto::v1::TimeInfo;
 use proffer_sdk::proto::v1::scheduler::Subject;
 use proffer_sdk::proto::v1::scheduler::subject::{Condition, Figure, Part};
 use proffer_units::{format_duration, unix_time};
@@ -65,7 +66,7 @@ pub(super) async fn follow(
         let jobs = current.jobs.iter().map(|(name, job)| {
             let history = histories.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
             let details = details.lock().get(name).cloned().unwrap_or_default();
-            let sample = sample(at_s, job);
+            let sample = sample(at_s, job, &details);
             history.record(now, &sample);
             // The lag that a rebuild or a restart leaves behind is no growth.
             if details.migration.is_some() || sample.lag_ms == 0 {
@@ -81,23 +82,36 @@ pub(super) async fn follow(
         });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;
-        if catalogue.changed().await.is_err() {
-            return;
+        let needs_polling = histories.values().any(|history| history.downtime().needs_polling());
+        tokio::select! {
+            changed = catalogue.changed() => if changed.is_err() {
+                return;
+            },
+            () = tokio::time::sleep(INTERVAL), if needs_polling => {}
         }
     }
 }
 
-fn sample(at_s: u64, job: &JobStatus) -> Sample {
+fn sample(at_s: u64, job: &JobStatus, details: &JobDetails) -> Sample {
     let report = job.report.as_ref().filter(|_| job.phase != JobPhase::Ended);
     Sample {
         at_s,
         restarts: job.restarts,
         is_down: matches!(job.phase, JobPhase::Waiting | JobPhase::Starting),
+        is_stalled: job.phase == JobPhase::Running && details.migration.is_none() && is_commit_overdue(job),
+        version: job.versions.version,
         lag_ms: lag_ms(report),
         read: report.map(|report| WorkerSummary::of(&report.vertices, 0).rows_read_per_s),
         snapshot: report.and_then(|report| report.snapshot),
         snapshot_age_ms: report.map_or(0, |report| report.committed_age_ms),
     }
+}
+
+fn is_commit_overdue(job: &JobStatus) -> bool {
+    let age_max_ms = COMMIT_AGE_MIN_MS.max(job.versions.spec.epoch_ms.saturating_mul(UNCOMMITTED_EPOCHS_MAX));
+    job.report
+        .as_ref()
+        .is_some_and(|report| report.committed_age_ms > age_max_ms)
 }
 
 fn lag_ms(report: Option<&Status>) -> i64 {
@@ -179,6 +193,7 @@ fn to_workload(
         state: Some(state.to_owned()),
         text: problem_of(report, index),
     });
+    let health = summarize(job, history, job_details.migration.as_ref());
     Subject {
         kind: KIND.to_owned(),
         name: spec.name.clone(),
@@ -187,12 +202,24 @@ fn to_workload(
         parts: parts.collect(),
         path: Some(format!("/v1/jobs/{}", spec.name)),
         details: Some(json!(details).to_string()),
-        ..with_warning(
-            summarize(job, history, job_details.migration.as_ref()),
-            job,
-            job_details,
-        )
+        ..with_warning(with_flapping(health, job, history), job, job_details)
     }
+}
+
+/// Replaces the health of an unfinished job that is down most of the time.
+fn with_flapping(health: Subject, job: &JobStatus, history: &JobHistory) -> Subject {
+    let Some(flapping) = history.downtime().flapping().filter(|_| job.outcome.is_none()) else {
+        return health;
+    };
+    let text = format!(
+        "{} is flapping: it was down or stalled {} times, for {} % of the last {}.",
+        job.name(),
+        flapping.outages,
+        flapping.percent,
+        format_duration(flapping.period)
+    );
+    let reason = health.reason.or_else(|| job.last_failure.clone());
+    with_finding(summary(Condition::Bad, "flapping", text), "job-behind", reason)
 }
 
 /// Replaces the health of a running job by a warning, unless it has a more serious finding. A healthy job names a
@@ -341,7 +368,16 @@ fn summarize_running(job: &JobStatus, history: &JobHistory, migration: Option<&M
     let restarts = history.restarts();
     if restarts >= FREQUENT_RESTARTS {
         let text = format!("{name} restarted {restarts} times within 10 min.");
-        return degraded(text, job.last_failure.clone());
+        // Each restart interrupts this finding, and must not begin its grace period again.
+        let since = history
+            .first_restart()
+            .map(|at| unix_time::now().saturating_sub(at.elapsed()));
+        return Subject {
+            since: since.map(|since| TimeInfo {
+                nanoseconds: since.as_secs().cast_signed() * 1_000_000_000,
+            }),
+            ..degraded(text, job.last_failure.clone())
+        };
     }
     let behind = |text, reason| with_finding(summary(Condition::Bad, "behind", text), "job-behind", reason);
     let problem = report.troubles.first();
@@ -355,9 +391,7 @@ fn summarize_running(job: &JobStatus, history: &JobHistory, migration: Option<&M
             ..summary(Condition::Changing, "rebuilding", text)
         };
     }
-    if report.committed_age_ms
-        > COMMIT_AGE_MIN_MS.max(job.versions.spec.epoch_ms.saturating_mul(UNCOMMITTED_EPOCHS_MAX))
-    {
+    if is_commit_overdue(job) {
         let text = format!(
             "{name} has not committed a snapshot for {}.",
             format_duration(Duration::from_secs(report.committed_age_ms / 1_000))
@@ -465,7 +499,7 @@ mod tests {
             (JobPhase::Starting, 3, "waits"),
         ] {
             (job.phase, job.restarts) = (phase, restarts);
-            history.record(Instant::now(), &sample(0, &job));
+            history.record(Instant::now(), &sample(0, &job, &JobDetails::default()));
             let summary = summarize(&job, &history, None);
             assert_eq!((summary.state(), summary.finding.is_some()), (state, state == "waits"));
         }

@@ -2,6 +2,8 @@
 //!
 //! A scheduler names the kind of finding in the status that it publishes for a workload.
 
+use proffer_proto::v1::scheduler::subject::Condition;
+
 use super::{Finding, IgnoreFilter, Severity, has_lasted};
 use crate::links;
 use crate::model::{BATCH_JOB, Millis, Model, STREAMING_JOB, Workload};
@@ -45,6 +47,10 @@ const WAITING_JOB_STATE: &str = "waits";
 /// lagging job.
 const WAITING_JOB_GRACE: Millis = 10_000;
 
+/// The state of a workload with repeated outages. It has no grace period, because its scheduler has already observed it
+/// for long enough.
+const FLAPPING_STATE: &str = "flapping";
+
 /// The grace period of a service that is down.
 const OUTAGE_GRACE: Millis = 20_000;
 
@@ -54,10 +60,11 @@ const LISTED_MAX: usize = 3;
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     for (kind, grace, plural_text) in WORKLOAD_FINDINGS {
         let affected = model.workloads.iter().filter(|workload| workload.finding == kind);
-        let grace = |workload: &Workload| match workload.kind == STREAMING_JOB && workload.state == WAITING_JOB_STATE {
-            true => WAITING_JOB_GRACE,
-            false if is_down(workload) => grace.min(OUTAGE_GRACE),
-            false => grace,
+        let grace = |workload: &Workload| match workload.state.as_str() {
+            FLAPPING_STATE => 0,
+            WAITING_JOB_STATE if workload.kind == STREAMING_JOB => WAITING_JOB_GRACE,
+            _ if is_down(workload) => grace.min(OUTAGE_GRACE),
+            _ => grace,
         };
         let affected: Vec<&Workload> = affected
             .filter(|workload| {
@@ -132,7 +139,12 @@ fn combined_finding(kind: &'static str, plural_text: &str, affected: &[&Workload
 }
 
 fn severity(default: Severity, workload: &Workload) -> Severity {
-    if is_down(workload) { Severity::Bad } else { default }
+    let is_mostly_down = workload.state == FLAPPING_STATE && workload.condition == Condition::Bad;
+    if is_mostly_down || is_down(workload) {
+        Severity::Bad
+    } else {
+        default
+    }
 }
 
 /// Returns true for a service that is below its minimum of ready instances, or is short and has none.

@@ -1,9 +1,10 @@
-//! The recent history of a job: lag trend, restarts, snapshots and chart points.
+//! The recent history of a job: lag trend, restarts, downtime, snapshots and chart points.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use proffer_control_api::streaming::{ChartPoints, Snapshot as CommittedSnapshot};
+use proffer_units::downtime::Downtime;
 use tokio::time::Instant;
 
 use crate::report::Snapshot;
@@ -26,6 +27,9 @@ pub(super) struct Sample {
     pub(super) restarts: u64,
     /// True while the job is waiting or starting.
     pub(super) is_down: bool,
+    /// True while the job is running, but its next commit is overdue.
+    pub(super) is_stalled: bool,
+    pub(super) version: u64,
     /// The watermark lag.
     pub(super) lag_ms: i64,
     /// Input rows per second; `None` while the job is not running.
@@ -44,6 +48,9 @@ pub(super) struct JobHistory {
     restarts: VecDeque<(Instant, u64)>,
     /// The restart count before the current downtime.
     restarts_before_downtime: u64,
+    /// The failures and stalls of `version`. A first start, an update and a rescale are not among them.
+    downtime: Downtime,
+    version: u64,
     last_point_at: Option<Instant>,
     history: ChartPoints,
     snapshots: VecDeque<CommittedSnapshot>,
@@ -56,6 +63,8 @@ impl JobHistory {
             lag_is_growing: false,
             restarts: VecDeque::new(),
             restarts_before_downtime: u64::MAX,
+            downtime: Downtime::default(),
+            version: 0,
             last_point_at: None,
             history: ChartPoints::default(),
             snapshots: VecDeque::new(),
@@ -79,6 +88,12 @@ impl JobHistory {
         if !job.is_down || job.restarts < self.restarts_before_downtime {
             self.restarts_before_downtime = job.restarts;
         }
+        if self.version != job.version {
+            self.version = job.version;
+            self.downtime = Downtime::default();
+        }
+        self.downtime
+            .observe(now.into_std(), job.is_stalled || self.has_not_recovered());
         if let Some(snapshot) = job.snapshot
             && self.snapshots.back().is_none_or(|last| last.epoch != snapshot.epoch)
         {
@@ -116,6 +131,15 @@ impl JobHistory {
     pub(super) fn has_not_recovered(&self) -> bool {
         let latest = self.restarts.back();
         latest.is_some_and(|(_, restarts)| *restarts > self.restarts_before_downtime)
+    }
+
+    pub(super) fn downtime(&self) -> &Downtime {
+        &self.downtime
+    }
+
+    /// The time of the oldest recent restart.
+    pub(super) fn first_restart(&self) -> Option<Instant> {
+        self.restarts.get(1).map(|(at, _)| *at)
     }
 
     /// The number of recent restarts.
@@ -186,6 +210,34 @@ mod tests {
             (&snapshots[0]["epoch"], &snapshots[0]["at_ms"]),
             (&json!(1_790), &json!(3_580_000))
         );
+    }
+
+    #[test]
+    fn failures_and_stalls_are_flapping_and_planned_restarts_are_not() {
+        let is_flapping = |sample: fn(u64, bool) -> Sample| {
+            let begin = Instant::now();
+            let mut history = JobHistory::new(begin);
+            for second in 0..120 {
+                history.record(
+                    begin + Duration::from_secs(second),
+                    &sample(second / 10, second % 10 < 8),
+                );
+            }
+            history.downtime().flapping().is_some()
+        };
+        assert!(is_flapping(|restarts, is_down| Sample {
+            restarts,
+            is_down,
+            ..Sample::default()
+        }));
+        assert!(is_flapping(|_, is_stalled| Sample {
+            is_stalled,
+            ..Sample::default()
+        }));
+        assert!(!is_flapping(|_, is_down| Sample {
+            is_down,
+            ..Sample::default()
+        }));
     }
 
     #[test]
