@@ -359,6 +359,51 @@ tests:
             exp_annotations:
               summary: 'Framework state uses more than 80 % of its limit in the masters'
               description: 'Raise `state-bytes-max` on all masters, or delete framework state that is no longer needed.'
+  - name: 'space-low: disk'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_disk_low{instance="n1:5050",job="proffer-master"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: space-low, exp_alerts: []}
+      - eval_time: 35m
+        alertname: space-low
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: disk, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'The disk of master n1:5050 is low on space or inodes'
+              description: 'Delete files there. On a full disk, the master stops once its log has used its reserve.'
+  - name: 'flapping: down for 45 s of each minute, and up at every evaluation'
+    interval: 15s
+    input_series:
+      - series: 'proffer_services_instances_ready{instance="n1:8090",job="proffer-schedulers",service="web"}'
+        values: &flapping 1x80 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1
+      - {series: 'proffer_services_instances_wanted{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 1x112}
+      - {series: 'proffer_stream_job_up{instance="n1:5053",job="proffer-schedulers",exported_job="clicks"}', values: *flapping}
+    alert_rule_test:
+      - {eval_time: 22m, alertname: service-short, exp_alerts: []}
+      - {eval_time: 22m, alertname: job-behind, exp_alerts: []}
+      - eval_time: 26m
+        alertname: service-short
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Service web has too few ready instances, or is flapping'
+              description: '`proffer service show web` shows why the other instances are not ready.'
+      - eval_time: 26m
+        alertname: job-behind
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: clicks}
+            exp_annotations:
+              summary: 'Job clicks has growing lag, completes no snapshots, or is flapping'
+              description: '`proffer stream show clicks` shows its steps.'
+    # The rule of docs/guides/monitor.md.
+    promql_expr_test:
+      - expr: &guide count_over_time((proffer_services_instances_ready == 0 and proffer_services_instances_wanted > 0)[2m:5s]) > 12
+        eval_time: 21m
+        exp_samples: []
+      - expr: *guide
+        eval_time: 22m
+        exp_samples: [{labels: '{instance="n1:8090",job="proffer-schedulers",service="web"}', value: 18}]
   - name: 'service-short'
     interval: 1m
     input_series:
@@ -371,7 +416,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
             exp_annotations:
-              summary: 'Service web has only 2 ready instances'
+              summary: 'Service web has too few ready instances, or is flapping'
               description: '`proffer service show web` shows why the other instances are not ready.'
   - name: 'service-failing: crash loop'
     interval: 1m
@@ -517,7 +562,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
             exp_annotations:
-              summary: 'Job bids has growing lag, or completes no snapshots'
+              summary: 'Job bids has growing lag, completes no snapshots, or is flapping'
               description: '`proffer stream show bids` shows its steps.'
   - name: 'job-behind: no snapshots'
     interval: 1m
@@ -530,7 +575,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
             exp_annotations:
-              summary: 'Job bids has growing lag, or completes no snapshots'
+              summary: 'Job bids has growing lag, completes no snapshots, or is flapping'
               description: '`proffer stream show bids` shows its steps.'
   - name: 'job-behind: a paused source of a job that catches up'
     interval: 1m

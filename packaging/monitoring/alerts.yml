@@ -235,13 +235,30 @@ groups:
           summary: Framework state uses more than 80 % of its limit in the masters
           description: Raise `state-bytes-max` on all masters, or delete framework state that is no longer needed.
 
+      - alert: space-low
+        expr: proffer_master_disk_low > 0
+        for: 30s
+        labels:
+          severity: warning
+          resource: disk
+        annotations:
+          summary: The disk of master {{ $labels.instance }} is low on space or inodes
+          description: Delete files there. On a full disk, the master stops once its log has used its reserve.
+
+      # The second part keeps a flapping service firing: it was short for more than 30 of the last 60 steps.
       - alert: service-short
-        expr: proffer_services_instances_ready < proffer_services_instances_wanted
+        expr: |
+          proffer_services_instances_ready < proffer_services_instances_wanted
+          or (
+            proffer_services_instances_ready
+            and count_over_time((proffer_services_instances_ready < proffer_services_instances_wanted)[5m:5s]) > 30
+            and resets(proffer_services_instances_ready[5m]) >= 3
+          )
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: Service {{ $labels.service }} has only {{ $value }} ready instances
+          summary: Service {{ $labels.service }} has too few ready instances, or is flapping
           description: '`proffer service show {{ $labels.service }}` shows why the other instances are not ready.'
 
       - alert: service-failing
@@ -318,11 +335,12 @@ groups:
             unless max_over_time(proffer_stream_job_rebuilding[5m]) > 0
           )
           or (proffer_stream_committed_age_seconds > 120 unless proffer_stream_job_rebuilding > 0)
+          or (avg_over_time(proffer_stream_job_up[5m]) < 0.5 and resets(proffer_stream_job_up[5m]) >= 3)
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: Job {{ $labels.exported_job }} has growing lag, or completes no snapshots
+          summary: Job {{ $labels.exported_job }} has growing lag, completes no snapshots, or is flapping
           description: '`proffer stream show {{ $labels.exported_job }}` shows its steps.'
 
       - alert: job-restarts

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
 const PAGE: &str = include_str!("../../../docs/reference/metrics/README.md");
+const GUIDE: &str = include_str!("../../../docs/guides/monitor.md");
 const RULES: &str = include_str!("../../../packaging/monitoring/alerts.yml");
 const RULE_TESTS: &str = include_str!("../../../packaging/monitoring/alerts-test.yml");
 const DASHBOARD: &str = include_str!("../../../packaging/monitoring/dashboard.json");
@@ -40,6 +41,9 @@ fn each_alert_rule_is_tested_firing_and_silent() -> anyhow::Result<()> {
         let silent = format!("alertname: {name}, exp_alerts: []");
         let firing = format!("alertname: {name}\n        exp_alerts:\n");
         ensure!(RULE_TESTS.contains(&silent) && RULE_TESTS.contains(&firing), "{name}");
+    }
+    for expression in GUIDE.lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
+        ensure!(RULE_TESTS.contains(expression), "{expression}");
     }
     if has_prometheus() {
         let mut promtool = Command::new("promtool");
