@@ -200,7 +200,7 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
     .await?;
     let recovered = private_ports.recover(crate::launch::launcher::private_ports::recovered(&core, &networks));
     recovered.map_err(system_error(format!("enforce {}", layout.private_ports().display())))?;
-    let adjust_priorities = batch_priority::recover(&core, &containerizer);
+    let adjust_priorities = batch_priority::recover(&config, &core, &containerizer);
     let discovered = discovery::offered(&config, &containerizer);
     start_core(&mut core, found_volumes, &discovered, &images, &mut initial_effects)?;
     let fetch_cache = layout.fetch_cache();

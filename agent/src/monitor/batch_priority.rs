@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use proffer_errors::with_causes;
 
+use crate::config::Config;
 use crate::container::cgroups::BatchPriority;
 use crate::container::containerizer::Containerizer;
 use crate::core::Core;
@@ -19,17 +20,19 @@ impl Drop for StopGuard {
 }
 
 /// Adopts the recovered containers, and returns the loop that adjusts the priorities until it is dropped.
-pub(crate) fn recover(core: &Core, containerizer: &Containerizer) -> impl Future<Output = ()> + use<> {
+pub(crate) fn recover(config: &Config, core: &Core, containerizer: &Containerizer) -> impl Future<Output = ()> + use<> {
     let guard = containerizer.batch_priority().map(|priority| {
         adopt(core, containerizer, priority);
         StopGuard(Arc::clone(priority))
     });
+    let cpus = config.resources.iter().filter(|resource| resource.name == "cpus");
+    let offered_cpus: f64 = cpus.filter_map(|resource| Some(resource.scalar.as_ref()?.value)).sum();
     async move {
         let Some(guard) = guard else { return };
         loop {
             tokio::time::sleep(BatchPriority::INTERVAL).await;
             let priority = Arc::clone(&guard.0);
-            let _ = tokio::task::spawn_blocking(move || priority.adjust()).await;
+            let _ = tokio::task::spawn_blocking(move || priority.adjust(offered_cpus)).await;
         }
     }
 }

@@ -13,22 +13,25 @@ use parking_lot::Mutex;
 use proffer_errors::with_causes;
 
 use super::cpu::PERIOD_USEC;
-use super::{Controller, Cpu, Error, Hierarchy, Unified};
+use super::host_cpu::HostCpuSample;
+use super::{Controller, Cpu, Error, Unified};
 use crate::spec::{ContainerId, Resources, Usage};
 
 /// The part of its allocation that a container may lose in the long run.
 const LOSS_TOLERATED: f64 = 0.02;
 /// The delay up to which a container yields. It covers the error of samples that cut through quota periods.
 const YIELD_DELAY_SECONDS_MAX: f64 = 0.2;
-/// One interval without any CPU time more. A container with this delay keeps its normal weight for 25 s.
+/// The cap on the delay, so that a container yields again at most 25 s after an overload.
 const DELAY_SECONDS_MAX: f64 = YIELD_DELAY_SECONDS_MAX + BatchPriority::INTERVAL.as_secs_f64();
+/// The availability below which a host counts as busy. Unused allocations usually cover a smaller shortage.
+const BUSY_HOST_AVAILABILITY: f64 = 0.9;
 
 /// The owner of the CPU weights of running containers.
 #[derive(Debug)]
 pub struct BatchPriority {
     cpu: Arc<Cpu>,
     /// The source of the measurements. Without it, no container yields.
-    unified: Option<Arc<Hierarchy>>,
+    unified: Option<Arc<Unified>>,
     state: Mutex<State>,
 }
 
@@ -37,6 +40,7 @@ struct State {
     containers: BTreeMap<ContainerId, BatchContainer>,
     /// The containers' mean delay. New ones start with it, or each short task would starve until its first sample.
     mean_delay: Delay,
+    host_sample: Option<HostCpuSample>,
     is_stopped: bool,
 }
 
@@ -49,7 +53,7 @@ struct BatchContainer {
     sample: Sample,
 }
 
-/// How far a container has fallen behind by waiting for a CPU, beyond [`LOSS_TOLERATED`].
+/// The time that a container has lost by waiting for a CPU, beyond [`LOSS_TOLERATED`].
 #[derive(Clone, Copy, Debug, Default)]
 struct Delay {
     seconds: f64,
@@ -65,7 +69,7 @@ impl BatchPriority {
     /// The time between calls of [`Self::adjust`].
     pub const INTERVAL: Duration = Duration::from_millis(500);
 
-    pub(super) fn new(cpu: Arc<Cpu>, unified: Option<Arc<Hierarchy>>) -> Self {
+    pub(super) fn new(cpu: Arc<Cpu>, unified: Option<Arc<Unified>>) -> Self {
         Self {
             cpu,
             unified,
@@ -90,8 +94,9 @@ impl BatchPriority {
     }
 
     /// Measures each batch container, and decides whether it yields. Blocks.
-    pub fn adjust(&self) {
+    pub fn adjust(&self, offered_cpus: f64) {
         let ids = Vec::from_iter(self.state.lock().containers.keys().cloned());
+        let availability = self.measure_availability(offered_cpus);
         // A pod's own counters miss the throttling of its members, so it follows the member with the largest delay.
         let mut pod_delays: BTreeMap<ContainerId, Delay> = BTreeMap::new();
 
@@ -102,7 +107,7 @@ impl BatchPriority {
                 continue;
             };
             let sample = self.sample(id);
-            let lost_seconds = sample.lost_seconds(&container.sample, container.weight_thousandths);
+            let lost_seconds = sample.lost_seconds(&container.sample, container.weight_thousandths, availability);
             let own_delay = container.delay.after(sample.at - container.sample.at, lost_seconds);
             container.delay = pod_delays.remove(id).unwrap_or(own_delay);
             container.sample = sample;
@@ -161,10 +166,24 @@ impl BatchPriority {
         Ok(())
     }
 
+    /// Returns the [`HostCpuSample::availability`] since the last call, or 1 unless the host was busy.
+    fn measure_availability(&self, offered_cpus: f64) -> f64 {
+        let sample = self.unified.as_deref().and_then(HostCpuSample::read);
+        let earlier = std::mem::replace(&mut self.state.lock().host_sample, sample);
+        sample
+            .zip(earlier)
+            .map(|(sample, earlier)| sample.availability(earlier, offered_cpus))
+            .filter(|availability| *availability < BUSY_HOST_AVAILABILITY)
+            .unwrap_or(1.0)
+    }
+
     /// Reads the CPU statistics. Those that cannot be read stay `None`, which counts as starvation.
     fn sample(&self, id: &ContainerId) -> Sample {
         let mut usage = Usage::default();
-        let unified = self.unified.iter().map(|hierarchy| (hierarchy, Unified::stat_files()));
+        let unified = self
+            .unified
+            .iter()
+            .map(|unified| (unified.hierarchy(), Unified::stat_files()));
         for (hierarchy, files) in unified.chain([(self.cpu.hierarchy(), self.cpu.stat_files())]) {
             for (file, parse) in files.iter().filter(|(file, _)| file.starts_with("cpu.")) {
                 parse(hierarchy.read(id, file).unwrap_or_default().as_bytes(), &mut usage);
@@ -204,14 +223,19 @@ impl Delay {
 impl Sample {
     /// Returns the time since `earlier` for which the container wanted its allocation and did not get it. The result is
     /// negative if it got more.
-    fn lost_seconds(&self, earlier: &Sample, allocation_thousandths: u64) -> f64 {
+    fn lost_seconds(&self, earlier: &Sample, allocation_thousandths: u64, availability: f64) -> f64 {
         let seconds = |counter_usec: fn(&Usage) -> Option<u64>| {
             let growth = counter_usec(&self.usage)?.saturating_sub(counter_usec(&earlier.usage)?);
             Some(Duration::from_micros(growth).as_secs_f64())
         };
         let elapsed = (self.at - earlier.at).as_secs_f64();
         let cpus = allocation_thousandths.max(1) as f64 / 1000.0;
-        let unused = elapsed - seconds(|usage| usage.cpu_usec).unwrap_or_default() / cpus;
+        let used = seconds(|usage| usage.cpu_usec).unwrap_or_default() / cpus;
+        if used >= elapsed {
+            return elapsed - used;
+        }
+        // Weights act only among containers, so they cannot regain what the host's other processes have taken.
+        let unused = (elapsed - used / availability).max(0.0);
 
         // Without pressure stall information, a container that sleeps looks like one that waits.
         let stalled = seconds(|usage| Some(usage.cpu_pressure?.full_usec)).unwrap_or(elapsed);
@@ -236,6 +260,16 @@ mod tests {
 
     /// Returns the milliseconds that a container of half a CPU has lost in one second.
     fn lost_ms(used_ms: u64, stalled_ms: Option<u64>, throttled_ms: u64, throttled_periods: u64) -> f64 {
+        lost_ms_on_host(1.0, used_ms, stalled_ms, throttled_ms, throttled_periods)
+    }
+
+    fn lost_ms_on_host(
+        availability: f64,
+        used_ms: u64,
+        stalled_ms: Option<u64>,
+        throttled_ms: u64,
+        throttled_periods: u64,
+    ) -> f64 {
         let start = Instant::now();
         let sample = |second: u64| Sample {
             at: start + Duration::from_secs(second),
@@ -250,7 +284,7 @@ mod tests {
                 ..Usage::default()
             },
         };
-        (sample(2).lost_seconds(&sample(1), 500) * 1000.0).round()
+        (sample(2).lost_seconds(&sample(1), 500, availability) * 1000.0).round()
     }
 
     #[test]
@@ -265,6 +299,12 @@ mod tests {
             "throttled on 8 CPUs, then starved"
         );
         assert_eq!(lost_ms(750, Some(250), 0, 0), -500.0, "bursts");
+    }
+
+    #[test]
+    fn on_a_busy_host_a_container_keeps_its_proportion() {
+        let lost = [125, 250, 400].map(|used_ms| lost_ms_on_host(0.5, used_ms, Some(1000 - used_ms), 0, 0));
+        assert_eq!(lost, [500.0, 0.0, 0.0]);
     }
 
     #[test]

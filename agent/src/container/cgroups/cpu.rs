@@ -13,7 +13,7 @@ use crate::spec::{ContainerId, Limit, Resources, Usage};
 pub(super) const PERIOD_USEC: u64 = 100_000;
 /// The kernel's minimum quota.
 const QUOTA_USEC_MIN: u64 = 1_000;
-/// Where the kernel lacks `cpu.idle`, a container's weight is divided by this number instead.
+/// The divisor of an idle container's weight on a kernel without `cpu.idle`.
 const IDLE_WEIGHT_DIVISOR: u64 = 100;
 
 #[derive(Debug)]

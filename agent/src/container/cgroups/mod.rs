@@ -9,6 +9,7 @@ mod batch_priority;
 mod cpu;
 mod delegation;
 mod hierarchy;
+mod host_cpu;
 mod io;
 mod memory;
 mod mount_unified;

@@ -120,9 +120,6 @@ impl Cgroups {
             Ok(Some(opened))
         };
         let cpu = controller("cpu")?.map(|hierarchy| Arc::new(Cpu::new(hierarchy)));
-        let batch_priority = cpu
-            .clone()
-            .map(|cpu| Arc::new(BatchPriority::new(cpu, unified.clone())));
         let memory = controller("memory")?.map(|hierarchy| Arc::new(Memory { hierarchy }));
         let pids = controller("pids")?.map(|hierarchy| Arc::new(Pids { hierarchy }));
         let io = controller("io")?.map(|hierarchy| Arc::new(Io { hierarchy }));
@@ -141,6 +138,9 @@ impl Cgroups {
             stat_files.extend(files.map(|file| (controller.hierarchy().clone(), *file)));
         }
         let unified = unified.map(|hierarchy| Arc::new(Unified { hierarchy }));
+        let batch_priority = cpu
+            .clone()
+            .map(|cpu| Arc::new(BatchPriority::new(cpu, unified.clone())));
         Ok(Cgroups {
             cpu,
             batch_priority,

@@ -3,6 +3,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use proffer_shim::record::number;
 
@@ -31,6 +32,13 @@ impl Unified {
             return Ok(false);
         }
         self.hierarchy.write(container, "cgroup.kill", "1").map(|()| true)
+    }
+
+    /// Returns the CPU time of all containers, including exited ones.
+    pub(crate) fn cpu_time(&self) -> Option<Duration> {
+        let text = std::fs::read_to_string(self.hierarchy.root().join("cpu.stat")).ok()?;
+        let microseconds = text.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
+        microseconds.parse().ok().map(Duration::from_micros)
     }
 
     /// Returns the files for CPU time, processes and pressure.

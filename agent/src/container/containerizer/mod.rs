@@ -452,10 +452,7 @@ impl Containerizer {
 
     /// Returns the CPU time of all containers, including exited ones, if the kernel accounts it.
     pub fn cpu_time(&self) -> Option<Duration> {
-        let hierarchy = self.inner.cgroups.unified.as_ref()?.hierarchy();
-        let text = std::fs::read_to_string(hierarchy.root().join("cpu.stat")).ok()?;
-        let microseconds = text.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
-        microseconds.parse().ok().map(Duration::from_micros)
+        self.inner.cgroups.unified.as_ref()?.cpu_time()
     }
 
     /// Lists the containers that have not been removed.

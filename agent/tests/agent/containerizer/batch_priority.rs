@@ -43,7 +43,7 @@ fn starved_containers_and_pods_get_their_weights_back() {
         assert_eq!(priority(&host, "small"), Priority::Idle);
 
         WAIT.blocking("the normal weights", || {
-            host.containerizer().batch_priority().unwrap().adjust();
+            host.containerizer().batch_priority().unwrap().adjust(2.0);
             ["small", "pod", "pod/large"].map(|cgroup| priority(&host, cgroup)) == [250, 750, 750].map(Priority::Weight)
         });
         // A new container does not have to starve first.
