@@ -9,7 +9,8 @@
 //! `--only=latency` kills nothing. With `--latency-sensitive`, the batch job opts out of batch priority.
 //! `cargo test --workspace --bench side-by-side` runs the debug build.
 
-use std::io::{BufRead, BufReader, Write};
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -17,9 +18,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use proffer_skip::wait::Wait;
 use proffer_streaming::scheduler::{JobPhase, JobStatus};
-use proffer_tests::streams::{generator, totals};
 use proffer_tests::{Cluster, Teams, bench, cluster};
 use proffer_units::random::SplitMix64;
+use proffer_units::unix_time;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -32,7 +33,10 @@ const BATCH: &str = "burn";
 const TASK_CPUS: f64 = 0.25;
 const REQUEST_CPU_MICROSECONDS: u64 = 500;
 const MEAN_PAUSE: Duration = Duration::from_millis(4);
-const ROWS_PER_SECOND: u64 = 1000;
+/// The input of the streaming job. The client appends a line for each request.
+const LOG: &str = "requests.log";
+/// About 40 lines. A worker of the debug build that wakes up for each line uses its whole quota.
+const LOG_BUFFER_BYTES: usize = 1024;
 /// After this time, an instance or a worker restarts without backoff.
 const PHASE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,6 +83,8 @@ async fn main() -> anyhow::Result<()> {
         eprintln!("{BENCH}: beside batch tasks: {:.2?}", beside_batch[round]);
         cluster.cancel_batch().await?;
     }
+    let outputs = std::fs::read_dir(cluster.teams.data.join("totals"))?;
+    ensure!(outputs.count() > 0, "the streaming job has written nothing");
 
     let compare = |figure: &str, value: fn(&Phase) -> f64| {
         let alone = median(&alone, value);
@@ -115,7 +121,16 @@ impl SideBySide {
         let file = teams.file("service.json", &service.to_string())?;
         teams.a.succeed(&["service", "run", &file]).await?;
 
-        let sql = totals(&generator(None, ROWS_PER_SECOND), &teams.data.join("out"));
+        let log = teams.file(LOG, "")?;
+        let data = teams.data.display();
+        let sql = format!(
+            "CREATE SOURCE requests (
+               ts_ms BIGINT, at AS TO_TIMESTAMP_LTZ(ts_ms, 3), WATERMARK FOR at AS at - INTERVAL '1' SECOND
+             ) WITH (connector = 'files', path = '{log}', format = 'json');
+             CREATE SINK totals WITH (connector = 'files', path = '{data}/totals', format = 'json') AS
+             SELECT window_start, COUNT(*) AS requests
+             FROM TUMBLE(requests, at, INTERVAL '1' SECOND) GROUP BY window_start, window_end;"
+        );
         let stream = json!({ "name": STREAM, "sql": sql, "workers": 1, "cpus": TASK_CPUS, "mem": 128 });
         let path = format!("/v1/jobs/{STREAM}");
         let (status, body) = teams.a.http("PUT", &streaming, &path, &stream.to_string()).await?;
@@ -159,8 +174,9 @@ impl SideBySide {
         let started = Instant::now();
         let seconds_before = batch_seconds()?;
         let port = instance.port;
+        let log = File::options().append(true).open(self.teams.data.join(LOG))?;
         // The thread gets real-time priority, so it must not be one of the runtime's.
-        let client = std::thread::spawn(move || sorted_latencies_ms(port, round as u64));
+        let client = std::thread::spawn(move || sorted_latencies_ms(port, round as u64, log));
         let latencies = client.join().expect("the client does not panic")?;
         let allocated_seconds = self.batch_tasks as f64 * TASK_CPUS * started.elapsed().as_secs_f64();
         let mut phase = Phase {
@@ -233,7 +249,7 @@ impl SideBySide {
 
 /// Sends requests with exponentially distributed pauses. With real-time priority, the calling thread never waits for a
 /// CPU, like a client on another machine.
-fn sorted_latencies_ms(port: u16, seed: u64) -> anyhow::Result<Vec<f64>> {
+fn sorted_latencies_ms(port: u16, seed: u64, log: File) -> anyhow::Result<Vec<f64>> {
     let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
     let status = Command::new("chrt").args(["--fifo", "--pid", "1", &thread]).status();
     ensure!(
@@ -242,6 +258,7 @@ fn sorted_latencies_ms(port: u16, seed: u64) -> anyhow::Result<Vec<f64>> {
     );
 
     let mut connection = connect(port)?;
+    let mut log = BufWriter::with_capacity(LOG_BUFFER_BYTES, log);
     let mut random = SplitMix64::new(seed);
     let mut latencies = Vec::new();
     let deadline = Instant::now() + if bench::is_quick() { PHASE / 4 } else { PHASE };
@@ -251,6 +268,7 @@ fn sorted_latencies_ms(port: u16, seed: u64) -> anyhow::Result<Vec<f64>> {
         let sent = Instant::now();
         request(&mut connection)?;
         latencies.push(milliseconds_since(sent));
+        log.write_all(format!("{{\"ts_ms\":{}}}\n", unix_time::now().as_millis()).as_bytes())?;
     }
     latencies.sort_by(f64::total_cmp);
     Ok(latencies)
