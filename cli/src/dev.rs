@@ -3,7 +3,7 @@
 mod access;
 mod addresses;
 mod agents;
-mod schedulers;
+pub(crate) mod schedulers;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -119,6 +119,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         true => None,
         false => {
             let options = SchedulerOptions {
+                names: schedulers::NAMES,
                 program: &program,
                 directory: &directory,
                 user: args.task_user(),

@@ -18,7 +18,7 @@ use crate::{block_on, dev, exit};
 pub(crate) enum Program {
     /// Start a cluster on this machine and run it until Ctrl-C.
     Dev(dev::DevArgs),
-    /// Run a demo: a cluster with a web service, a streaming job and injected failures.
+    /// Run a demo: a cluster with a web service, a streaming job, a batch job and injected failures.
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
     /// Validate settings files, and show a program's effective settings.

@@ -1,4 +1,4 @@
-//! The demo's local cluster, with the services and streaming frameworks.
+//! The demo's local cluster, with the schedulers of services, streaming jobs and batch jobs.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,11 @@ use proffer_services::{Catalogue, Endpoint, Remote, ServiceSpec};
 use serde::Deserialize;
 use tokio::sync::watch;
 
+use super::batch::BatchJob;
 use super::image::{self, Image, ImageServiceReport};
 use super::job::{self, Job};
 use super::{ErrorContext, SERVICE, announce, failed, with_timeout};
+use crate::dev::schedulers::{SchedulerOptions, Schedulers};
 use crate::exit::Failure;
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all, rootless};
 use crate::preflight;
@@ -35,6 +37,7 @@ pub(crate) struct DemoCluster {
     pub(crate) cluster: LocalCluster,
     services: Option<proffer_services::Handle>,
     streaming: Option<proffer_streaming::scheduler::Handle>,
+    jobs: Option<Schedulers>,
 }
 
 impl DemoCluster {
@@ -93,6 +96,7 @@ impl DemoCluster {
             cluster,
             services: None,
             streaming: None,
+            jobs: None,
         })
     }
 
@@ -152,6 +156,22 @@ impl DemoCluster {
         Job::start(remote, &self.directory).await
     }
 
+    /// Starts the scheduler of batch jobs with a job that fills the cluster.
+    pub(crate) async fn start_batch_job(&mut self) -> Result<BatchJob, Failure> {
+        let options = SchedulerOptions {
+            names: &["jobs"],
+            program: &self.program,
+            directory: &self.directory,
+            user: Some(USER),
+            dns: None,
+            is_rootless: self.is_rootless,
+        };
+        let masters = self.masters();
+        let schedulers = self.jobs.insert(Schedulers::start(&masters, options).await?);
+        let (_, control) = schedulers.addresses().next().expect("one scheduler was started");
+        BatchJob::start(masters, control.to_owned()).await
+    }
+
     pub(crate) fn remote(&self) -> &Remote {
         self.services
             .as_ref()
@@ -192,6 +212,9 @@ impl DemoCluster {
 
     /// Stops everything, and returns any leaked processes and cgroups.
     pub(crate) async fn tear_down(mut self, remove: bool) -> Result<Vec<String>, Failure> {
+        if let Some(jobs) = self.jobs.take() {
+            jobs.stop().await;
+        }
         if let Some(streaming) = self.streaming.take() {
             with_timeout("the streaming framework to stop", streaming.teardown())
                 .await?

@@ -1,10 +1,11 @@
 //! `proffer demo`: runs a cluster under load, injects failures, and verifies that no request is lost.
 //!
 //! The demo starts three masters. It deploys a web service, and a second service from an image that it builds. A SQL
-//! streaming job follows the web service's access logs. Under load, the demo kills the leading master, an instance and
-//! a worker, and tries to bind forbidden ports. Then it compares the counts. Without root it skips the image and the
-//! ports.
+//! streaming job follows the web service's access logs. Another role's batch job takes all remaining CPUs. Under load,
+//! the demo kills the leading master, an instance and a worker, and tries to bind forbidden ports. Then it compares the
+//! counts. Without root it skips the image and the ports.
 
+mod batch;
 mod burst;
 mod cluster;
 mod failover;
@@ -97,6 +98,7 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
     let addresses = demo.deploy_web().await?;
     let image_service = demo.deploy_image().await?;
     let job = demo.start_job().await?;
+    let batch_job = demo.start_batch_job().await?;
     let started = Instant::now();
     let prefix = format!("demo-{}", std::process::id());
     let mut config = load::Config::requests(args.requests, &prefix);
@@ -119,6 +121,7 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
     progress_until(&load, &job, args.requests).await?;
     let report = load.finish().await;
     let elapsed = started.elapsed();
+    let batch_tasks = batch_job.cancel().await?;
 
     announce("the load has finished; draining the streaming job");
     let ended = job.drain().await?;
@@ -144,6 +147,9 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         job_drained: ended.outcome == Some(Outcome::Finished),
         job_restarts: ended.restarts,
         worker_gap_ms,
+        batch_tasks_running: batch_tasks.running,
+        batch_tasks_waiting: batch_tasks.waiting,
+        batch_tasks_failed: batch_tasks.failed,
         masters: cluster::MASTERS as u64,
         leader_gap_ms: failover_report.api_gap_ms,
         gap_requests_answered: failover_report.requests_answered,
@@ -151,7 +157,10 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         gap_tasks_lost: failover_report.tasks_lost,
         gap_updates_lost: failover_report.updates_lost,
         master_back_ms: failover_report.rejoin_ms,
-        tasks_launched: (BURST_TASKS + failover::TRACKED_TASKS) as u64 + catalogue.counts.launched + ended.launched,
+        tasks_launched: (BURST_TASKS + failover::TRACKED_TASKS) as u64
+            + catalogue.counts.launched
+            + ended.launched
+            + batch_tasks.running,
         launch_p50_ms: summary::percentile(&mut launch_us, 0.50) as f64 / 1e3,
         launch_p99_ms: summary::percentile(&mut launch_us, 0.99) as f64 / 1e3,
         restarts: catalogue.counts.restarts,

@@ -37,6 +37,10 @@ pub(crate) struct Summary {
     pub(crate) job_restarts: u64,
     /// Downtime of the job after a worker was killed.
     pub(crate) worker_gap_ms: u64,
+    /// Tasks of the batch job when the load finished.
+    pub(crate) batch_tasks_running: u64,
+    pub(crate) batch_tasks_waiting: u64,
+    pub(crate) batch_tasks_failed: u64,
     pub(crate) masters: u64,
     /// The time from killing the leading master until another one answered a call.
     pub(crate) leader_gap_ms: f64,
@@ -76,6 +80,7 @@ pub(crate) enum DemoStep {
     Service,
     Image,
     Job,
+    Batch,
     Leader,
     Instance,
     Worker,
@@ -107,7 +112,7 @@ impl Summary {
     }
 
     /// Returns each check's step, result and failure message.
-    fn checks(&self) -> [(DemoStep, bool, &'static str); 14] {
+    fn checks(&self) -> [(DemoStep, bool, &'static str); 15] {
         [
             (
                 DemoStep::Job,
@@ -139,6 +144,11 @@ impl Summary {
                 DemoStep::Job,
                 self.job_drained,
                 "the streaming job did not read its sources to their end",
+            ),
+            (
+                DemoStep::Batch,
+                self.batch_tasks_running > 0 && self.batch_tasks_waiting > 0 && self.batch_tasks_failed == 0,
+                "the batch job did not keep the cluster full",
             ),
             (
                 DemoStep::Worker,
@@ -233,6 +243,14 @@ impl Summary {
                 format!(
                     "{} of {} requests counted, in {} windows",
                     self.requests_counted, self.requests_sent, self.windows
+                ),
+            ),
+            row(
+                DemoStep::Batch,
+                "another role's batch job",
+                format!(
+                    "{} tasks filled the cluster, {} waited for a free CPU",
+                    self.batch_tasks_running, self.batch_tasks_waiting
                 ),
             ),
             row(

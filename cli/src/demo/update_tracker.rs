@@ -70,7 +70,8 @@ impl Scheduler for TrackerScheduler {
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
         while self.unlaunched > 0 {
-            let task = Task::command("witness", TASK).cpus(0.05).mem(16.0);
+            // It requests no CPUs, because the batch job has taken them all.
+            let task = Task::command("witness", TASK).mem(16.0);
             let Some(place) = matcher.place(task.shape()) else {
                 return;
             };

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(10);
 /// How long a scheduler may take to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The subcommands that start the schedulers, which are also their framework names.
-const NAMES: &[&str] = &[
+pub(super) const NAMES: &[&str] = &[
     #[cfg(feature = "services")]
     "services",
     #[cfg(feature = "streaming")]
@@ -36,20 +36,22 @@ const SERVICES_ROLE: &str = "services";
 
 /// The settings of the schedulers.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SchedulerOptions<'a> {
+pub(crate) struct SchedulerOptions<'a> {
+    /// The schedulers to start, out of [`NAMES`].
+    pub(crate) names: &'a [&'static str],
     /// The `proffer` executable. The Unix user of the tasks must be able to run it.
-    pub(super) program: &'a Path,
-    pub(super) directory: &'a Path,
+    pub(crate) program: &'a Path,
+    pub(crate) directory: &'a Path,
     /// The default user of tasks; `None` if they may run as root.
-    pub(super) user: Option<&'a str>,
+    pub(crate) user: Option<&'a str>,
     /// The address of the DNS server of services, if there is one.
-    pub(super) dns: Option<SocketAddrV4>,
+    pub(crate) dns: Option<SocketAddrV4>,
     /// If true, the snapshot store is private, and only this Unix user may use the API routes that need no credential.
-    pub(super) is_rootless: bool,
+    pub(crate) is_rootless: bool,
 }
 
 /// The running schedulers; they are killed when this is dropped.
-pub(super) struct Schedulers(Vec<Scheduler>);
+pub(crate) struct Schedulers(Vec<Scheduler>);
 
 struct Scheduler {
     name: &'static str,
@@ -60,11 +62,11 @@ struct Scheduler {
 
 impl Schedulers {
     /// Starts the schedulers and waits until they have subscribed.
-    pub(super) async fn start(masters: &Masters, options: SchedulerOptions<'_>) -> Result<Self, Failure> {
+    pub(crate) async fn start(masters: &Masters, options: SchedulerOptions<'_>) -> Result<Self, Failure> {
         let (directory, user, is_rootless) = (options.directory, options.user, options.is_rootless);
         let mut started = Vec::new();
-        let tokens = access::tokens(masters, NAMES, user).await?;
-        for (name, token) in NAMES.iter().copied().zip(tokens) {
+        let tokens = access::tokens(masters, options.names, user).await?;
+        for (name, token) in options.names.iter().copied().zip(tokens) {
             let mut args = vec![name.to_owned(), format!("--master={masters}")];
             args.extend(user.map(|user| format!("--user={user}")));
             if name == "services" {
@@ -133,7 +135,7 @@ impl Schedulers {
     }
 
     /// Returns each scheduler's name and control address.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|scheduler| (scheduler.name, &*scheduler.address))
     }
 
@@ -152,7 +154,7 @@ impl Schedulers {
     }
 
     /// Stops the schedulers. Their tasks keep running.
-    pub(super) async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         for scheduler in &mut self.0 {
             scheduler.process.signal(Signal::TERM);
         }

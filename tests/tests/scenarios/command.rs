@@ -106,6 +106,8 @@ async fn the_demo_holds() -> anyhow::Result<()> {
     let summary: Value = serde_json::from_str(printed.lines().last().unwrap_or_default())?;
     ensure!(summary["requests_sent"] == summary["requests_counted"], "{summary}");
     ensure!(summary["requests_answered"] == 3000, "{summary}");
+    ensure!(summary["batch_tasks_running"].as_u64() >= Some(10), "{summary}");
+    ensure!(summary["batch_tasks_waiting"].as_u64() >= Some(900), "{summary}");
     ensure!(summary["image_service_answers"] == true, "{summary}");
     ensure!(
         summary["restarts"].as_u64() >= Some(1) && summary["denied_binds"].as_u64() >= Some(1),
