@@ -16,11 +16,19 @@ pub const REQUESTS_MAX: usize = 512;
 pub const AVOIDED_MAX: usize = 256;
 /// The maximum `count` of a request with the option `gang`.
 pub const GANG_MAX: u32 = 10_000;
+/// The maximum number of long-running workloads that one framework declares.
+pub const WORKLOADS_MAX: usize = 32_768;
 
 /// The name of an offer's attribute, and the key of a task's label, with the id of the request that it serves.
 pub const REQUEST: &str = "proffer_request";
 /// The task label whose value `true` marks a task that does not finish by itself. The allocator never waits for it.
 pub const LONG_RUNNING: &str = "long_running";
+/// The task label with the name of the long-running workload that the task belongs to. When the task terminates, the
+/// master holds its resources for that workload.
+pub const WORKLOAD: &str = "proffer_workload";
+/// The task label whose value `true` lets the master preempt the task for long-running work that is within the
+/// guarantee of another role.
+pub const PREEMPTIBLE: &str = "proffer_preemptible";
 /// The task label that lets the master preempt the task while its role is above its fair share. The value is the notice
 /// period in milliseconds.
 pub const ELASTIC: &str = "elastic_notice_ms";
@@ -56,7 +64,8 @@ pub struct RequestOptions {
     /// A name that is unique among the framework's requests. Offers that the master makes for this request carry it:
     /// see [`offered_request`]. `time_limit` and `gang` require it.
     pub id: Option<String>,
-    /// The longest `max_completion_time` of the tasks. It lets them use resources that are held for a later start.
+    /// The longest `max_completion_time` of the tasks, plus their grace period. It lets them use resources that are held
+    /// for a later start.
     pub time_limit: Option<Duration>,
     /// True if resources for all `count` tasks must be offered at once.
     pub gang: bool,
@@ -71,6 +80,12 @@ pub struct RequestOptions {
     pub constraints: Option<RoleConstraints>,
     /// The agents on which the tasks must not run.
     pub avoid: Vec<v1::AgentId>,
+    /// The long-running workload of the tasks. The request gets the resources that are held for that workload in
+    /// dedicated offers. Without an `id`, these carry the workload's name.
+    pub workload: Option<String>,
+    /// Set if the request asks for nothing, and declares that `workload` consists of this many tasks with the request's
+    /// resources. It holds until the next such declaration or subscription. Masters before 0.1.4 must not get it.
+    pub workload_size: Option<u32>,
 }
 
 impl RequestOptions {
@@ -90,6 +105,8 @@ impl RequestOptions {
             ("one_per_host", flag(self.one_per_host)),
             ("spread", flag(self.spread)),
             ("any_offers", flag(self.any_offers)),
+            ("workload", self.workload.clone()),
+            ("workload_size", self.workload_size.map(|size| size.to_string())),
             (
                 "constraints",
                 constraints.map(|text| String::from_utf8_lossy(&text).into_owned()),
@@ -160,6 +177,11 @@ impl RequestOptions {
                 let milliseconds = text.parse().map_err(|_| invalid("a whole number of milliseconds"))?;
                 self.time_limit = Some(Duration::from_millis(milliseconds));
             }
+            "workload" => {
+                ids::check_chosen(text, key)?;
+                self.workload = Some(text.to_owned());
+            }
+            "workload_size" => self.workload_size = Some(text.parse().map_err(|_| invalid("a number of tasks"))?),
             "gang" => self.gang = flag()?,
             "one_per_host" => self.one_per_host = flag()?,
             "spread" => self.spread = flag()?,
@@ -207,6 +229,16 @@ pub fn is_long_running(labels: Option<&v1::Labels>) -> bool {
     value(labels, LONG_RUNNING) == Some("true")
 }
 
+/// Returns the value of the label [`WORKLOAD`], if it is a valid name.
+pub fn workload(labels: Option<&v1::Labels>) -> Option<&str> {
+    value(labels, WORKLOAD).filter(|name| ids::check_chosen(name, WORKLOAD).is_ok())
+}
+
+/// Returns true if a task has the label [`PREEMPTIBLE`].
+pub fn is_preemptible(labels: Option<&v1::Labels>) -> bool {
+    value(labels, PREEMPTIBLE) == Some("true")
+}
+
 /// Returns the notice period of a task with the label [`ELASTIC`].
 pub fn elastic_notice(labels: Option<&v1::Labels>) -> Option<Duration> {
     value(labels, ELASTIC)?.parse().ok().map(Duration::from_millis)
@@ -249,6 +281,8 @@ mod tests {
                 groups: vec![Group::default()],
             }),
             avoid: vec!["a1".into(), "a2".into()],
+            workload: Some("web".to_owned()),
+            workload_size: Some(3),
         };
         let mut request = v1::Request::default();
         options.write(&mut request);

@@ -305,6 +305,8 @@ pub struct Core {
     timers: BTreeSet<(Timestamp, Owner)>,
     /// Executor exits during registration, to be reported once it completes.
     unreported_exits: Vec<link::ExecutorExited>,
+    /// The resources that the leader holds here for the successors of tasks. The next leader learns them from the agent.
+    vacancies: Vec<link::Vacancy>,
     /// The persistent volumes; `None` until the master first sends them.
     volumes: Option<record::Volumes>,
     /// The volumes on this agent that the master's last list lacks.
@@ -555,6 +557,7 @@ impl Core {
             Some(Body::UpdateFramework(update)) => register::framework_updated(self, update.framework, effects),
             Some(Body::ShutdownExecutor(shutdown)) => executors::shutdown(self, now, shutdown, effects),
             Some(Body::Layout(desired)) => volumes::handle_layout(self, desired, effects),
+            Some(Body::Vacancies(copy)) => self.vacancies = copy.vacancies,
             Some(Body::Ping(ping)) => {
                 let pong = proffer_proto::internal::link::Pong {
                     sequence: ping.sequence,

@@ -65,6 +65,7 @@ impl Core {
             tasks,
             executors,
             unreported_exits: Vec::new(),
+            vacancies: Vec::new(),
             volumes: saved.volumes.map(volumes::migrate),
             unlisted_volumes: Vec::new(),
             applied_volumes: None,

@@ -70,6 +70,7 @@ pub(super) fn connected(core: &mut Core, now: Timestamp, session: u64, effects: 
         boot_id: Some(core.settings.boot_id.clone()),
         starts: core.starts.clone(),
         volumes: volumes::stored(core),
+        vacancies: core.vacancies.clone(),
     };
     size_limit::fit(&mut register);
     effects.push(send(session, agent_message::Body::Register(register)));

@@ -1072,7 +1072,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(8, "freed", Message(249), Inline),
         field(9, "layout_applied", Message(250), Inline),
         field(10, "conditions", Message(246), Inline),
-        field(11, "history_response", Message(295), Inline),
+        field(11, "history_response", Message(296), Inline),
         field(12, "private_ports", Message(254), Inline),
         field(20, "at_share", Message(245), Inline),
     ]),
@@ -1098,8 +1098,8 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "task_id", Message(101), Inline),
     ]),
     layout("proffer.link.v1.LayoutApplied", false, &[
-        field(3, "failures", Message(265), List(size_of::<crate::internal::proffer::link::v1::VolumeFailure>())),
-        field(4, "created", Message(266), List(size_of::<crate::internal::proffer::link::v1::VolumeName>())),
+        field(3, "failures", Message(266), List(size_of::<crate::internal::proffer::link::v1::VolumeFailure>())),
+        field(4, "created", Message(267), List(size_of::<crate::internal::proffer::link::v1::VolumeName>())),
     ]),
     layout("proffer.link.v1.Pong", false, &[
         field(2, "usage", Message(264), Inline),
@@ -1130,6 +1130,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(8, "boot_id", Text, Inline),
         field(9, "starts", Message(259), Inline),
         field(10, "volumes", Message(262), Inline),
+        field(11, "vacancies", Message(265), List(size_of::<crate::internal::proffer::link::v1::Vacancy>())),
     ]),
     layout("proffer.link.v1.Resources", false, &[
         field(1, "total", Message(82), List(size_of::<crate::mesos::v1::Resource>())),
@@ -1154,6 +1155,13 @@ pub(super) static LAYOUTS: &[Layout] = &[
     ]),
     layout("proffer.link.v1.Usage", false, &[
         field(4, "roles", Message(258), List(size_of::<crate::internal::proffer::link::v1::RoleUsage>())),
+    ]),
+    layout("proffer.link.v1.Vacancy", false, &[
+        field(1, "framework_id", Message(38), Inline),
+        field(2, "role", Text, Inline),
+        field(3, "workload", Text, Inline),
+        field(4, "resources", Message(82), List(size_of::<crate::mesos::v1::Resource>())),
+        field(6, "predecessors", Message(101), List(size_of::<crate::mesos::v1::TaskId>())),
     ]),
     layout("proffer.link.v1.VolumeFailure", false, &[
         field(1, "role", Text, Inline),
@@ -1184,7 +1192,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(3, "users", Text, List(size_of::<String>())),
     ]),
     layout("proffer.principals.v1.CheckRequest", true, &[
-        field(1, "checks", Message(272), List(size_of::<crate::internal::proffer::principals::v1::Check>())),
+        field(1, "checks", Message(273), List(size_of::<crate::internal::proffer::principals::v1::Check>())),
     ]),
     layout("proffer.quota.v1.ListRequest", true, &[
     ]),
@@ -1193,7 +1201,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     ]),
     layout("proffer.quota.v1.UpdateRequest", true, &[
         field(1, "update_quota", Message(173), Inline),
-        field(2, "task_bounds", Message(275), List(size_of::<crate::internal::proffer::quota::v1::TaskBounds>())),
+        field(2, "task_bounds", Message(276), List(size_of::<crate::internal::proffer::quota::v1::TaskBounds>())),
     ]),
     layout("proffer.raft.v1.Envelope", true, &[
         field(2, "cluster_id", Text, Inline),
@@ -1203,7 +1211,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.raft.v1.Founding", true, &[
         field(2, "cluster_id", Text, Inline),
         field(3, "cluster", Text, Inline),
-        field(4, "members", Message(283), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
+        field(4, "members", Message(284), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
     ]),
     layout("proffer.raft.v1.Introduction", true, &[
         field(3, "address", Text, Inline),
@@ -1215,7 +1223,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(10, "pin", Text, Inline),
     ]),
     layout("proffer.raft.v1.JoinRequest", true, &[
-        field(1, "newcomer", Message(279), Inline),
+        field(1, "newcomer", Message(280), Inline),
     ]),
     layout("proffer.raft.v1.SnapshotHead", false, &[
         field(2, "cluster_id", Text, Inline),
@@ -1223,7 +1231,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(6, "message", Text, Inline),
     ]),
     layout("proffer.raft.v1.SnapshotPiece", true, &[
-        field(1, "head", Message(281), Inline),
+        field(1, "head", Message(282), Inline),
         field(2, "data", Text, Inline),
     ]),
     layout("proffer.registry.v1.Member", false, &[
@@ -1239,7 +1247,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "client", Text, Inline),
         field(3, "method", Text, Inline),
         field(4, "path", Text, Inline),
-        field(6, "object", Message(284), Inline),
+        field(6, "object", Message(285), Inline),
     ]),
     layout("proffer.security.v1.TokenCheck", true, &[
         field(1, "holder", Text, Inline),
@@ -1248,13 +1256,13 @@ pub(super) static LAYOUTS: &[Layout] = &[
     ]),
     layout("proffer.state.v1.Call", true, &[
         field(1, "namespace", Text, Inline),
-        field(2, "get", Message(290), Inline),
-        field(3, "put", Message(293), Inline),
-        field(4, "delete", Message(289), Inline),
-        field(5, "list", Message(291), Inline),
+        field(2, "get", Message(291), Inline),
+        field(3, "put", Message(294), Inline),
+        field(4, "delete", Message(290), Inline),
+        field(5, "list", Message(292), Inline),
     ]),
     layout("proffer.state.v1.Calls", true, &[
-        field(1, "calls", Message(292), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
+        field(1, "calls", Message(293), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
     ]),
     layout("proffer.state.v1.Delete", false, &[
         field(1, "key", Text, Inline),
@@ -1267,7 +1275,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "after", Text, Inline),
     ]),
     layout("proffer.state.v1.NumberedCall", false, &[
-        field(2, "call", Message(287), Inline),
+        field(2, "call", Message(288), Inline),
     ]),
     layout("proffer.state.v1.Put", false, &[
         field(1, "key", Text, Inline),
@@ -1278,8 +1286,8 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "prefix", Text, Inline),
     ]),
     layout("proffer.tasks.v1.AgentResponse", false, &[
-        field(2, "records", Message(298), List(size_of::<crate::internal::proffer::tasks::v1::Record>())),
-        field(4, "owners", Message(296), List(size_of::<crate::internal::proffer::tasks::v1::Owner>())),
+        field(2, "records", Message(299), List(size_of::<crate::internal::proffer::tasks::v1::Record>())),
+        field(4, "owners", Message(297), List(size_of::<crate::internal::proffer::tasks::v1::Owner>())),
     ]),
     layout("proffer.tasks.v1.Owner", false, &[
         field(1, "role", Text, Inline),

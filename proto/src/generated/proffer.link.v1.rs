@@ -55,7 +55,7 @@ impl ::prost::Name for AgentMessage {
 pub struct MasterMessage {
     #[prost(
         oneof = "master_message::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub body: ::core::option::Option<master_message::Body>,
 }
@@ -97,6 +97,8 @@ pub mod master_message {
         /// Sent only to agents with the attribute `private-ports`.
         #[prost(message, tag = "15")]
         PrivatePorts(super::PrivatePortsUpdate),
+        #[prost(message, tag = "16")]
+        Vacancies(super::Vacancies),
     }
 }
 impl ::prost::Name for MasterMessage {
@@ -147,6 +149,9 @@ pub struct Register {
     /// Unset if the agent has never had a layout or a volume.
     #[prost(message, optional, tag = "10")]
     pub volumes: ::core::option::Option<StoredVolumes>,
+    /// The last Vacancies that this agent process has received.
+    #[prost(message, repeated, tag = "11")]
+    pub vacancies: ::prost::alloc::vec::Vec<Vacancy>,
 }
 impl ::prost::Name for Register {
     const NAME: &'static str = "Register";
@@ -156,6 +161,50 @@ impl ::prost::Name for Register {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.link.v1.Register".into()
+    }
+}
+/// All vacancies of an agent. The agent only remembers them for the next leader.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Vacancies {
+    #[prost(message, repeated, tag = "1")]
+    pub vacancies: ::prost::alloc::vec::Vec<Vacancy>,
+}
+impl ::prost::Name for Vacancies {
+    const NAME: &'static str = "Vacancies";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.Vacancies".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.Vacancies".into()
+    }
+}
+/// Resources that tasks of a long-running workload have left, and that the master holds for their successors.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Vacancy {
+    #[prost(message, required, tag = "1")]
+    pub framework_id: super::super::super::mesos::v1::FrameworkId,
+    #[prost(string, required, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(string, required, tag = "3")]
+    pub workload: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "4")]
+    pub resources: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::Resource>,
+    /// The Unix time of the first termination since the workload was last stable.
+    #[prost(uint64, required, tag = "5")]
+    pub failing_since_ms: u64,
+    /// The terminated tasks whose resources are included, and that Register may still list.
+    #[prost(message, repeated, tag = "6")]
+    pub predecessors: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::TaskId>,
+}
+impl ::prost::Name for Vacancy {
+    const NAME: &'static str = "Vacancy";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.Vacancy".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.Vacancy".into()
     }
 }
 /// The latest starts of the agent process in its work directory. They distinguish the copies of a directory.

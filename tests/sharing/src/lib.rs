@@ -6,6 +6,7 @@
 
 pub mod arrival;
 pub mod checkers;
+pub mod full_cluster;
 pub mod generator;
 pub mod history;
 pub mod large_cluster;

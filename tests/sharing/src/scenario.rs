@@ -19,11 +19,19 @@ pub enum FrameworkKind {
     Services,
     /// Like `Services`, with elastic tasks. A worker that had to leave is requested again.
     Pool,
+    /// Declares each job as a workload, and requests its task without an id, as the services scheduler does.
+    Instances,
+    /// Declares each job as a workload, and requests its tasks as a gang, as the streaming scheduler does.
+    Streaming,
 }
 
 impl FrameworkKind {
     pub fn is_long_running(self) -> bool {
-        matches!(self, Self::Services | Self::Pool)
+        matches!(self, Self::Services | Self::Pool) || self.declares_workloads()
+    }
+
+    pub fn declares_workloads(self) -> bool {
+        matches!(self, Self::Instances | Self::Streaming)
     }
 }
 
@@ -43,6 +51,10 @@ pub struct Job {
     pub members: u32,
     /// The CPUs of each member.
     pub cpus: u32,
+    /// The memory of each member, in MiB.
+    pub memory: u32,
+    /// The time after a crash until the job is queued again.
+    pub backoff_ms: u64,
     /// Single tasks of one array share a request, so they must have the same role, size and time limit.
     pub array: Option<u32>,
 }
@@ -58,6 +70,8 @@ impl Job {
             limit_ms: None,
             members: 1,
             cpus,
+            memory: 64,
+            backoff_ms: 0,
             array: None,
         }
     }
@@ -65,6 +79,13 @@ impl Job {
     /// The CPUs of all members.
     pub fn width(&self) -> u32 {
         self.members * self.cpus
+    }
+
+    /// Returns true if all members fit wherever `taken` of the free CPUs are gone.
+    pub fn fits_beside(&self, free: &[u32], taken: u32) -> bool {
+        // An agent has room for a member until all but `self.cpus - 1` of its free CPUs are gone.
+        let spare = free.iter().map(|cpus| cpus.saturating_sub(self.cpus - 1));
+        self.fits(free) && (taken == 0 || spare.sum::<u32>() > taken + self.width() - self.cpus)
     }
 
     /// Returns true if all members fit into the free CPUs of some agents.
@@ -91,7 +112,7 @@ impl Default for RoleSettings {
     }
 }
 
-/// A change of the cluster. Incidents must be at least two seconds apart.
+/// A change of the cluster. Incidents of agents, masters and schedulers must be at least two seconds apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Incident {
     /// A new agent with this many CPUs registers.
@@ -100,12 +121,20 @@ pub enum Incident {
     AgentDies(usize),
     /// Another master takes over. Agents and frameworks reconnect within a second.
     Failover,
+    /// A scheduler dies, and its standby subscribes three seconds later.
+    Takeover(FrameworkKind),
+    /// One task of the job with this index fails.
+    Crash(usize),
+    /// The scheduler kills the tasks of the job with this index, to start them again.
+    Update(usize),
 }
 
 #[derive(Debug, Clone)]
 pub struct Scenario {
     /// The CPUs of each agent.
     pub agents: Vec<u32>,
+    /// The memory of the first agents, in MiB. The others have so much that CPUs are the dominant resource.
+    pub memory: Vec<u32>,
     pub roles: BTreeMap<String, RoleSettings>,
     /// The jobs. Within a framework and role, an earlier one is more urgent.
     pub jobs: Vec<Job>,
@@ -126,6 +155,7 @@ impl Scenario {
     pub fn new(agents: Vec<u32>, jobs: Vec<Job>, until_ms: u64) -> Self {
         Scenario {
             agents,
+            memory: Vec::new(),
             roles: BTreeMap::new(),
             jobs,
             incidents: Vec::new(),

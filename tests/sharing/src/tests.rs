@@ -5,10 +5,11 @@ use std::ops::Range;
 use proffer_master_core::PlantedBug;
 
 use crate::arrival::{ARRIVALS, TASK_MS};
+use crate::checkers::successors_start;
 use crate::reference::Policy;
 use crate::replay::Replay;
 use crate::scenario::Scenario;
-use crate::{checkers, generator, large_cluster, random_scenario, world};
+use crate::{checkers, full_cluster, generator, large_cluster, random_scenario, world};
 
 /// The seeds of the random scenarios. The search for planted bugs uses the same ones.
 const SEEDS: Range<u64> = 0..20;
@@ -71,6 +72,29 @@ fn random_scenarios_keep_the_invariants() {
     });
     let found: String = found.collect();
     assert!(found.is_empty(), "{found}");
+}
+
+#[test]
+fn successors_start_in_a_full_cluster() {
+    for seed in seeds(0..6) {
+        let scenario = full_cluster::generate(seed);
+        let started = successors_start::check(&scenario, &world::run(&scenario).unwrap());
+        assert!(
+            matches!(started, Ok(3..)),
+            "seed {seed}: {started:?}\n{:?}",
+            scenario.incidents
+        );
+    }
+}
+
+#[test]
+fn the_checker_of_successors_catches_its_planted_bug() {
+    let is_caught = (0..6).any(|seed| {
+        let mut scenario = full_cluster::generate(seed);
+        scenario.planted = Some(PlantedBug::VacanciesOffered);
+        successors_start::check(&scenario, &world::run(&scenario).unwrap()).is_err()
+    });
+    assert!(is_caught);
 }
 
 #[test]

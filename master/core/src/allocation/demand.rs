@@ -31,6 +31,8 @@ pub(crate) struct Request {
     pub(crate) role: Option<String>,
     /// The framework's name for the request. A request without one is *plain*.
     pub(crate) id: Option<String>,
+    /// The workload whose vacancies the tasks may use.
+    pub(crate) workload: Option<Arc<str>>,
     pub(crate) quantities: Quantities,
     pub(crate) shape: Arc<MemberShape>,
     /// True if all tasks must be offered at once.
@@ -46,13 +48,18 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    fn is_for(&self, role: &str) -> bool {
+    pub(super) fn is_for(&self, role: &str) -> bool {
         self.role.as_deref().is_none_or(|restricted| restricted == role)
     }
 
     /// Returns true if both describe the same waiting work, in the same or in successive REQUEST calls.
     pub(crate) fn is_same(&self, other: &Request) -> bool {
-        self.id == other.id && (self.id.is_some() || self.shape == other.shape)
+        self.id == other.id && (self.id.is_some() || self.shape == other.shape && self.workload == other.workload)
+    }
+
+    /// Returns the name that its dedicated offers can carry.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.id.as_deref().or(self.workload.as_deref())
     }
 }
 
@@ -136,6 +143,9 @@ pub(crate) fn record_launch(allocation: &mut Allocation, framework_role: Framewo
     let is_match = |request: &Request| match id {
         _ if request.is_any_offers => false,
         Some(id) => request.id.as_deref() == Some(id),
+        None if request.workload.is_some() => {
+            request.workload.as_deref() == demand::workload(task.info.labels.as_ref())
+        }
         None => {
             request.shape.agent.is_none_or(|pinned| Some(pinned) == task.agent)
                 && launched.contains(&request.quantities)

@@ -30,16 +30,9 @@ impl MemberShape {
         }
     }
 
-    /// Returns true if the member could use this entry. A volume or a labelled reservation belongs to a certain task,
-    /// so only a member that names it can.
+    /// Returns true if the member could use this entry.
     pub(crate) fn can_use(&self, entry: &Entry) -> bool {
-        let key = entry.key();
-        let is_labelled = key
-            .reservations()
-            .iter()
-            .any(|reservation| !reservation.labels.is_empty());
-        !key.is_revocable()
-            && !(self.is_amounts && (is_labelled || key.volume_id().is_some() || entry.is_indivisible()))
+        is_interchangeable(entry) || !self.is_amounts && !entry.key().is_revocable()
     }
 
     /// Selects a member's resources from `available`, or returns `None` if they do not suffice.
@@ -91,6 +84,15 @@ impl MemberShape {
         }
         (part, missing.iter().all(|(_, amount)| *amount == 0))
     }
+}
+
+/// Returns true if the entry serves any task that needs its amount. A volume or a labelled reservation belongs to a
+/// certain task, so only a member that names it can use it.
+pub(crate) fn is_interchangeable(entry: &Entry) -> bool {
+    let key = entry.key();
+    let mut reservations = key.reservations().iter();
+    let is_labelled = reservations.any(|reservation| !reservation.labels.is_empty());
+    !(key.is_revocable() || is_labelled || key.volume_id().is_some() || entry.is_indivisible())
 }
 
 /// Lower ports are usually offered for tasks that request them by number, so they are the last choice.

@@ -159,11 +159,12 @@ pub(crate) fn deactivate_agent(allocation: &mut Allocation, step: &mut Step<'_>,
 pub(crate) fn reactivate_agent(allocation: &mut Allocation, slot: AgentSlot) {
     let offered = allocation.agents[slot].accepts_tasks();
     allocation.allocator.set_agent_active(slot, offered);
+    allocation.waiting.mark_changed(slot);
 }
 
 /// Removes an agent from the allocator. All its resources must have been released.
 pub(crate) fn remove_from_allocator(allocation: &mut Allocation, slot: AgentSlot) {
-    waiting::leave_agent(allocation, slot);
+    waiting::remove_agent(allocation, slot);
     allocation.allocator.remove_agent(slot);
     quota::agent_resolved(allocation, slot);
 }

@@ -117,7 +117,7 @@ pub(crate) fn to_wire(allocation: &Allocation, number: OfferNumber, offer: &Offe
         .attributes
         .iter()
         .filter(|attribute| attribute.name != demand::REQUEST);
-    let request = dedication.and_then(|dedication| dedication.request.id.as_deref());
+    let request = dedication.and_then(Dedication::name);
     let lent_until = dedication
         .and_then(Dedication::time_limit)
         .map(|limit| offer.created_at.plus(limit));

@@ -2,8 +2,9 @@
 //! places: in the usage of its agent (`hold`), and in the allocation of its framework and role (`charge`).
 
 use proffer_proto::resources::Resources;
-use proffer_proto::{secrets, v1};
+use proffer_proto::{demand, secrets, v1};
 
+use crate::allocation::waiting::vacancies;
 use crate::allocation::{Allocation, agent_usage, evacuation, offer_preferences};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
@@ -27,6 +28,7 @@ pub(crate) fn launch(
     let record = &mut allocation.tasks[task];
     (record.backfill, record.launched_at) = (backfill, now);
     allocation.counters.tasks += 1;
+    vacancies::on_launched(allocation, task);
     hold(allocation, agent, &[task]);
 }
 
@@ -51,6 +53,8 @@ pub(crate) fn insert(
         framework_role,
         resources,
         holds_resources: false,
+        workload: demand::workload(message.labels.as_ref()).map(Into::into),
+        is_preemptible: demand::is_preemptible(message.labels.as_ref()),
         record: TaskRecord::new(message),
         reported_by_agent,
         launch_sequence: 0,
@@ -76,17 +80,19 @@ pub(crate) fn insert(
     task
 }
 
-/// Counts the resources of these tasks as in use. Skips terminal tasks.
+/// Counts the resources of these tasks as in use. Terminal tasks leave theirs to their successors.
 pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskSlot]) {
     for slot in tasks {
         let task = &mut allocation.base.tasks[*slot];
         if task.holds_resources || task.state().is_terminal() {
+            vacancies::vacate(allocation, *slot);
             continue;
         }
         task.holds_resources = true;
         allocation.waiting.elastic.add(task);
         allocation.allocator.charge(task.framework_role, &task.resources);
         allocation.agent_usage[agent].hold(&task.resources);
+        vacancies::count_running(allocation, *slot);
     }
     evacuation::mark_dirty(allocation, agent);
     agent_usage::refresh(allocation, agent);
@@ -106,6 +112,8 @@ pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     }
     agent_usage::release(allocation, agent, &resources);
     allocation.tasks[slot].resources = resources;
+    vacancies::count_running(allocation, slot);
+    vacancies::vacate(allocation, slot);
     evacuation::mark_dirty(allocation, agent);
 }
 

@@ -1,10 +1,10 @@
 //! The REQUEST call: a framework declares the resources that it needs. Each request has a *shape*, the resources of one
-//! task, and a count.
+//! task, and a count. A call can instead declare the sizes of long-running workloads, which leaves the demand as it is.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proffer_proto::demand::{REQUESTS_MAX, RequestOptions};
+use proffer_proto::demand::{REQUESTS_MAX, RequestOptions, WORKLOADS_MAX};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::scheduler::call::Request;
 use proffer_proto::v1::scheduler::offer_constraints::RoleConstraints;
@@ -13,6 +13,7 @@ use proffer_proto::{Rejection, v1};
 use crate::allocation::allocator::{Constraints, Quantities};
 use crate::allocation::demand;
 use crate::allocation::member_shape::MemberShape;
+use crate::allocation::task_resources::allocation_role;
 use crate::calls::LeaderState;
 use crate::cluster::agents;
 use crate::state::effect::Answer;
@@ -38,6 +39,11 @@ pub(crate) fn request(
         RequestOptions::read(entry).map_err(|rejection| rejection.at(index).within("requests"))
     };
     let options: Vec<RequestOptions> = call.requests.iter().enumerate().map(read).collect::<Result<_, _>>()?;
+    if options.iter().any(|options| options.workload_size.is_some()) {
+        declare_workloads(leader, slot, call, options)?;
+        step.effects.answer(request, Answer::Accepted);
+        return Ok(());
+    }
     check_patterns(&options)?;
     let mut compiled = Vec::new();
     let (mut shapes, mut ids) = (Vec::new(), BTreeSet::new());
@@ -56,6 +62,49 @@ pub(crate) fn request(
     }
     step.effects.answer(request, Answer::Accepted);
     demand::replace(leader, slot, shapes);
+    Ok(())
+}
+
+fn declare_workloads(
+    leader: &mut LeaderState,
+    slot: FrameworkSlot,
+    call: &Request,
+    options: Vec<RequestOptions>,
+) -> Result<(), Rejection> {
+    let framework_roles = &leader.frameworks[slot].framework_roles;
+    let mut declarations = Vec::new();
+    for (index, (entry, options)) in call.requests.iter().zip(options).enumerate() {
+        let at_index = |rejection: Rejection| rejection.at(index).within("requests");
+        let (Some(name), Some(count)) = (options.workload, options.workload_size) else {
+            let accepted = "`workload` and `workload_size` in all requests of a call that declares workloads";
+            return Err(at_index(Rejection::new("options", "declare no workload", accepted)));
+        };
+        let task =
+            Resources::from_wire(&entry.resources).map_err(|rejection| at_index(rejection.within("resources")))?;
+        let Some(framework_role) = allocation_role(&task).and_then(|role| framework_roles.get(&role)) else {
+            let accepted = "resources whose `allocation_info` names a role of the framework";
+            return Err(at_index(Rejection::new(
+                "resources",
+                "name no role of the framework",
+                accepted,
+            )));
+        };
+        declarations.push(((*framework_role, Arc::from(name)), task.unallocate(), count as usize));
+    }
+
+    let vacancies = &leader.waiting.vacancies;
+    let added = declarations
+        .iter()
+        .filter(|(key, _, count)| *count > 0 && !vacancies.is_declared(key));
+    let declared = framework_roles.values().flat_map(|role| vacancies.declared(*role));
+    let total = added.count() + declared.count();
+    if total > WORKLOADS_MAX {
+        let problem = format!("give the framework {total} workloads");
+        return Err(Rejection::new("requests", problem, format!("up to {WORKLOADS_MAX}")));
+    }
+    for (key, task, count) in declarations {
+        leader.waiting.vacancies.declare(key, task, count);
+    }
     Ok(())
 }
 
@@ -116,6 +165,7 @@ fn check(
     Ok(demand::Request {
         role: role.map(str::to_owned),
         id: options.id,
+        workload: options.workload.map(Arc::from),
         quantities: Quantities::from_resources(&resources),
         shape: Arc::new(MemberShape::from_request(agent, &resources)),
         is_gang: options.gang,

@@ -50,6 +50,7 @@ pub(crate) fn orphan_all(cluster: &mut Cluster, framework: FrameworkSlot) {
     for slot in std::mem::take(&mut cluster.frameworks[framework].tasks).iter() {
         if let Some(task) = cluster.tasks.remove(slot) {
             cluster.agents[task.agent].tasks.remove(&slot);
+            cluster.waiting.elastic.remove(slot, &task);
             orphans::add_from_task(cluster, task);
         }
     }

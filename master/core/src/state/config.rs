@@ -94,6 +94,8 @@ pub enum PlantedBug {
     NothingHeld,
     /// Resources that are held for declared demand are never offered.
     HeldForever,
+    /// The resources of a terminated long-running task are offered to any role.
+    VacanciesOffered,
     /// Schedulers that lag behind their event stream still get offers.
     SlowReadersFlooded,
     /// Invalid calls are accepted.

@@ -1,6 +1,7 @@
 //! The leader's records of tasks and orphans.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_proto::demand;
@@ -35,12 +36,16 @@ pub(crate) struct Task {
     /// A kill that was requested while the agent was disconnected, with its optional kill policy.
     pub(crate) pending_kill: Option<Box<Option<KillPolicy>>>,
     pub(crate) lifetime: Lifetime,
+    /// The long-running workload that the task belongs to, until it has left its resources to a successor.
+    pub(crate) workload: Option<Arc<str>>,
+    /// True if the task may be killed for another role's guarantee.
+    pub(crate) is_preemptible: bool,
     /// The time of the launch, or of the election if an earlier leader launched the task.
     pub(crate) launched_at: Timestamp,
     /// Set for a preemptible backfill task. It runs on resources held for waiting work, and is killed when that needs
     /// them.
     pub(crate) backfill: Option<BackfillState>,
-    /// True if the task was killed to preempt its revocable resources, or as an elastic task.
+    /// True if the task was killed to preempt its revocable resources, or as an elastic or preemptible task.
     pub(crate) preempted: bool,
     /// The gang that this leader has launched the task in.
     pub(crate) gang: Option<GangNumber>,
@@ -56,7 +61,7 @@ pub(crate) enum BackfillState {
 /// The master's knowledge of when a task will free its resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifetime {
-    /// It is killed at this time at the latest.
+    /// Its time limit and its grace period have passed at this time.
     Until(Timestamp),
     /// It finishes by itself.
     Unknown,
@@ -69,14 +74,24 @@ pub(crate) enum Lifetime {
 impl Lifetime {
     pub(crate) fn new(task: &v1::Task) -> Self {
         let labels = task.labels.as_ref();
-        let is_service = task.discovery.is_some() || task.health_check.is_some();
+        let is_service = task.discovery.is_some() || task.health_check.is_some() || demand::workload(labels).is_some();
         match (demand::elastic_notice(labels), demand::ends_by(labels).map(Timestamp)) {
             (Some(notice), _) => Lifetime::Elastic(u64::try_from(notice.as_millis()).unwrap_or(u64::MAX)),
-            (None, Some(end)) => Lifetime::Until(end),
+            (None, Some(end)) => Lifetime::Until(end.plus(grace_period(task.kill_policy))),
             (None, None) if is_service || demand::is_long_running(labels) => Lifetime::LongRunning,
             (None, None) => Lifetime::Unknown,
         }
     }
+
+    pub(crate) fn is_long_running(self) -> bool {
+        self == Lifetime::LongRunning
+    }
+}
+
+/// Returns the grace period that a task has asked for. The master does not know the default of its agent.
+pub(crate) fn grace_period(policy: Option<KillPolicy>) -> Duration {
+    let nanoseconds = policy.and_then(|policy| u64::try_from(policy.grace_period?.nanoseconds).ok());
+    Duration::from_nanos(nanoseconds.unwrap_or(0))
 }
 
 /// Returns a task's `max_completion_time`.

@@ -6,8 +6,10 @@ use proffer_proto::demand::{self, RequestOptions};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
+use super::successors::{Script, has, lacks};
 use super::{Words, World, check};
-use crate::{Config, StallKind};
+use crate::state::task::Lifetime;
+use crate::{Config, StallKind, Timestamp};
 
 impl World {
     /// Parses the request `cpus,4;mem,100/x2/id:solve/gang/limit:60000`, with the options `count`, `on` and `role`.
@@ -32,6 +34,8 @@ impl World {
                     options.time_limit = Some(Duration::from_millis(millis.parse().expect("a number")))
                 }
                 ("avoid", agent) => options.avoid.push(self.id(agent).into()),
+                ("workload", name) => options.workload = Some(name.to_owned()),
+                ("size", size) => options.workload_size = Some(size.parse().expect("a number")),
                 ("gang", _) => options.gang = true,
                 ("hosts", _) => options.one_per_host = true,
                 ("spread", _) => options.spread = true,
@@ -44,10 +48,12 @@ impl World {
     }
 }
 
-/// Tasks whose names begin with `service` are long-running, and those that begin with `elastic` have a notice of 5 s.
+/// Returns the label that a task's name stands for.
 pub(super) fn labels_of(task: &str) -> Option<v1::Labels> {
     let (key, value) = match task.trim_end_matches(char::is_numeric) {
         "service" => (demand::LONG_RUNNING, "true"),
+        "shop" => (demand::WORKLOAD, "shop"),
+        "preemptible" => (demand::PREEMPTIBLE, "true"),
         "elastic" => (demand::ELASTIC, "5000"),
         _ => return None,
     };
@@ -456,7 +462,7 @@ fn a_gang_keeps_its_hold_while_an_agent_restarts() {
         world.line(line);
     }
     assert!(!world.out.contains("for small"), "{}", world.out);
-    world.line("20000ms tick");
+    world.line("31000ms tick");
     assert!(world.out.contains("for small"), "{}", world.out);
 }
 
@@ -504,4 +510,60 @@ fn an_idle_cluster_with_unused_offers_is_reported_until_a_task_starts() {
     assert_eq!(stalls_after("f1 requests cpus,1/id:fits", 50..70), []);
     assert_eq!(stalls_after("tick", 70..95), [(StallKind::Idle, "a".to_owned())]);
     assert_eq!(stalls_after("f1 accepts o1 launch=t1:cpus,1", 95..110), []);
+}
+
+#[test]
+fn the_first_waiter_for_each_set_of_agents_gets_a_hold() {
+    // Forty requests wait for the first agent, because of a constraint or of their size.
+    for special in ["cpus,4/avoid:a2", "cpus,1;mem,9000"] {
+        let mut script = Script::new(&[
+            "a1 registers cpus:4;mem:9000",
+            "a2 registers cpus:4;mem:1024",
+            "f2 gangs g1 t1:cpus,4;mem,9000@a1",
+            "f2 gangs g2 t2:cpus,2@a2",
+            "f2 gangs g3 t3:cpus,2@a2",
+        ]);
+        let queue: String = (0..40).map(|number| format!("{special}/id:s{number} ")).collect();
+        script.run(&[
+            &format!("f2 requests {queue}cpus,4/id:urgent cpus,1/x99/id:sweep"),
+            "f2 revives",
+        ]);
+        lacks(script.run(&["a2 updates f2/t2 FINISHED #1"]), "offers");
+        has(script.run(&["a2 updates f2/t3 FINISHED #2"]), "a2 cpus:4 for urgent");
+    }
+}
+
+#[test]
+fn nothing_is_held_that_the_blocking_tasks_free_anyway() {
+    for (agent, running, offered) in [
+        ("cpus:8;mem:1600", "t1:cpus,4;mem,1000", 4),
+        ("cpus:8;mem:1600", "t1:cpus,4;mem,1000 t2:cpus,1;mem,10", 3),
+        ("cpus:12;mem:2500", "t1:cpus,4;mem,1000 t2:cpus,4;mem,1000", 4),
+        // The blocking task frees only one of the four CPUs.
+        ("cpus:8;mem:1600", "t1:cpus,1;mem,1000", 4),
+    ] {
+        let mut script = Script::new(&[&format!("a1 registers {agent}"), &format!("f2 gangs g1 {running}")]);
+        let offers = script.run(&[
+            "f2 requests cpus,4;mem,1000/x9/id:align cpus,1;mem,10/x9/id:small",
+            "f2 revives",
+        ]);
+        has(offers, &format!("a1 cpus:{offered};mem:{offered}0 for small"));
+    }
+}
+
+#[test]
+fn a_task_is_expected_to_end_after_its_grace_period() {
+    let ends_by = v1::Label {
+        key: demand::ENDS_BY.to_owned(),
+        value: Some("5000".to_owned()),
+    };
+    let grace_period = Some(v1::DurationInfo {
+        nanoseconds: 600_000_000_000,
+    });
+    let task = v1::Task {
+        labels: Some(v1::Labels { labels: vec![ends_by] }),
+        kill_policy: Some(v1::KillPolicy { grace_period }),
+        ..v1::Task::default()
+    };
+    assert_eq!(Lifetime::new(&task), Lifetime::Until(Timestamp(605_000)));
 }

@@ -54,6 +54,7 @@ mod secrets;
 mod shares;
 mod stalls;
 mod state_model;
+mod successors;
 mod task_bounds;
 mod transcript;
 mod update_retries;

@@ -260,6 +260,14 @@ impl World {
             Body::UpdateFramework(update) => format!("update {}", update.framework.name),
             Body::HistoryRequest(_) => unreachable!("the transport searches the history"),
             Body::PrivatePorts(update) => self.ports_update_text(update),
+            Body::Vacancies(copy) => {
+                let vacancies = copy.vacancies.iter().map(|vacancy| {
+                    let resources =
+                        proffer_proto::resources::Resources::from_wire(&vacancy.resources).expect("resources");
+                    format!("{} {resources}", vacancy.workload)
+                });
+                format!("vacancies [{}]", vacancies.collect::<Vec<_>>().join(", "))
+            }
             Body::NextKey(_) => unreachable!("the core knows no keys"),
         }
     }

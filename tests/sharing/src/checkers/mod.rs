@@ -1,8 +1,9 @@
-//! Checkers of the allocator's two liveness invariants. They know nothing of the allocator, and read only the history.
+//! Checkers of the allocator's liveness invariants. They know nothing of the allocator, and read only the history.
 
 mod never_idle;
 mod no_starvation;
 mod snapshot;
+pub mod successors_start;
 
 use std::fmt;
 
@@ -25,7 +26,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Returns the first violation that each checker finds.
+/// Returns the first violation of each rule of fair sharing. CPUs must be the only scarce resource.
 pub fn check(scenario: &Scenario, history: &History) -> Vec<Violation> {
     let snapshots = snapshot::all(scenario, history);
     let results = [never_idle::check(&snapshots), no_starvation::check(&snapshots)];

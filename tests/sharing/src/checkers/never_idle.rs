@@ -50,12 +50,8 @@ fn held_max(snapshot: &Snapshot<'_>, free: &[u32]) -> u32 {
     blocked.map(Job::width).sum()
 }
 
-/// Returns true if a job can start wherever `held` CPUs are held, and for whichever role.
+/// Returns true if a job can start wherever `held` CPUs are held, for whichever role, and wherever guarantees are kept.
 fn can_start(snapshot: &Snapshot<'_>, job: &Job, free: &[u32], held: u32) -> bool {
-    // An agent has room for a member until all but `job.cpus - 1` of its free CPUs are gone.
-    let spare = free.iter().map(|cpus| cpus.saturating_sub(job.cpus - 1));
-    job.fits(free)
-        && (held == 0 || spare.sum::<u32>() > held + job.width() - job.cpus)
-        && free.iter().sum::<u32>() >= job.width() + held + snapshot.headroom(&job.role)
+    job.fits_beside(free, held + snapshot.headroom(&job.role))
         && snapshot.is_within_limits(&job.role, job.width() + held)
 }

@@ -103,7 +103,7 @@ fn claimants(snapshot: &Snapshot<'_>) -> BTreeSet<usize> {
     }
     let has_claim = |job: &Job| {
         let guaranteed: u32 = snapshot.scenario.roles.values().map(|role| role.guarantee).sum();
-        eventually_free.iter().sum::<u32>() >= job.width() + guaranteed
+        job.fits_beside(&eventually_free, guaranteed)
             && snapshot.is_within_limits(&job.role, job.width())
             && snapshot.is_surely_below_share(&job.role)
     };

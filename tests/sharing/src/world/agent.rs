@@ -27,6 +27,7 @@ pub(super) struct Agent {
     is_registered: bool,
     tasks: BTreeMap<v1::TaskId, Task>,
     frameworks: BTreeMap<v1::FrameworkId, v1::FrameworkInfo>,
+    vacancies: Vec<link::Vacancy>,
 }
 
 impl Agent {
@@ -40,11 +41,22 @@ impl Agent {
             is_registered: false,
             tasks: BTreeMap::new(),
             frameworks: BTreeMap::new(),
+            vacancies: Vec::new(),
         }
     }
 
     pub(super) fn knows(&self, task: &v1::TaskId) -> bool {
         self.tasks.contains_key(task)
+    }
+
+    /// Lets a running task of a job fail. Returns false if there is none.
+    pub(super) fn crash(&mut self, context: &mut Context<'_>, job: usize) -> bool {
+        let mut running = self.tasks.iter().filter(|(_, task)| !task.state.is_terminal());
+        let Some((id, _)) = running.find(|(id, _)| wire::parse_task_id(id).0 == job) else {
+            return false;
+        };
+        self.terminate(context, &id.clone(), TaskState::TaskFailed);
+        true
     }
 
     pub(super) fn register(&mut self, context: &mut Context<'_>) {
@@ -55,12 +67,13 @@ impl Agent {
             agent: v1::AgentInfo {
                 id: self.id.clone(),
                 hostname: format!("host-{}", self.index),
-                resources: wire::agent_resources(self.cpus),
+                resources: wire::agent_resources(self.cpus, context.scenario.memory.get(self.index).copied()),
                 ..v1::AgentInfo::default()
             },
             version: env!("CARGO_PKG_VERSION").to_owned(),
             tasks: self.tasks.values().map(Task::to_wire).collect(),
             frameworks: self.frameworks.values().cloned().collect(),
+            vacancies: self.vacancies.clone(),
             ..link::Register::default()
         };
         context.inputs.push_back(Input::AgentRegister {
@@ -97,6 +110,7 @@ impl Agent {
                 }
                 self.frameworks.insert(framework_id, launch.framework);
             }
+            Some(master_message::Body::Vacancies(copy)) => self.vacancies = copy.vacancies,
             Some(master_message::Body::Kill(kill)) => self.terminate(context, &kill.task_id, TaskState::TaskKilled),
             Some(master_message::Body::Acknowledge(acknowledge)) => self.acknowledge(context, &acknowledge),
             _ => {}

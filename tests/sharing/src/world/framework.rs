@@ -45,6 +45,8 @@ pub(super) struct Framework {
     queue: BTreeSet<usize>,
     attempts: BTreeMap<usize, Attempt>,
     attempts_made: u32,
+    /// The remaining tasks of failed attempts. Their kills are repeated, because an outage can lose them.
+    obsolete: BTreeSet<v1::TaskId>,
 }
 
 impl Framework {
@@ -59,6 +61,7 @@ impl Framework {
             queue: BTreeSet::new(),
             attempts: BTreeMap::new(),
             attempts_made: 0,
+            obsolete: BTreeSet::new(),
         }
     }
 
@@ -148,6 +151,33 @@ impl Framework {
         }
     }
 
+    fn declare_workloads(&self, context: &mut Context<'_>) {
+        if self.kind.declares_workloads() {
+            let own = context
+                .scenario
+                .jobs
+                .iter()
+                .enumerate()
+                .filter(|(_, job)| job.framework == self.kind);
+            let requests = own.map(|(index, job)| wire::workload_declaration(index, job)).collect();
+            self.call(context, call::Type::Request, |call| {
+                call.request = Some(call::Request { requests })
+            });
+        }
+    }
+
+    pub(super) fn restart(&self, context: &mut Context<'_>, job: usize) {
+        for task in self.attempts.get(&job).into_iter().flat_map(|attempt| &attempt.tasks) {
+            self.kill(context, task.clone());
+        }
+    }
+
+    pub(super) fn repeat_kills(&self, context: &mut Context<'_>) {
+        for task in &self.obsolete {
+            self.kill(context, task.clone());
+        }
+    }
+
     fn requests(&self, context: &Context<'_>) -> Vec<v1::Request> {
         let mut requests: Vec<v1::Request> = Vec::new();
         let mut arrays = BTreeMap::<u32, usize>::new();
@@ -177,6 +207,8 @@ impl Framework {
     pub(super) fn handle(&mut self, context: &mut Context<'_>, event: scheduler::Event) {
         if let Some(subscribed) = event.subscribed {
             (self.id, self.is_subscribed) = (Some(subscribed.framework_id), true);
+            self.declare_workloads(context);
+            self.repeat_kills(context);
             self.schedule_declaration(context);
         } else if let Some(offers) = event.offers {
             self.answer_all(context, offers.offers);
@@ -303,6 +335,9 @@ impl Framework {
             });
             self.call(context, call::Type::Acknowledge, |call| call.acknowledge = acknowledge);
         }
+        if status.state().is_terminal() {
+            self.obsolete.remove(&status.task_id);
+        }
         let (job, number) = wire::parse_task_id(&status.task_id);
         let Some(attempt) = self.attempts.get_mut(&job).filter(|attempt| attempt.number == number) else {
             return;
@@ -326,16 +361,26 @@ impl Framework {
             state if state.is_terminal() => {
                 attempt.tasks.remove(&status.task_id);
                 for task in std::mem::take(&mut attempt.tasks) {
+                    self.obsolete.insert(task.clone());
                     self.kill(context, task);
                 }
                 self.attempts.remove(&job);
-                self.enqueue(context, job);
+                if state == TaskState::TaskFailed {
+                    context
+                        .events
+                        .add(context.now + context.scenario.jobs[job].backoff_ms, Event::Submit(job));
+                } else {
+                    self.enqueue(context, job);
+                }
             }
             _ => {}
         }
     }
 
     fn kill(&self, context: &mut Context<'_>, task_id: v1::TaskId) {
+        if !self.is_subscribed {
+            return;
+        }
         let kill = Some(call::Kill {
             task_id,
             ..call::Kill::default()

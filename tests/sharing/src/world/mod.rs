@@ -187,7 +187,12 @@ impl<'a> World<'a> {
                 framework.expect("a framework").enqueue(context, job);
             }
             Event::Incident(incident) => self.cause(incident),
-            Event::Register(agent) => self.agents[agent].register(context),
+            Event::Register(agent) => {
+                self.agents[agent].register(context);
+                self.frameworks
+                    .values()
+                    .for_each(|framework| framework.repeat_kills(context));
+            }
             Event::Subscribe(kind) => {
                 let stream = StreamId(context.next_id());
                 let framework = self.frameworks.get_mut(&kind).expect("a framework");
@@ -235,6 +240,18 @@ impl<'a> World<'a> {
                 }
             }
             Incident::Failover => self.fail_over(),
+            Incident::Takeover(kind) => {
+                let framework = self.frameworks.get_mut(&kind).expect("a framework");
+                context
+                    .inputs
+                    .extend(framework.stream.map(|stream| Input::SchedulerDisconnected { stream }));
+                framework.disconnect(context, |task| self.agents.iter().any(|agent| agent.knows(task)));
+                context.events.add(context.now + 3000, Event::Subscribe(kind));
+            }
+            Incident::Crash(job) => {
+                self.agents.iter_mut().any(|agent| agent.crash(context, job));
+            }
+            Incident::Update(job) => self.frameworks[&context.scenario.jobs[job].framework].restart(context, job),
         }
     }
 

@@ -7,8 +7,6 @@ use proffer_proto::v1;
 
 use crate::scenario::{FrameworkKind, Job, NOTICE_MS};
 
-/// The memory of a task. Agents have so much that CPUs are always the dominant resource.
-const TASK_MEMORY: u32 = 64;
 const AGENT_MEMORY: u32 = 1 << 20;
 
 fn scalar(name: &str, amount: u32, role: Option<&str>) -> v1::Resource {
@@ -23,13 +21,16 @@ fn scalar(name: &str, amount: u32, role: Option<&str>) -> v1::Resource {
     }
 }
 
-pub(super) fn agent_resources(cpus: u32) -> Vec<v1::Resource> {
-    vec![scalar("cpus", cpus, None), scalar("mem", AGENT_MEMORY, None)]
+pub(super) fn agent_resources(cpus: u32, memory: Option<u32>) -> Vec<v1::Resource> {
+    vec![
+        scalar("cpus", cpus, None),
+        scalar("mem", memory.unwrap_or(AGENT_MEMORY), None),
+    ]
 }
 
 fn task_resources(job: &Job) -> Vec<v1::Resource> {
     let role = Some(job.role.as_str());
-    vec![scalar("cpus", job.cpus, role), scalar("mem", TASK_MEMORY, role)]
+    vec![scalar("cpus", job.cpus, role), scalar("mem", job.memory, role)]
 }
 
 /// The part of an offer that is still unused.
@@ -53,16 +54,16 @@ impl Unused {
 
     /// The number of the job's members that fit.
     pub(super) fn slots(self, job: &Job) -> u32 {
-        (self.cpus / job.cpus).min(self.memory / TASK_MEMORY)
+        (self.cpus / job.cpus).min(self.memory / job.memory)
     }
 
     pub(super) fn take(&mut self, job: &Job) {
         self.cpus -= job.cpus;
-        self.memory -= TASK_MEMORY;
+        self.memory -= job.memory;
     }
 }
 
-/// The id of the request that declares a job, if its framework uses ids.
+/// The name in the dedicated offers for a job, if it gets any.
 pub(super) fn request_id(index: usize, job: &Job) -> Option<String> {
     let has_ids = job.framework == FrameworkKind::Batch || job.framework.is_long_running();
     has_ids.then(|| {
@@ -78,11 +79,25 @@ pub(super) fn request(index: usize, job: &Job) -> v1::Request {
         count: Some(job.members),
     };
     let mut options = RequestOptions::default();
-    options.id = request_id(index, job);
+    options.id = request_id(index, job).filter(|_| job.framework != FrameworkKind::Instances);
+    options.workload = workload(index, job);
     if options.id.is_some() {
         options.time_limit = job.limit_ms.map(Duration::from_millis);
         options.gang = job.members > 1;
     }
+    options.write(&mut request);
+    request
+}
+
+fn workload(index: usize, job: &Job) -> Option<String> {
+    request_id(index, job).filter(|_| job.framework.declares_workloads())
+}
+
+pub(super) fn workload_declaration(index: usize, job: &Job) -> v1::Request {
+    let mut request = request(index, job);
+    let mut options = RequestOptions::default();
+    options.workload = workload(index, job);
+    options.workload_size = Some(job.members);
     options.write(&mut request);
     request
 }
@@ -101,7 +116,11 @@ pub(super) fn parse_task_id(id: &v1::TaskId) -> (usize, u32) {
 pub(super) fn task(index: usize, job: &Job, task_id: v1::TaskId, agent_id: v1::AgentId) -> v1::TaskInfo {
     let is_elastic = job.framework == FrameworkKind::Pool;
     let labels = [
-        (demand::REQUEST, request_id(index, job)),
+        (
+            demand::REQUEST,
+            request_id(index, job).filter(|_| job.framework != FrameworkKind::Instances),
+        ),
+        (demand::WORKLOAD, workload(index, job)),
         (
             demand::LONG_RUNNING,
             job.framework.is_long_running().then(|| "true".to_owned()),

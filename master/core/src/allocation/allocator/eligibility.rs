@@ -140,7 +140,7 @@ impl HierarchicalAllocator {
         stage: Stage,
     ) -> Eligibility {
         let mut eligibility = Eligibility::WHOLE;
-        let bound = self.quota_bound(slot, agent, stage, &mut eligibility);
+        let bound = self.quota_bound(slot, agent_slot, agent, stage, &mut eligibility);
         if eligibility.grant.is_err() {
             return eligibility;
         }
@@ -168,6 +168,7 @@ impl HierarchicalAllocator {
     pub(super) fn quota_bound(
         &self,
         framework_role: FrameworkRoleSlot,
+        agent_slot: AgentSlot,
         agent: &Agent,
         stage: Stage,
         eligibility: &mut Eligibility,
@@ -176,11 +177,19 @@ impl HierarchicalAllocator {
             return None;
         }
         let mut bound = self.roles.remaining_limit(framework_role, self.kinds.len());
-        let entitled = if self.roles.under_guarantee().contains(framework_role.index()) {
+        // A role that wants no offers can still launch a gang.
+        let is_inactive = !self.active.contains(framework_role.index());
+        let entitled = if is_inactive || self.roles.under_guarantee().contains(framework_role.index()) {
             self.roles.entitled(framework_role)
         } else {
             ResourceVector::default()
         };
+        // A role may take the pieces of others for its own guarantee, or two guarantees could block each other.
+        let beside_pieces = self.kept_for_others(framework_role, agent_slot).map(|kept| {
+            let mut rest = self.headroom_on(agent_slot);
+            rest.subtract(&kept);
+            rest
+        });
         let (mut is_reduced, mut serves_guarantee) = (false, false);
         for (kind, free) in agent.free_plain.iter() {
             let allowed = if stage == Stage::Guaranteed && self.roles.is_guaranteed(framework_role, kind) {
@@ -188,6 +197,9 @@ impl HierarchicalAllocator {
             } else {
                 entitled.get(kind).saturating_add(self.surplus(kind))
             };
+            let allowed = beside_pieces
+                .as_ref()
+                .map_or(allowed, |rest| allowed.min(rest.get(kind).max(entitled.get(kind))));
             let bound = bound.at(kind);
             eligibility.reduced_by_limit |= *bound < free;
             eligibility.reduced_by_headroom |= allowed < free && stage == Stage::Fair;

@@ -122,7 +122,8 @@ pub struct HierarchicalAllocator {
     pub(super) roles: RoleTree,
     pub(super) filters: OfferFilters,
     /// The dirty agents.
-    dirty: BitSet,
+    pub(super) dirty: BitSet,
+    pub(super) pieces: super::Pieces,
     /// Active agents with free resources.
     with_free_resources: BitSet,
     pub(super) dirty_roles: BitSet,

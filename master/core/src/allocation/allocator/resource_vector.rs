@@ -102,7 +102,7 @@ impl ResourceVector {
         }
     }
 
-    pub(super) fn get(&self, kind: usize) -> u64 {
+    pub(crate) fn get(&self, kind: usize) -> u64 {
         match self.inline.get(kind) {
             Some(amount) => *amount,
             None => self.overflow.get(kind - INLINE_KINDS).copied().unwrap_or(0),
@@ -150,7 +150,7 @@ impl ResourceVector {
         }
     }
 
-    pub(super) fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         self.inline == [0; INLINE_KINDS] && self.overflow.iter().all(|amount| *amount == 0)
     }
 
@@ -175,6 +175,11 @@ impl ResourceVector {
         elementwise_min
     }
 
+    /// Returns the amounts of the kinds of which `other` has some.
+    pub(crate) fn with_kinds_of(&self, other: &ResourceVector) -> ResourceVector {
+        self.iter().filter(|(kind, _)| other.get(*kind) > 0).collect()
+    }
+
     pub(crate) fn add_ports(&mut self, count: u64) {
         self.increase(PORTS, count.saturating_mul(1000));
     }
@@ -197,9 +202,19 @@ impl ResourceVector {
     }
 
     /// Iterates over the non-zero amounts.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, u64)> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, u64)> + '_ {
         let all = self.inline.iter().chain(&self.overflow).copied().enumerate();
         all.filter(|(_, amount)| *amount > 0)
+    }
+}
+
+impl FromIterator<(usize, u64)> for ResourceVector {
+    fn from_iter<I: IntoIterator<Item = (usize, u64)>>(amounts: I) -> Self {
+        let mut vector = ResourceVector::default();
+        for (kind, amount) in amounts {
+            vector.increase(kind, amount);
+        }
+        vector
     }
 }
 

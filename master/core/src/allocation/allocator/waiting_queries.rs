@@ -48,11 +48,20 @@ impl HierarchicalAllocator {
         }
         let free = Agent::from_free(resources.clone(), all, plain);
         let mut eligibility = Eligibility::WHOLE;
-        let bound = self.quota_bound(slot, &free, Stage::Fair, &mut eligibility);
+        let bound = self.quota_bound(slot, agent_slot, &free, Stage::Fair, &mut eligibility);
         if bound.is_none() && free.is_plain {
             return free.free;
         }
         self.usable_within_bound(framework_role, &free, bound)
+    }
+
+    pub(crate) fn is_agent_active(&self, agent: AgentSlot) -> bool {
+        self.agent(agent).is_some_and(|agent| agent.active)
+    }
+
+    /// Returns true if the framework role gets offers.
+    pub(crate) fn is_served(&self, framework_role: FrameworkRoleSlot) -> bool {
+        self.active.contains(framework_role.index())
     }
 
     pub(crate) fn has_quota(&self) -> bool {
@@ -85,7 +94,7 @@ impl HierarchicalAllocator {
 
     /// Returns true if the framework role gets offers, and is not penalized for hoarding them.
     pub(crate) fn is_served_regularly(&self, framework_role: FrameworkRoleSlot) -> bool {
-        self.active.contains(framework_role.index()) && !self.penalized.contains(framework_role.index())
+        self.is_served(framework_role) && !self.penalized.contains(framework_role.index())
     }
 
     /// Iterates over the framework roles that get offers without having declared demand.

@@ -10,7 +10,7 @@ pub(crate) mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::internal::registry as wire;
-use proffer_proto::resources::Scalar;
+use proffer_proto::resources::{Resources, Scalar};
 use proffer_proto::roles::is_within;
 
 use usage::{is_plain, self_and_ancestors};
@@ -21,7 +21,7 @@ use crate::allocation::{Allocation, waiting};
 use crate::state::agent::Phase;
 use crate::state::config::PlantedBug;
 use crate::state::sequence_numbers::OfferNumber;
-use crate::state::slots::AgentSlot;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
 
 /// The resources of agents that have not reregistered since the election.
@@ -94,6 +94,8 @@ pub(crate) fn relax_limits(allocation: &mut Allocation, step: &mut Step<'_>) {
 
 /// Copies a role's quota and weight from the registry to the allocator.
 pub(crate) fn apply_role(allocation: &mut Allocation, step: &Step<'_>, role: &str) {
+    allocation.waiting.vacancies.mark_all_changed();
+    allocation.waiting.pieces.mark_stale();
     let roles = &step.registry.roles;
     allocation.allocator.set_weight(role, Some(roles.weight(role)));
     match roles.quota(role) {
@@ -152,6 +154,24 @@ pub(crate) fn enforce_limits(allocation: &mut Allocation, step: &mut Step<'_>, s
     }
 }
 
+/// Cuts resources to the room under a framework role's configured limits, which are not lowered after an election.
+pub(crate) fn within_limits(
+    allocation: &Allocation,
+    step: &Step<'_>,
+    framework_role: FrameworkRoleSlot,
+    mut resources: Resources,
+) -> Resources {
+    let roles = self_and_ancestors(&allocation.framework_roles[framework_role].role);
+    for quota in roles.filter_map(|role| step.registry.roles.quota(role)) {
+        let consumed = allocation.allocator.consumed(&quota.role);
+        resources = resources.bounded(|entry| {
+            let limit = quota.limits.get(entry.name()).filter(|_| is_plain(entry))?;
+            Some(limit.saturating_sub(consumed.get(entry.name()).thousandths()))
+        });
+    }
+    resources
+}
+
 /// Rescinds a role's offers, newest first, until it is within its limits.
 pub(crate) fn rescind_over_limit(allocation: &mut Allocation, step: &mut Step<'_>, role: &str) {
     let Some(quota) = step.registry.roles.quota(role) else {
@@ -165,6 +185,7 @@ pub(crate) fn rescind_over_limit(allocation: &mut Allocation, step: &mut Step<'_
         if !is_over_limit(allocation, resource, *limit) {
             continue;
         }
+        allocation.waiting.vacancies.mark_all_changed();
         for number in offers_with(allocation, role, resource) {
             offers::rescind(allocation, step, number);
             if !is_over_limit(allocation, resource, *limit) {

@@ -18,7 +18,7 @@ pub(crate) type Amounts = BTreeMap<String, u64>;
 pub(crate) struct Usage {
     /// Unreserved resources of tasks and executors.
     pub(crate) allocated: Amounts,
-    /// Unreserved resources in outstanding offers.
+    /// Unreserved resources in outstanding offers, or withheld for the role.
     pub(crate) offered: Amounts,
     pub(crate) reserved: Amounts,
 }
@@ -69,9 +69,16 @@ pub(crate) fn for_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) 
         for executor in agent.executors.values() {
             sums.allocated(&executor.role, &executor.resources);
         }
-        for offer in allocation.offers_on(slot) {
-            let role = &allocation.framework_roles[offer.framework_role].role;
-            let plain = offer.resources.iter().filter(|entry| is_plain(entry));
+        let offers = allocation
+            .offers_on(slot)
+            .map(|offer| (offer.framework_role, &offer.resources));
+        let withheld = allocation.agent_usage[slot].withheld.iter().filter_map(|number| {
+            let withheld = allocation.withheld.get(number)?;
+            Some((withheld.owner?.1, &withheld.resources))
+        });
+        for (framework_role, resources) in offers.chain(withheld) {
+            let role = &allocation.framework_roles[framework_role].role;
+            let plain = resources.iter().filter(|entry| is_plain(entry));
             plain.for_each(|entry| sums.update_path(role, |usage| add(&mut usage.offered, entry)));
         }
     }

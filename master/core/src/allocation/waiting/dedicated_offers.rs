@@ -9,6 +9,7 @@ use proffer_proto::resources::Resources;
 use proffer_proto::{Rejection, v1};
 
 use super::placement::Placement;
+use super::vacancies;
 use super::waiter::Waiter;
 use crate::allocation::allocator::Quantities;
 use crate::allocation::demand::Request;
@@ -19,7 +20,7 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
-/// The first pause of a request with an id after an unused offer. It doubles each time.
+/// The first pause of a request with an id or a vacancy after an unused offer. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The time for which an unused offer is remembered. Meanwhile a plain request holds nothing on that agent, which may
@@ -34,9 +35,18 @@ pub(crate) struct Dedication {
     pub(crate) count: usize,
     /// True if the resources are held for another waiter, which relies on the request's time limit.
     pub(crate) is_lent: bool,
+    /// True if the resources come from a vacancy of the request's workload.
+    is_vacancy: bool,
 }
 
 impl Dedication {
+    /// Returns the name that the offer carries. Without one, the framework takes it for an ordinary offer.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.request
+            .name()
+            .filter(|_| self.is_vacancy || self.request.id.is_some())
+    }
+
     /// Returns the time limit that the tasks must obey.
     pub(crate) fn time_limit(&self) -> Option<Duration> {
         self.request.time_limit.filter(|_| self.is_lent)
@@ -62,12 +72,18 @@ impl DedicatedOffers {
         &mut self,
         allocation: &mut Allocation,
         step: &Step<'_>,
-        (framework_role, request): (FrameworkRoleSlot, &Arc<Request>),
+        waiter: &Waiter,
+        request: &Arc<Request>,
         placements: Vec<Placement>,
         is_lent: impl Fn(AgentSlot) -> bool,
     ) {
+        let framework_role = waiter.framework_role;
         for placements in placements.chunk_by(|a, b| a.agent == b.agent) {
             let agent = placements[0].agent;
+            let is_vacancy = vacancies::held_for(allocation, waiter, agent).is_some();
+            if let Some(key) = &waiter.workload {
+                vacancies::release(allocation, agent, key);
+            }
             let resources: Resources = placements.iter().map(|placement| &placement.resources).sum();
             allocation.allocator.charge(framework_role, &resources);
             let number = offers::create(allocation, step, framework_role, agent, resources, false);
@@ -75,6 +91,7 @@ impl DedicatedOffers {
                 request: request.clone(),
                 count: placements.len(),
                 is_lent: is_lent(agent),
+                is_vacancy,
             };
             allocation
                 .offers
@@ -84,33 +101,54 @@ impl DedicatedOffers {
         }
     }
 
-    /// Queues the offers to be sent. The shape of a plain request is only a minimum, so its offer also gets the agent's
-    /// other free resources, like an ordinary one.
-    pub(super) fn announce(self, allocation: &mut Allocation, new_offers: &mut NewOffers) {
+    /// Queues the offers to be sent.
+    pub(super) fn announce(self, allocation: &mut Allocation, step: &Step<'_>, new_offers: &mut NewOffers) {
         for number in self.0 {
             let Offer {
-                framework_role,
-                agent,
-                dedication,
-                ..
-            } = &allocation.offers[&number];
-            let (framework_role, agent) = (*framework_role, *agent);
-            if dedication
-                .as_ref()
-                .is_some_and(|dedication| dedication.request.id.is_none())
-            {
-                let free = allocation.allocator.free(agent).cloned().unwrap_or_default();
-                let rest = allocation.allocator.usable_part(framework_role, agent, &free);
+                framework_role, agent, ..
+            } = allocation.offers[&number];
+            if let Some(rest) = supplement(allocation, number) {
                 allocation.allocator.charge(framework_role, &rest);
                 allocation
                     .offers
                     .entry(number)
                     .and_modify(|offer| offer.resources += &rest);
                 agent_usage::hold(allocation, agent, &rest);
+                vacancies::refill(allocation, step);
             }
             offers::announce(allocation, number, &allocation.offers[&number], new_offers);
         }
     }
+}
+
+/// Returns the further resources for the offer of a plain request, whose shape is only a minimum. An offer that passes
+/// for an ordinary one gets all that is free. That of a vacancy gets the predecessor's ports and a share of the free
+/// ones, because the request does not state which it needs.
+fn supplement(allocation: &mut Allocation, number: OfferNumber) -> Option<Resources> {
+    let offer = &allocation.offers[&number];
+    let Offer {
+        framework_role, agent, ..
+    } = *offer;
+    let dedication = offer
+        .dedication
+        .as_ref()
+        .filter(|dedication| dedication.request.id.is_none())?;
+    let usable = allocation
+        .allocator
+        .usable_part(framework_role, agent, allocation.allocator.free(agent)?);
+    if !dedication.is_vacancy {
+        return Some(usable);
+    }
+    if dedication.request.shape.ports == 0 {
+        return None;
+    }
+
+    let key = (framework_role, dedication.request.workload.clone()?);
+    let sharers = allocation.agent_usage[agent].offers.range(number..).count() as u64;
+    let mut ports = usable.bounded(|entry| Some(entry.thousandths() / sharers));
+    ports += vacancies::held(allocation, agent, &key).cloned().unwrap_or_default();
+    vacancies::release(allocation, agent, &key);
+    Some(ports.filter(|entry| entry.name() == "ports"))
 }
 
 /// Drops the agents whose free resources the framework of a plain request has filtered, or that are below its minimum.
@@ -129,6 +167,7 @@ pub(super) fn unfiltered(
             super::placement::usable(allocation, waiter, *agent),
         );
         waiter.classes[0].shape.select_from(&usable).is_none()
+            || vacancies::held_for(allocation, waiter, *agent).is_some()
             || (!allocator.is_filtered(waiter.framework_role, *agent, &usable)
                 && allocator.meets_preferences(waiter.framework_role, &usable))
     };
@@ -176,7 +215,7 @@ impl Declines {
         launched: &Quantities,
     ) {
         self.ended.retain(|(owner, request, offered)| {
-            let is_for_request = request.id.is_some() || launched.contains(&request.quantities);
+            let is_for_request = request.name().is_some() || launched.contains(&request.quantities);
             *owner != framework_role || agent.is_some_and(|agent| agent != *offered) || !is_for_request
         });
     }
@@ -211,6 +250,7 @@ impl Declines {
         &self,
         framework_role: FrameworkRoleSlot,
         request: &Request,
+        is_successor: bool,
         now: Timestamp,
     ) -> Option<BTreeSet<AgentSlot>> {
         let mut backoffs = self.backoffs.get(&framework_role).into_iter().flatten();
@@ -221,13 +261,36 @@ impl Declines {
         let Some(backoff) = backoffs.find(is_unchanged) else {
             return Some(BTreeSet::new());
         };
-        let period = if request.id.is_some() { backoff.pause } else { MEMORY };
+        let period = if request.id.is_some() || is_successor {
+            backoff.pause
+        } else {
+            MEMORY
+        };
         let recent = backoff
             .agents
             .iter()
             .filter(|(_, time)| now.0.abs_diff(time.0) < period.as_millis() as u64);
         let agents: BTreeSet<AgentSlot> = recent.map(|(agent, _)| *agent).collect();
         (!request.is_gang || agents.is_empty()).then_some(agents)
+    }
+
+    /// Returns all agents of a request's current backoff.
+    pub(super) fn remembered(
+        &self,
+        framework_role: FrameworkRoleSlot,
+        request: &Request,
+        now: Timestamp,
+    ) -> BTreeSet<AgentSlot> {
+        let backoffs = self.backoffs.get(&framework_role).into_iter().flatten();
+        let own = backoffs.filter(|backoff| backoff.request.is_same(request) && now.since(backoff.last) < MEMORY);
+        own.flat_map(|backoff| backoff.agents.keys().copied()).collect()
+    }
+
+    /// Ends the backoff of a workload, because a task has left it a place that suits it.
+    pub(super) fn forget_workload(&mut self, (framework_role, name): &vacancies::WorkloadKey) {
+        if let Some(backoffs) = self.backoffs.get_mut(framework_role) {
+            backoffs.retain(|backoff| backoff.request.workload.as_ref() != Some(name));
+        }
     }
 
     pub(crate) fn forget(&mut self, framework_role: FrameworkRoleSlot) {

@@ -167,16 +167,26 @@ impl Surplus {
 
 /// Tells the framework of an elastic task when it will be killed.
 pub(super) fn give_notice(allocation: &mut Allocation, step: &mut Step<'_>, slot: TaskSlot) {
+    if let Lifetime::Elastic(notice) = allocation.tasks[slot].lifetime {
+        let deadline = step.now.plus(Duration::from_millis(notice));
+        let message = "the task must leave, because its role is above its fair share and another role is waiting";
+        evict(allocation, step, slot, deadline, message);
+    }
+}
+
+/// Has a task killed at the deadline, and notifies its framework.
+pub(super) fn evict(
+    allocation: &mut Allocation,
+    step: &mut Step<'_>,
+    slot: TaskSlot,
+    deadline: Timestamp,
+    message: &str,
+) {
     let task = &mut allocation.base.tasks[slot];
-    let Lifetime::Elastic(notice) = task.lifetime else {
-        return;
-    };
-    let deadline = step.now.plus(Duration::from_millis(notice));
     allocation.waiting.elastic.remove(slot, task);
     allocation.waiting.elastic.leaving.insert(slot, Some(deadline));
     task.lifetime = Lifetime::Until(deadline);
     let task = &allocation.tasks[slot];
-    let message = "the task must leave, because its role is above its fair share and another role is waiting";
     let mut status = scheduler_events::master_status(
         step.now,
         &task.record.id(),

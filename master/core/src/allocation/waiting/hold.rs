@@ -1,7 +1,7 @@
 //! Holds, and the resources that they withhold at each site.
 //!
-//! A site withholds what its members need, as far as that is free. If the time of the start is known, it leaves out
-//! what running tasks will have freed by then, so other tasks of any length can use the rest.
+//! A site withholds what its members need, as far as that is free. It leaves out what running tasks will have freed by
+//! the start, so other tasks of any length can use the rest.
 
 use std::collections::BTreeMap;
 
@@ -26,8 +26,6 @@ pub(super) struct Hold {
     pub(super) since: Timestamp,
     /// True if it has more sites than it needs, because tasks have overtaken it on other agents.
     pub(super) has_spares: bool,
-    /// The last agent with a site that has stopped being offered, and the time.
-    pub(super) lost_site: Option<(AgentSlot, Timestamp)>,
 }
 
 /// The members that are assigned to one agent.
@@ -85,13 +83,14 @@ impl Site {
         }
     }
 
-    /// Withholds free resources for the members. `expected` will be freed before the start, if its time is known.
-    /// Members also count on the preemptible resources in `lent`, and remove their part from it.
+    /// Withholds free resources for the members. `expected` will be freed before the start. Members also count on the
+    /// preemptible resources in `lent`, and remove their part from it.
     pub(super) fn fill(
         &mut self,
         allocation: &mut Allocation,
-        (waiter, agent): (&Waiter, AgentSlot),
-        expected: Option<&ResourceVector>,
+        waiter: &Waiter,
+        agent: AgentSlot,
+        expected: &ResourceVector,
         lent: &mut Resources,
     ) {
         self.release(allocation);
@@ -111,19 +110,20 @@ impl Site {
                 } else if !shape.has_every_kind(&required) {
                     continue;
                 }
-            } else if expected.is_none() && !shape.has_every_kind(&part) {
+            } else if self.start_by.is_none() && !shape.has_every_kind(&part) {
                 // Holding only the plentiful kinds gains nothing.
                 continue;
             }
             available = available.without(&part);
             held += part;
         }
-        if let Some(expected) = expected {
+        if !expected.is_zero() {
             let mut missing = self.amounts(waiter);
             missing.subtract(expected);
             held = allocation.allocator.limited_to(&held, missing);
         }
         self.has_progress = !held.is_empty() || self.placed_on_lent > 0;
+        let held = placement::beyond_vacancy(allocation, waiter, agent, held);
         if !held.is_empty() {
             let withheld = WithheldResources {
                 is_held: true,

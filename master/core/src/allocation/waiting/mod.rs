@@ -12,17 +12,24 @@
 //! | [`pass`], [`start`], [`reserve`] | starts the waiters that fit, and gives holds to those that do not |
 //! | [`sites`], [`timeline`] | the choice of agents, from the expected ends of their tasks |
 //! | [`hold`] | the resources to withhold at a site |
+//! | [`vacancies`], [`successors`] | holds on the resources that long-running tasks have left, and their use |
+//! | [`guarantee_pieces`], [`guarantee_preemption`] | keeping a guarantee usable, and restoring it |
+//! | [`absent_agents`] | the agents that are expected back |
 //! | [`dedicated_offers`], [`gangs`] | the start of a request, and of a gang |
 //! | [`expiry`], [`stalls`] | holds behind tasks that never finish, and violations of the invariants |
 //! | [`backfill`], [`elastic`], [`rescind`] | lending held resources, and reclaiming resources for a waiter |
 //!
-//! Nothing here is in the registry. After a failover, frameworks declare their demand and submit their gangs again.
+//! Nothing here is in the registry. After a failover, frameworks declare their demand and submit their gangs again,
+//! and agents report their vacancies.
 
+mod absent_agents;
 mod backfill;
 mod dedicated_offers;
 mod elastic;
 mod expiry;
 pub(crate) mod gangs;
+mod guarantee_pieces;
+mod guarantee_preemption;
 mod hold;
 mod pass;
 mod placement;
@@ -33,10 +40,12 @@ mod schedule;
 mod sites;
 mod stalls;
 mod start;
+mod successors;
 mod timeline;
+pub(crate) mod vacancies;
 mod waiter;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::resources::Resources;
 
@@ -58,6 +67,10 @@ pub(crate) struct Waiting {
     declaring: BTreeSet<FrameworkSlot>,
     /// The holds, in order of precedence.
     holds: Vec<Hold>,
+    pub(crate) vacancies: vacancies::Vacancies,
+    pub(crate) pieces: guarantee_pieces::GuaranteePieces,
+    /// The last time at which each agent stopped being offered.
+    left_at: BTreeMap<AgentSlot, Timestamp>,
     seniority: queues::Seniority,
     pub(crate) declines: dedicated_offers::Declines,
     pub(crate) elastic: elastic::ElasticTasks,
@@ -72,13 +85,14 @@ pub(crate) struct Waiting {
 
 impl Waiting {
     fn is_empty(&self) -> bool {
-        self.gangs.waiting.is_empty() && self.declaring.is_empty() && self.holds.is_empty()
+        self.gangs.waiting.is_empty() && self.declaring.is_empty() && self.holds.is_empty() && self.vacancies.is_empty()
     }
 
     /// Records that an agent's free resources changed.
     pub(crate) fn mark_changed(&mut self, agent: AgentSlot) {
         if !self.is_placing && !self.is_empty() {
             self.changed.insert(agent);
+            self.vacancies.mark_changed(agent);
         }
     }
 
@@ -114,7 +128,7 @@ pub(crate) struct Holder {
     pub(crate) start_by: Option<Timestamp>,
 }
 
-/// Returns the holds with a site on an agent.
+/// Returns the holds with a site on an agent, and its vacancies.
 pub(crate) fn holders(allocation: &Allocation, agent: AgentSlot) -> Vec<Holder> {
     let holder = |hold: &Hold| {
         let site = hold.sites.get(&agent)?;
@@ -124,20 +138,45 @@ pub(crate) fn holders(allocation: &Allocation, agent: AgentSlot) -> Vec<Holder> 
             start_by: site.start_by,
         })
     };
-    allocation.waiting.holds.iter().filter_map(holder).collect()
+    let vacant = allocation
+        .waiting
+        .vacancies
+        .keys_on(agent)
+        .into_iter()
+        .filter_map(|key| {
+            Some(Holder {
+                framework_role: key.0,
+                resources: vacancies::held(allocation, agent, &key)?.clone(),
+                start_by: None,
+            })
+        });
+    allocation
+        .waiting
+        .holds
+        .iter()
+        .filter_map(holder)
+        .chain(vacant)
+        .collect()
 }
 
 /// Removes all sites from an agent that is no longer offered, but may be back soon.
 pub(crate) fn deactivate_agent(allocation: &mut Allocation, agent: AgentSlot, now: Timestamp) {
-    let holds = allocation.waiting.holds.iter_mut();
-    for hold in holds.filter(|hold| hold.sites.contains_key(&agent)) {
-        hold.lost_site = Some((agent, now));
+    allocation.waiting.left_at.insert(agent, now);
+    for key in allocation.waiting.vacancies.keys_on(agent) {
+        vacancies::release(allocation, agent, &key);
     }
     leave_agent(allocation, agent);
 }
 
-/// Removes all sites from an agent that is no longer offered.
-pub(crate) fn leave_agent(allocation: &mut Allocation, agent: AgentSlot) {
+/// Removes all sites and vacancies from an agent that is unreachable or gone.
+pub(crate) fn remove_agent(allocation: &mut Allocation, agent: AgentSlot) {
+    allocation.waiting.left_at.remove(&agent);
+    allocation.waiting.pieces.mark_stale();
+    vacancies::forget_agent(allocation, agent);
+    leave_agent(allocation, agent);
+}
+
+fn leave_agent(allocation: &mut Allocation, agent: AgentSlot) {
     let holds = allocation.waiting.holds.iter_mut();
     let sites: Vec<_> = holds.filter_map(|hold| hold.sites.remove(&agent)).collect();
     for mut site in sites {
@@ -157,6 +196,7 @@ pub(crate) fn release_framework(allocation: &mut Allocation, framework: Framewor
 pub(crate) fn forget_framework(allocation: &mut Allocation, framework: FrameworkSlot) {
     release_framework(allocation, framework);
     gangs::forget_framework(allocation, framework);
+    vacancies::forget_framework(allocation, framework);
     allocation
         .waiting
         .expiry
@@ -184,7 +224,7 @@ fn release_where(allocation: &mut Allocation, is_obsolete: impl Fn(&Waiter) -> b
 /// # Errors
 /// A description of the first violation.
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
-    let mut count = allocation.waiting.gangs.finishing.len();
+    let mut count = allocation.waiting.gangs.finishing.len() + allocation.waiting.vacancies.withheld_count();
     for hold in &allocation.waiting.holds {
         for (agent, site) in &hold.sites {
             if allocation

@@ -1,39 +1,34 @@
 //! A pass over all waiters. It releases all holds, starts the waiters that fit, and gives holds to some that do not.
 //!
-//! 1. The roles below their fair share are served by seniority. Each gets holds for as many waiters as its share has
-//!    room for, and for at least one.
-//! 2. All roles are served in allocation order. Each that has no hold yet gets one for its first waiter that does not
-//!    fit. Its later waiters start if they fit beside the holds, or finish before them (EASY backfilling).
-//! 3. The waiters whose holds have [expired](super::expiry) in favour of another role are served in the same way, each
+//! 1. [Successors](super::successors) start on the vacancies of their workloads.
+//! 2. The roles below their fair share are served by seniority, after those with long-running work and an unused
+//!    guarantee. Each gets holds for as many waiters as its share has room for, and for at least one.
+//! 3. All roles are served in allocation order. For each set of agents, a role's first waiter that does not fit gets a
+//!    hold. Its later waiters start if they fit beside the holds, or finish before them (EASY backfilling).
+//! 4. The waiters whose holds have [expired](super::expiry) in favour of another role are served in the same way, each
 //!    with the waiters that must not pass it.
 //!
 //! The holds of a pass have a total order, and an earlier one takes what a later one had. So they cannot deadlock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
-use proffer_proto::v1::framework_info::capability::Type as Capability;
-
+use super::absent_agents::AbsentAgents;
 use super::dedicated_offers::DedicatedOffers;
 use super::elastic::Surplus;
 use super::expiry;
+use super::guarantee_preemption::is_guaranteed;
 use super::hold::Hold;
 use super::queues::{self, Queues};
+use super::successors::IdleVacancy;
 use super::timeline::Timelines;
 use super::waiter::Waiter;
 use crate::allocation::Allocation;
 use crate::allocation::allocator::{FairShare, ResourceVector};
-use crate::state::agent::Phase;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
-use crate::state::time::Timestamp;
 
 /// The maximum number of tasks of one request that a pass starts, or holds resources for.
 const TASKS_MAX: usize = 256;
-/// The longest time after an election for which holds count on agents that have not reregistered.
-const RECOVERY_MAX: Duration = Duration::from_secs(30);
-/// The longest time for which a hold counts on an agent that has disconnected.
-const RESTART_MAX: Duration = Duration::from_secs(10);
 /// The work after which a pass serves no further requests, so that it cannot block the master for long.
 const WORK_MAX: usize = 1_000_000;
 /// The work of withholding and releasing resources, in visits of an agent.
@@ -56,11 +51,13 @@ pub(super) struct Pass<'a, 'b> {
     queued: Vec<FrameworkRoleSlot>,
     pub(super) surplus: Surplus,
     pub(super) agents: Vec<AgentSlot>,
-    /// True while agents are still reregistering after an election. The waiters may need them.
-    pub(super) is_recovering: bool,
+    pub(super) absent: AbsentAgents,
+    pub(super) idle_vacancies: Vec<IdleVacancy>,
     pub(super) searches: BTreeMap<FrameworkRoleSlot, usize>,
     /// The gangs that do not fit into the cluster, beside the holds before them.
     pub(super) oversized: Vec<Waiter>,
+    /// For each framework role whose requests have a hold, the agents that none of those could use.
+    pub(super) uncovered: BTreeMap<FrameworkRoleSlot, Vec<AgentSlot>>,
     /// The amounts that each framework role will free, computed on first use.
     pub(super) finite: Option<BTreeMap<FrameworkRoleSlot, ResourceVector>>,
 }
@@ -81,8 +78,10 @@ impl<'a, 'b> Pass<'a, 'b> {
             queued: Vec::new(),
             surplus: Surplus::default(),
             agents: Vec::new(),
-            is_recovering: false,
+            absent: AbsentAgents::default(),
+            idle_vacancies: Vec::new(),
             searches: BTreeMap::new(),
+            uncovered: BTreeMap::new(),
             oversized: Vec::new(),
             finite: None,
         }
@@ -96,29 +95,25 @@ impl<'a, 'b> Pass<'a, 'b> {
     }
 
     pub(super) fn run(&mut self) {
+        // The holds are still in place, so a successor that has grown cannot take what they have accumulated.
+        self.serve_successors();
         self.previous = std::mem::take(&mut self.holds);
         for hold in &mut self.previous {
             hold.release(self.allocation);
         }
-        let mut queues = queues::collect(self.allocation, Some(self.step.now));
-        self.timelines.work += queues.values().map(|queue| 4 * queue.len()).sum::<usize>();
-        self.timelines.work += self.allocation.waiting.declaring.len();
-        if !queues::need_holds(self.allocation, &queues) {
+        self.timelines.work += queues::request_count(self.allocation);
+        if !queues::need_holds(self.allocation) {
             return self.allocation.waiting.seniority = Default::default();
         }
+        let mut queues = queues::collect(self.allocation, Some(self.step.now));
+        self.timelines.work += queues.values().map(|queue| 3 * queue.len()).sum::<usize>();
         self.agents = self.allocation.agents.keys();
         self.agents.sort_unstable();
-        self.is_recovering = self.step.now < self.allocation.elected.plus(RECOVERY_MAX)
-            && self
-                .allocation
-                .agents
-                .values()
-                .any(|agent| matches!(agent.phase, Phase::Recovered));
+        self.absent = AbsentAgents::new(self.allocation, self.step.now);
         for waiter in queues.values_mut().flatten() {
             waiter.expired = expiry::expired_agents(self.allocation, waiter);
             // Half of the work remains for the holds.
-            waiter.is_possible =
-                self.awaits_agents(waiter) || self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
+            waiter.is_possible = self.timelines.work > WORK_MAX / 2 || self.is_possible(waiter);
         }
         let mut demoted: Vec<_> = queues.values_mut().map(|queue| self.demote(queue)).collect();
         demoted.retain(|queue| !queue.is_empty());
@@ -154,13 +149,8 @@ impl<'a, 'b> Pass<'a, 'b> {
             self.committed.clear();
             self.serve_rest(queue);
         }
-        // Such a gang may be waiting for more agents. It must not keep resources from work that could run.
-        for waiter in std::mem::take(&mut self.oversized) {
-            if has_requests || self.has_undeclared_rival(&waiter) {
-                continue;
-            }
-            let choice = self.search(&waiter, waiter.count(), &self.agents.clone(), None, false);
-            self.add_hold(waiter, choice, false);
+        if !has_requests {
+            self.hold_unwanted();
         }
     }
 
@@ -192,33 +182,15 @@ impl<'a, 'b> Pass<'a, 'b> {
         VecDeque::new()
     }
 
-    /// Returns true if another framework may want resources that it has not declared, and cannot borrow held ones.
-    fn has_undeclared_rival(&self, waiter: &Waiter) -> bool {
-        let undeclared = self.allocation.allocator.undeclared();
-        let mut frameworks = undeclared.map(|slot| self.allocation.framework_roles[slot].framework);
-        frameworks.any(|slot| slot != waiter.framework && !self.allocation.frameworks[slot].has(Capability::Backfill))
-    }
-
     /// Returns true if a request must wait for a later pass. The most senior role is always served.
     fn is_exhausted(&self, waiter: &Waiter) -> bool {
         self.timelines.work > WORK_MAX && waiter.request().is_some() && !self.holds.is_empty()
     }
 
-    /// Returns true if the waiter counts on agents that are likely to be back soon.
-    pub(super) fn awaits_agents(&self, waiter: &Waiter) -> bool {
-        let is_restarting = |(agent, since): &(AgentSlot, Timestamp)| {
-            let agent = self.allocation.agents.get(*agent);
-            self.step.now < since.plus(RESTART_MAX)
-                && agent.is_some_and(|agent| matches!(agent.phase, Phase::Disconnected))
-        };
-        self.is_recovering
-            || self
-                .previous_hold(waiter)
-                .is_some_and(|hold| hold.lost_site.as_ref().is_some_and(is_restarting))
-    }
-
     fn serve_all(&mut self, queues: &mut Queues, shares: &BTreeMap<FrameworkRoleSlot, FairShare>) {
-        for framework_role in self.allocation.waiting.seniority.order(shares) {
+        let mut order = self.allocation.waiting.seniority.order(shares);
+        order.sort_by_cached_key(|framework_role| !is_guaranteed(self.allocation, *framework_role));
+        for framework_role in order {
             if let (Some(queue), Some(share)) = (queues.get_mut(&framework_role), shares.get(&framework_role)) {
                 self.serve_share(queue, share.target.saturating_sub(share.current).max(1));
             }
@@ -273,13 +245,8 @@ impl<'a, 'b> Pass<'a, 'b> {
             let wanted = waiter.minimum.map_or(waiter.count().min(TASKS_MAX), |_| waiter.count());
             let started = self.try_start(&waiter, wanted, &BTreeSet::new(), false);
             if started < waiter.minimum.unwrap_or(wanted) {
-                let is_own = |hold: &Hold| {
-                    hold.waiter.framework_role == waiter.framework_role && hold.waiter.request().is_some()
-                };
-                if waiter.gang().is_some() || waiter.is_demoted || !self.holds.iter().any(is_own) {
-                    let wanted = waiter.minimum.unwrap_or(1);
-                    self.reserve(waiter, wanted, None, started > 0);
-                }
+                let wanted = waiter.minimum.unwrap_or(1);
+                self.reserve(waiter, wanted, None, started > 0);
             } else if waiter.minimum.is_none() && started < waiter.count() {
                 // Resources are plentiful, so ordinary offers serve the rest of the queue in its order.
                 return;
@@ -296,6 +263,9 @@ impl<'a, 'b> Pass<'a, 'b> {
     /// A role's first gang takes those too, except from the single tasks of a role that uses less. A stream of gangs
     /// would otherwise take each agent that such a role has half emptied.
     fn claimed(&self, waiter: &Waiter, is_first_gang: bool) -> BTreeSet<AgentSlot> {
+        if is_guaranteed(self.allocation, waiter.framework_role) {
+            return BTreeSet::new();
+        }
         let shares = &self.allocation.waiting.expiry.shares;
         let used = |waiter: &Waiter| shares.get(&waiter.framework_role).map_or(0, |share| share.current);
         let is_protected = |other: &Waiter| !is_first_gang || (other.minimum.is_none() && used(other) < used(waiter));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proffer_proto::resources::Resources;
 
+use super::vacancies;
 use super::waiter::Waiter;
 use crate::allocation::Allocation;
 use crate::allocation::withheld_resources::{self, WithheldResources};
@@ -18,11 +19,28 @@ pub(super) struct Placement {
     pub(super) resources: Resources,
 }
 
-/// Returns the free resources of an agent that the waiter's role may use.
+/// Returns the free resources of an agent that the waiter's role may use, and the vacancy of its workload.
 pub(super) fn usable(allocation: &Allocation, waiter: &Waiter, agent: AgentSlot) -> Resources {
     let free = allocation.allocator.free(agent);
     let usable = free.map(|free| allocation.allocator.usable_part(waiter.framework_role, agent, free));
-    usable.unwrap_or_default()
+    let mut usable = usable.unwrap_or_default();
+    if let Some(vacant) = vacancies::held_for(allocation, waiter, agent) {
+        usable += vacant;
+    }
+    usable
+}
+
+/// Returns the part of [`usable`] resources that is not withheld as a vacancy already.
+pub(super) fn beyond_vacancy(
+    allocation: &Allocation,
+    waiter: &Waiter,
+    agent: AgentSlot,
+    resources: Resources,
+) -> Resources {
+    match vacancies::held_for(allocation, waiter, agent) {
+        Some(vacant) => resources.without(vacant),
+        None => resources,
+    }
 }
 
 /// Places up to `wanted` members on the agents, in their order. The resources stay free.
@@ -83,6 +101,7 @@ fn place_at_most(
             hosts.insert(allocation.agents[agent].info.hostname.clone());
         }
         // The quota that remains for the next agents must account for these members.
+        let taken = beyond_vacancy(allocation, waiter, agent, taken);
         if allocation.allocator.has_quota() && !taken.is_empty() {
             let owner = Some((waiter.framework, waiter.framework_role));
             withheld.push(withheld_resources::withhold(

@@ -1,8 +1,9 @@
 //! The queue of waiters of each framework role, its fair share, and the order in which the roles are served.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::guarantee_preemption::is_guaranteed;
 use super::waiter::{Class, Waiter, WaiterId};
 use crate::allocation::Allocation;
 use crate::allocation::allocator::{FairShare, ResourceVector};
@@ -30,52 +31,97 @@ pub(super) fn collect(allocation: &Allocation, now: Option<Timestamp>) -> Queues
     queues
 }
 
+pub(super) fn request_count(allocation: &Allocation) -> usize {
+    let frameworks = allocation.waiting.declaring.iter();
+    let demands = frameworks.flat_map(|framework| &allocation.framework_allocations[*framework].demand);
+    demands.map(|demand| demand.requests.len()).sum()
+}
+
+/// Collects the waiters whose workloads have vacancies.
+pub(super) fn successors(allocation: &Allocation, now: Timestamp) -> Vec<Waiter> {
+    let vacancies = &allocation.waiting.vacancies;
+    let owners = vacancies
+        .all()
+        .map(|(_, key, _)| allocation.framework_roles[key.0].framework);
+    let requests = BTreeSet::from_iter(owners)
+        .into_iter()
+        .flat_map(|framework| requests(allocation, framework, Some(now)));
+    let gangs = allocation.waiting.gangs.waiting.iter();
+    let waiters = gangs
+        .map(|(number, gang)| gang.waiter(allocation, *number))
+        .chain(requests);
+    waiters
+        .filter(|waiter| !vacancies.agents(waiter.workload.as_ref()).is_empty())
+        .collect()
+}
+
+/// Iterates over the requests of a framework that ask for tasks and can be served, each with its count and its role.
+fn unmet(
+    allocation: &Allocation,
+    framework: FrameworkSlot,
+) -> impl Iterator<Item = (&Arc<Request>, usize, FrameworkRoleSlot)> {
+    let roles = &allocation.frameworks[framework].framework_roles;
+    let demand = allocation.framework_allocations[framework].demand.iter();
+    demand
+        .flat_map(|demand| &demand.requests)
+        .filter_map(move |(request, count)| {
+            if *count == 0 || request.is_any_offers || request.quantities.iter().next().is_none() {
+                return None;
+            }
+            // A penalty for slow answers must not keep a successor from its vacancy, which nobody else can use.
+            let is_served = |slot: &&FrameworkRoleSlot| {
+                allocation.allocator.is_served_regularly(**slot)
+                    || allocation.allocator.is_served(**slot) && has_vacancy(allocation, **slot, request)
+            };
+            let framework_role = match &request.role {
+                Some(role) => roles.get(role).filter(is_served)?,
+                None => roles.values().find(is_served)?,
+            };
+            Some((request, *count as usize, *framework_role))
+        })
+}
+
+fn has_vacancy(allocation: &Allocation, framework_role: FrameworkRoleSlot, request: &Request) -> bool {
+    let key = request.workload.clone().map(|name| (framework_role, name));
+    !allocation.waiting.vacancies.agents(key.as_ref()).is_empty()
+}
+
 /// Returns the requests of a framework, without the tasks for which it has dedicated offers.
 fn requests(allocation: &Allocation, framework: FrameworkSlot, now: Option<Timestamp>) -> Vec<Waiter> {
-    let Some(demand) = &allocation.framework_allocations[framework].demand else {
-        return Vec::new();
-    };
-    let roles = &allocation.frameworks[framework].framework_roles;
-    let is_served = |framework_role: &&FrameworkRoleSlot| allocation.allocator.is_served_regularly(**framework_role);
     let offers = allocation.offers_to(framework).filter(|_| now.is_some());
     let dedications: Vec<_> = offers.filter_map(|offer| offer.dedication.as_deref()).collect();
-    let waiter = |(request, count): &(Arc<Request>, u32)| {
-        let framework_role = *match &request.role {
-            Some(role) => roles.get(role).filter(is_served)?,
-            None => roles.values().find(is_served)?,
-        };
+    let waiter = |(request, count, framework_role): (&Arc<Request>, usize, FrameworkRoleSlot)| {
         let offered = dedications
             .iter()
             .filter(|dedication| dedication.request.is_same(request));
         let offered: usize = offered.map(|dedication| dedication.count).sum();
-        let count = (*count as usize).saturating_sub(offered);
-        if count == 0
-            || request.is_any_offers
-            || request.quantities.iter().next().is_none()
-            || (request.is_gang && offered > 0)
-        {
+        let count = count.saturating_sub(offered);
+        if count == 0 || (request.is_gang && offered > 0) {
             return None;
         }
         Some(Waiter {
             id: WaiterId::Request(request.clone()),
             framework,
             framework_role,
+            workload: request.workload.clone().map(|name| (framework_role, name)),
             classes: vec![Class::new(allocation, request.shape.clone(), count)],
             minimum: request.is_gang.then_some(count),
             time_limit: request.time_limit,
             is_possible: true,
             declined: match now {
-                Some(now) => allocation
-                    .waiting
-                    .declines
-                    .avoided_agents(framework_role, request, now)?,
+                Some(now) => allocation.waiting.declines.avoided_agents(
+                    framework_role,
+                    request,
+                    has_vacancy(allocation, framework_role, request),
+                    now,
+                )?,
                 None => Default::default(),
             },
             expired: Default::default(),
             is_demoted: false,
         })
     };
-    demand.requests.iter().filter_map(waiter).collect()
+    unmet(allocation, framework).filter_map(waiter).collect()
 }
 
 /// Returns true if the framework's demand still has the waiter's request.
@@ -98,16 +144,27 @@ pub(super) fn remaining(allocation: &Allocation, waiter: &Waiter, now: Timestamp
         .map_or(0, Waiter::count)
 }
 
-/// Returns true if a waiter could be overtaken, or could reclaim resources. Otherwise all tasks have one size, and
-/// ordinary offers share the cluster fairly.
-pub(super) fn need_holds(allocation: &Allocation, queues: &Queues) -> bool {
-    let mut waiters = queues.values().flatten();
-    let Some(first) = waiters.clone().next() else {
+/// Returns true if a waiter could be overtaken, or could reclaim or borrow resources. Otherwise all tasks have one size,
+/// and ordinary offers share the cluster fairly.
+pub(super) fn need_holds(allocation: &Allocation) -> bool {
+    let waiting = &allocation.waiting;
+    if !waiting.gangs.waiting.is_empty() {
+        return true;
+    }
+    let mut requests = waiting
+        .declaring
+        .iter()
+        .flat_map(|framework| unmet(allocation, *framework))
+        .peekable();
+    let Some((first, ..)) = requests.peek().copied() else {
         return false;
     };
-    waiters.any(|waiter| waiter.minimum.is_some() || waiter.classes[0].amounts != first.classes[0].amounts)
-        || allocation.waiting.elastic.framework_roles().next().is_some()
+    !waiting.vacancies.is_empty()
+        || waiting.elastic.framework_roles().next().is_some()
         || allocation.allocator.undeclared().next().is_some()
+        || requests.any(|(request, _, framework_role)| {
+            request.is_gang || request.quantities != first.quantities || is_guaranteed(allocation, framework_role)
+        })
 }
 
 /// Returns the fair shares of the framework roles that want resources or have elastic tasks.

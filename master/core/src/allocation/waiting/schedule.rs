@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::hold::Site;
 use super::pass::Pass;
-use super::{backfill, elastic, expiry, gangs, rescind, stalls};
+use super::{backfill, elastic, expiry, gangs, guarantee_pieces, rescind, stalls, vacancies};
 use crate::allocation::Allocation;
 use crate::allocation::offers::NewOffers;
 use crate::state::config::PlantedBug;
@@ -56,6 +56,11 @@ pub(crate) fn request_scan(allocation: &mut Allocation) {
 /// Gives freed resources to the waiters, and starts those that are ready.
 pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_offers: &mut NewOffers) {
     elastic::kill_overdue(allocation, step);
+    if allocation.waiting.pacing.next_scan.is_some_and(|time| time <= step.now) {
+        allocation.waiting.vacancies.mark_all_changed();
+    }
+    vacancies::update(allocation, step);
+    guarantee_pieces::update(allocation, step);
     // A wall clock that steps back must not stop the passes.
     let pacing = &mut allocation.waiting.pacing;
     pacing.paid_at = pacing.paid_at.min(step.now.plus(10 * SCAN_INTERVAL));
@@ -95,6 +100,7 @@ pub(crate) fn schedule(allocation: &mut Allocation, step: &mut Step<'_>, new_off
     }
     // Rescinded offers have freed resources for the waiters.
     if !allocation.waiting.changed.is_empty() {
+        vacancies::update(allocation, step);
         allocation.waiting.changed.clear();
         run(allocation, step, None, new_offers);
     }
@@ -140,7 +146,8 @@ fn run(
     start_ready(&mut pass);
     backfill::lend(&mut pass, changed.as_ref(), new_offers);
     let (offers, work) = pass.finish();
-    offers.announce(allocation, new_offers);
+    offers.announce(allocation, step, new_offers);
+    vacancies::update(allocation, step);
     allocation.waiting.changed.clear();
     gangs::record_progress(allocation);
     if changed.is_none() {

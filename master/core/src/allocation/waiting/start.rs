@@ -6,7 +6,7 @@ use proffer_proto::resources::Resources;
 
 use super::pass::{Pass, SITE_WORK};
 use super::waiter::{Waiter, WaiterId};
-use super::{backfill, dedicated_offers, gangs, placement};
+use super::{backfill, dedicated_offers, gangs, placement, vacancies};
 use crate::allocation::allocator::ResourceVector;
 use crate::state::config::PlantedBug;
 use crate::state::slots::AgentSlot;
@@ -24,7 +24,15 @@ impl Pass<'_, '_> {
             return 0;
         }
         let now = self.step.now;
-        let lendable = backfill::lendable(self.allocation, &self.holds, waiter.time_limit, now);
+        let mut lendable = backfill::lendable(self.allocation, &self.holds, waiter.time_limit, now);
+        for idle in self.idle_vacancies.iter().filter(|idle| idle.is_lendable_to(waiter)) {
+            if let Some(held) = vacancies::held(self.allocation, idle.agent, &idle.key) {
+                lendable
+                    .entry(idle.agent)
+                    .or_default()
+                    .add(&self.allocation.allocator.amounts(held));
+            }
+        }
         let previous = self.previous_hold(waiter);
         let has_site = |agent: &AgentSlot| previous.is_some_and(|hold| hold.sites.contains_key(agent));
         let mut candidates = Vec::new();
@@ -33,6 +41,9 @@ impl Pass<'_, '_> {
                 continue;
             };
             lendable.get(&agent).into_iter().for_each(|lent| amounts.add(lent));
+            if let Some(vacant) = vacancies::held_for(self.allocation, waiter, agent) {
+                amounts.add(&self.allocation.allocator.amounts(vacant));
+            }
             let fitting = match waiter.classes.as_slice() {
                 [class] if class.may_run_on(agent) => amounts.quotient(&class.amounts),
                 [_] => 0,
@@ -60,6 +71,7 @@ impl Pass<'_, '_> {
         direct.retain(|agent| !self.must_yield(waiter, *agent, self.holds.len(), is_entitled));
         let lenders = self.borrow(waiter, &direct, &lendable);
         let mut started = self.start(waiter, &direct, wanted, &lendable);
+        vacancies::refill(self.allocation, self.step);
         for agent in lenders {
             self.refill(agent);
         }
@@ -70,7 +82,7 @@ impl Pass<'_, '_> {
         started
     }
 
-    /// Releases the sites on these agents that the waiter may borrow, and returns their agents.
+    /// Releases the sites and vacancies on these agents that the waiter may borrow, and returns their agents.
     fn borrow(
         &mut self,
         waiter: &Waiter,
@@ -87,6 +99,11 @@ impl Pass<'_, '_> {
                 if backfill::is_in_time(site, waiter.time_limit, self.step.now) {
                     site.release(self.allocation);
                 }
+            }
+        }
+        for idle in &self.idle_vacancies {
+            if idle.is_lendable_to(waiter) && lenders.contains(&idle.agent) {
+                vacancies::release(self.allocation, idle.agent, &idle.key);
             }
         }
         lenders
@@ -114,15 +131,11 @@ impl Pass<'_, '_> {
             WaiterId::Gang(number) => gangs::launch(self.allocation, self.step, *number, placements),
             WaiterId::Request(request) => {
                 let is_lent = |agent| borrowed.contains_key(&agent);
-                self.offers.create(
-                    self.allocation,
-                    self.step,
-                    (waiter.framework_role, request),
-                    placements,
-                    is_lent,
-                );
+                self.offers
+                    .create(self.allocation, self.step, waiter, request, placements, is_lent);
             }
         }
+        vacancies::refill(self.allocation, self.step);
         count
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proffer_proto::demand::is_maintenance_due;
 
+use super::vacancies::WorkloadKey;
 use crate::allocation::Allocation;
 use crate::allocation::allocator::ResourceVector;
 use crate::allocation::demand::Request;
@@ -25,6 +26,8 @@ pub(super) struct Waiter {
     pub(super) id: WaiterId,
     pub(super) framework: FrameworkSlot,
     pub(super) framework_role: FrameworkRoleSlot,
+    /// The workload whose vacancies it may use.
+    pub(super) workload: Option<WorkloadKey>,
     /// The members, grouped by shape. A request has one class.
     pub(super) classes: Vec<Class>,
     /// The number of members that must start at once, or `None` if each starts by itself.

@@ -9,7 +9,7 @@ use proffer_proto::{Rejection, ids, v1};
 
 use super::copies::Verdict;
 use super::{access_policy, adoption, certificates, copies, disconnection, removal, timeout};
-use crate::allocation::{self, agent_usage, evacuation, quota};
+use crate::allocation::{self, agent_usage, evacuation, quota, waiting::vacancies};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
 use crate::cluster::{Cluster, drain, executors, maintenance, private_ports, resource_layout, tasks};
@@ -374,7 +374,8 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     }
     let was_unreachable = std::mem::take(&mut agent.was_unreachable);
     // The address is empty only if this master has not seen the agent before.
-    if was_unreachable || agent.address.is_empty() {
+    let is_new = agent.address.is_empty();
+    if was_unreachable || is_new {
         let id = agent.id.clone();
         cluster.changes.track(|| TrackedChange::AgentAdded(id));
     }
@@ -397,6 +398,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     access_policy::send(cluster, step, slot, &[]);
     private_ports::on_attached(cluster, step, slot);
     resource_layout::send(cluster, step, slot);
+    vacancies::on_registered(cluster, step.now, slot, &register.vacancies, is_new);
     let unknown = executors::reconcile_reported(cluster, slot, register.executors);
     // After a restore, the tasks of an agent that the backup lacks may have been reported as unknown.
     let was_missing = was_unreachable || is_admission;

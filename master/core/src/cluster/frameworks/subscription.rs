@@ -261,6 +261,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     let interval = step.config.heartbeat_interval.as_secs_f64();
     let subscribed = scheduler_events::subscribed(&id, interval, step.config.master_info.as_ref());
     step.effects.send_event(stream, subscribed);
+    allocation::waiting::vacancies::on_subscribed(cluster, slot, step.now);
     framework_roles::on_subscribed(cluster, slot, info, options);
     update_replay::resend_unacknowledged(cluster, step, slot);
     operation_status::send_pending(cluster, step, slot);

@@ -122,6 +122,10 @@ impl RoleTree {
         node.map(|node| self.nodes[node].consumed.clone()).unwrap_or_default()
     }
 
+    pub(crate) fn own_need(&self, role: &str) -> Option<&ResourceVector> {
+        Some(&self.nodes[self.find(role)?].quota_state.as_ref()?.own_need)
+    }
+
     /// Returns the headroom: the amounts that must stay free to meet every guarantee.
     pub(crate) fn headroom(&self) -> Option<&ResourceVector> {
         self.nodes[self.root].quota_state.as_ref().map(|state| &state.need)

@@ -67,8 +67,10 @@ pub(crate) struct Gang {
     classes: Vec<(Arc<MemberShape>, Vec<v1::TaskInfo>)>,
     /// The number of members that must fit for the gang to launch.
     minimum: usize,
-    /// The longest `max_completion_time`, if all members have one.
+    /// The longest `max_completion_time` with its grace period, if all members have one.
     time_limit: Option<Duration>,
+    /// The long-running workload, if all members belong to it.
+    workload: Option<Arc<str>>,
     submitted_at: Timestamp,
     pub(super) deadline: Timestamp,
     /// If true, a member that terminates before all are running causes the others to be killed.
@@ -153,6 +155,7 @@ impl Gang {
             id: WaiterId::Gang(number),
             framework: self.framework,
             framework_role: self.framework_role,
+            workload: self.workload.clone().map(|name| (self.framework_role, name)),
             classes: self.classes.iter().map(class).collect(),
             minimum: Some(self.minimum),
             time_limit: self.time_limit,

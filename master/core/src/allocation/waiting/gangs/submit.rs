@@ -12,11 +12,11 @@ use crate::allocation::Allocation;
 use crate::allocation::demand::{self, AcceptedTask};
 use crate::allocation::member_shape::MemberShape;
 use crate::allocation::offers::{self, Offer};
-use crate::allocation::waiting::placement;
+use crate::allocation::waiting::{placement, vacancies};
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
-use crate::state::task::time_limit;
+use crate::state::task::{grace_period, time_limit};
 use crate::state::timers::Timer;
 
 /// A validated gang from an ACCEPT call.
@@ -64,7 +64,13 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
             },
         );
     }
-    let limits: Option<Vec<Duration>> = submission.members.iter().map(|(info, _)| time_limit(info)).collect();
+    let infos = || submission.members.iter().map(|(info, _)| info);
+    let limits: Option<Vec<Duration>> = infos()
+        .map(|info| Some(time_limit(info)? + grace_period(info.kill_policy)))
+        .collect();
+    let mut workloads = infos().map(|info| proffer_proto::demand::workload(info.labels.as_ref()));
+    let first = workloads.next().flatten();
+    let workload = first.filter(|_| workloads.all(|other| other == first)).map(Arc::from);
     let classes = group_members(allocation, submission.members);
     let number = allocation.waiting.gangs.insert(Gang {
         id: submission.id,
@@ -72,6 +78,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         framework_role: submission.framework_role,
         classes,
         time_limit: limits.and_then(|limits| limits.into_iter().max()),
+        workload,
         minimum: submission.minimum,
         submitted_at: step.now,
         deadline: step.now.plus(max_wait),
@@ -79,6 +86,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         has_held: false,
         max_placed: 0,
     });
+    vacancies::update(allocation, step);
     // Try the agents of the accepted offers first, then all other agents. The gang is placed in this step, so no other
     // framework can take the offered resources first.
     let mut agents: Vec<AgentSlot> = accepted.iter().map(|offer| offer.agent).collect();
