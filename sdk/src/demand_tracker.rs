@@ -8,6 +8,7 @@
 
 mod constraint_shares;
 mod queue_limit;
+mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -22,6 +23,8 @@ use proffer_proto::v1::scheduler::{AttributeConstraint, Call, OfferConstraints};
 use proffer_proto::v1::{MasterInfo, Request, Resource, value};
 use tokio::time::Instant;
 
+pub(crate) use self::workloads::declares_workloads;
+use self::workloads::{DeclaredWorkloads, Workloads};
 use crate::offer_constraints::{Attribute, demand_for};
 use crate::offers::{Constraint, TaskShape, rounded_up};
 use crate::operations::scalar;
@@ -29,6 +32,8 @@ use crate::tasks::launched_tasks;
 
 /// The first version whose masters read [`RequestOptions`].
 const OPTIONS_SINCE: [u64; 3] = [0, 1, 3];
+/// The first version whose masters hold resources for the successors of tasks.
+const WORKLOADS_SINCE: [u64; 3] = [0, 1, 4];
 /// The interval at which offer filters are cleared while a request needs several offers at the same time.
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A role whose requests have more distinct conditions than this gets no offer constraints.
@@ -52,6 +57,7 @@ const CONSTRAINT_GROUPS_MAX: usize = 16;
 pub struct Demand {
     requests: Vec<TaskRequest>,
     any_offers: BTreeSet<String>,
+    workloads: Workloads,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -61,12 +67,19 @@ struct TaskRequest {
     options: RequestOptions,
 }
 
+impl TaskRequest {
+    /// Returns a key that equal requests share, and few others.
+    fn key(&self) -> (&Size, &Option<String>, &Option<String>) {
+        (&self.size, &self.options.id, &self.options.workload)
+    }
+}
+
 /// The role and the resources of one task.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Size {
     role: String,
     /// In thousandths.
-    scalars: Vec<(String, u64)>,
+    scalars: BTreeMap<String, u64>,
     ports: u64,
     is_revocable: bool,
 }
@@ -95,14 +108,7 @@ impl Demand {
         if count == 0 {
             return self;
         }
-        let amounts = shape.scalars.iter();
-        let amounts = amounts.filter_map(|(name, amount)| Some((name.clone(), rounded_up(*amount)?.thousandths())));
-        let size = Size {
-            role: role.to_owned(),
-            scalars: amounts.filter(|(_, amount)| *amount > 0).collect(),
-            ports: shape.ports.len() as u64,
-            is_revocable: shape.revocable,
-        };
+        let size = Size::new(role, shape);
         // Revocable resources come in offers of their own, which may have only a part of the shape.
         if shape.revocable || size.scalars.is_empty() {
             self.any_offers(role);
@@ -122,6 +128,43 @@ impl Demand {
         options.avoid.sort_by(|left, right| left.value.cmp(&right.value));
         options.gang &= count <= GANG_MAX;
         self.requests.push(TaskRequest { size, count, options });
+        self
+    }
+
+    /// Declares a long-running workload of `count` tasks, whether they run or not. When a task that is marked with
+    /// [`Task::workload`](crate::Task::workload) terminates, the master holds its resources for the workload. It does so
+    /// until a demand omits the workload, or gives it fewer tasks.
+    ///
+    /// This asks for no offers. Once a successor is due, add a request that names the workload, and place it with
+    /// [`Matcher::place_for`](crate::offers::Matcher::place_for) under that name. During an update, call this for both
+    /// versions: the workload then keeps the most of each resource, so a rollback fits too.
+    ///
+    /// ```
+    /// use proffer_sdk::offers::TaskShape;
+    /// use proffer_sdk::{Demand, RequestOptions};
+    ///
+    /// let shape = TaskShape::default().cpus(2.0).mem(512.0);
+    /// let mut demand = Demand::new();
+    /// demand.keep("web", "shop", &shape, 3);
+    ///
+    /// // One of the three has crashed, and its backoff is over.
+    /// let mut options = RequestOptions::default();
+    /// options.workload = Some("shop".to_owned());
+    /// demand.add_with("web", &shape, 1, options);
+    /// ```
+    pub fn keep(&mut self, role: &str, workload: &str, shape: &TaskShape, count: u32) -> &mut Self {
+        let size = Size::new(role, shape);
+        if count == 0 || size.scalars.is_empty() {
+            return self;
+        }
+        let entry = self.workloads.entry((role.to_owned(), workload.to_owned()));
+        let (kept, kept_count) = entry.or_insert_with(|| (size.clone(), count));
+        *kept_count = count.max(*kept_count);
+        kept.ports = kept.ports.max(size.ports);
+        for (name, amount) in size.scalars {
+            let kept_amount = kept.scalars.entry(name).or_default();
+            *kept_amount = amount.max(*kept_amount);
+        }
         self
     }
 
@@ -147,13 +190,13 @@ impl Demand {
     fn for_master(&self, roles: &BTreeSet<String>) -> Demand {
         let mut any_offers: BTreeSet<String> = self.any_offers.intersection(roles).cloned().collect();
         let mut requests: Vec<TaskRequest> = Vec::new();
-        let mut positions: HashMap<(&Size, &Option<String>), Vec<usize>> = HashMap::new();
+        let mut positions: HashMap<_, Vec<usize>> = HashMap::new();
         for request in self
             .requests
             .iter()
             .filter(|request| roles.contains(&request.size.role))
         {
-            let similar = positions.entry((&request.size, &request.options.id)).or_default();
+            let similar = positions.entry(request.key()).or_default();
             match similar.iter().find(|at| requests[**at].options == request.options) {
                 Some(at) => requests[*at].count = requests[*at].count.saturating_add(request.count),
                 None => {
@@ -166,7 +209,11 @@ impl Demand {
         if requests.len() + any_offers.len() > REQUESTS_MAX {
             queue_limit::cut(&mut requests, &mut any_offers);
         }
-        Demand { requests, any_offers }
+        Demand {
+            requests,
+            any_offers,
+            workloads: Workloads::new(),
+        }
     }
 
     fn to_wire(&self) -> Vec<Request> {
@@ -228,11 +275,11 @@ impl Demand {
         let mut grown: BTreeSet<String> = self.any_offers.difference(&before.any_offers).cloned().collect();
         let mut earlier: HashMap<_, Vec<&TaskRequest>> = HashMap::new();
         for request in &before.requests {
-            let similar = earlier.entry((&request.size, &request.options.id));
+            let similar = earlier.entry(request.key());
             similar.or_default().push(request);
         }
         for request in &self.requests {
-            let mut similar = earlier.get(&(&request.size, &request.options.id)).into_iter().flatten();
+            let mut similar = earlier.get(&request.key()).into_iter().flatten();
             if !similar.any(|earlier| earlier.options == request.options && earlier.count >= request.count) {
                 grown.insert(request.size.role.clone());
             }
@@ -252,6 +299,17 @@ impl Demand {
 }
 
 impl Size {
+    fn new(role: &str, shape: &TaskShape) -> Self {
+        let amounts = shape.scalars.iter();
+        let amounts = amounts.filter_map(|(name, amount)| Some((name.clone(), rounded_up(*amount)?.thousandths())));
+        Size {
+            role: role.to_owned(),
+            scalars: amounts.filter(|(_, amount)| *amount > 0).collect(),
+            ports: shape.ports.len() as u64,
+            is_revocable: shape.revocable,
+        }
+    }
+
     fn to_wire(&self, count: u32) -> Request {
         let scalars = self.scalars.iter();
         let scalars = scalars.map(|(name, amount)| scalar(name, Scalar::from_thousandths(*amount).as_f64()));
@@ -294,6 +352,7 @@ fn attribute_constraint(constraint: &Constraint) -> Option<AttributeConstraint> 
 pub(crate) struct Changes {
     pub(crate) suppress: Vec<String>,
     pub(crate) constraints: Option<Option<OfferConstraints>>,
+    pub(crate) workloads: Vec<Vec<Request>>,
     pub(crate) requests: Option<Vec<Request>>,
     pub(crate) revive: Vec<String>,
 }
@@ -320,6 +379,8 @@ pub(crate) struct DemandTracker {
 #[derive(Debug, Default)]
 struct MasterState {
     reads_options: bool,
+    /// `None` if the master is too old for them.
+    workloads: Option<DeclaredWorkloads>,
     /// The demand at the last synchronization.
     demand: Demand,
     /// The last REQUEST.
@@ -342,6 +403,12 @@ impl DemandTracker {
         self.stated = Some(demand);
     }
 
+    /// Treats the whole demand as new, which clears the offer filters of its roles.
+    pub(crate) fn offer_again(&mut self) {
+        self.master.demand = Demand::new();
+        self.is_changed = true;
+    }
+
     pub(crate) fn is_stated(&self) -> bool {
         self.stated.is_some()
     }
@@ -357,7 +424,8 @@ impl DemandTracker {
             .split(['.', '-', '+'])
             .map_while(|part| part.parse::<u64>().ok());
         self.master = MasterState {
-            reads_options: numbers.take(3).ge(OPTIONS_SINCE),
+            reads_options: numbers.clone().take(3).ge(OPTIONS_SINCE),
+            workloads: numbers.take(3).ge(WORKLOADS_SINCE).then(DeclaredWorkloads::default),
             ..MasterState::default()
         };
         self.is_changed = true;
@@ -386,6 +454,9 @@ impl DemandTracker {
     /// Records an UPDATE_FRAMEWORK of the scheduler, which may change its roles.
     pub(crate) fn framework_updated(&mut self) {
         self.master.rejected = None;
+        if let Some(workloads) = &mut self.master.workloads {
+            workloads.is_doubtful = true;
+        }
         self.is_changed = true;
     }
 
@@ -394,7 +465,11 @@ impl DemandTracker {
         if constraints.is_some_and(|update| update.offer_constraints.is_some()) {
             (self.master.rejects_constraints, self.is_changed) = (true, true);
         }
-        if let Some(call) = call.request.as_ref().filter(|call| !call.requests.is_empty()) {
+        if let Some(call) = call
+            .request
+            .as_ref()
+            .filter(|call| !call.requests.is_empty() && !declares_workloads(&call.requests))
+        {
             self.master.rejected = Some(call.requests.clone());
             self.is_changed = true;
         }
@@ -418,7 +493,9 @@ impl DemandTracker {
         let demand = stated.for_master(&subscription.roles);
         let active = demand.roles();
         let idle = subscription.roles.iter().filter(|role| !active.contains(role));
+        let workloads = self.master.workloads.as_mut();
         let changes = Changes {
+            workloads: workloads.map_or_else(Vec::new, |sent| sent.changes(&stated.workloads, &subscription.roles)),
             suppress: idle
                 .filter(|role| !subscription.suppressed.contains(*role))
                 .cloned()

@@ -426,6 +426,12 @@ impl<M> Context<M> {
         self.demand.set(demand);
     }
 
+    /// Has declined resources offered again to all roles with [demand](Self::set_demand), after the current handler. Call
+    /// it if they have become useful although the demand has not grown.
+    pub fn offer_again(&mut self) {
+        self.demand.offer_again();
+    }
+
     /// Returns true if the master reads [`RequestOptions`](crate::RequestOptions) and makes dedicated offers. Masters
     /// before 0.1.3 make only ordinary offers.
     pub fn has_dedicated_offers(&self) -> bool {
@@ -451,7 +457,7 @@ impl<M> Context<M> {
             self.constraints = changes.constraints.unwrap_or(self.constraints.take());
             self.send_framework_update();
         }
-        if let Some(requests) = changes.requests {
+        for requests in changes.workloads.into_iter().chain(changes.requests) {
             self.request(requests);
         }
         if !changes.revive.is_empty() {

@@ -326,6 +326,18 @@ impl Task {
         self.label(demand::ELASTIC, notice.as_millis().to_string())
     }
 
+    /// Marks a long-running task as a part of a workload, which [keeps its resources](crate::Demand::keep) when it
+    /// terminates. The name follows the rules of task ids.
+    pub fn workload(self, name: impl Into<String>) -> Self {
+        self.label(demand::WORKLOAD, name)
+    }
+
+    /// Lets the master kill the task if a long-running workload of another role finds no room within its guarantee. The
+    /// task then ends with `REASON_CONTAINER_PREEMPTED`.
+    pub fn preemptible(self) -> Self {
+        self.label(demand::PREEMPTIBLE, "true")
+    }
+
     /// Names the request of the [`Demand`](crate::Demand) that the launch counts against.
     pub fn for_request(self, id: impl Into<String>) -> Self {
         self.label(demand::REQUEST, id)

@@ -1,16 +1,16 @@
 //! The choice of requests, if a demand has more than one REQUEST can carry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use proffer_proto::demand::REQUESTS_MAX;
-use proffer_proto::roles;
+use proffer_proto::{json, roles};
 
 use super::TaskRequest;
 
 /// Divides the requests among the teams, and each team's among its roles. Shortens the longest queues accordingly, and
-/// adds their roles to `any_offers`. Each keeps its order: one half is its head, and
-/// the other half is the likeliest to backfill.
+/// adds their roles to `any_offers`. Each keeps its order: one half is its head, and the other half is the likeliest to
+/// start before the head. These are the first requests for other agents or of other sizes, and then the shortest.
 pub(super) fn cut(requests: &mut Vec<TaskRequest>, any_offers: &mut BTreeSet<String>) {
     let mut queues: BTreeMap<&String, Vec<usize>> = any_offers.iter().map(|role| (role, Vec::new())).collect();
     for (position, request) in requests.iter().enumerate() {
@@ -28,14 +28,27 @@ pub(super) fn cut(requests: &mut Vec<TaskRequest>, any_offers: &mut BTreeSet<Str
         .map(|(team, lengths)| (team, length_max(lengths, per_team)));
     let lengths = BTreeMap::from_iter(lengths);
     let mut dropped = BTreeSet::new();
-    for (role, queue) in &mut queues {
+    for (role, queue) in &queues {
         let length = lengths[roles::team(role)];
         if queue.len() <= length {
             continue;
         }
-        let tail = &mut queue[length.div_ceil(2)..];
-        tail.sort_by_cached_key(|position| cpu_time(&requests[*position]));
-        dropped.extend(tail[length / 2..].iter().copied());
+        let mut agent_sets = HashSet::new();
+        let mut kinds = HashSet::new();
+        let mut ranked = Vec::new();
+        for position in queue {
+            let request = &requests[*position];
+            let agent_set = (
+                request.options.constraints.as_ref().map(json::encode),
+                request.options.gang,
+            );
+            let repeats_agents = !agent_sets.insert(agent_set.clone());
+            let repeats_kind = !kinds.insert((agent_set, &request.size, members(request), &request.options.workload));
+            ranked.push((repeats_agents, repeats_kind, cpu_time(request), *position));
+        }
+        let tail = &mut ranked[length.div_ceil(2)..];
+        tail.sort_unstable();
+        dropped.extend(tail[length / 2..].iter().map(|(.., position)| *position));
     }
     for (position, request) in std::mem::take(requests).into_iter().enumerate() {
         if dropped.contains(&position) {
@@ -59,11 +72,15 @@ fn length_max(mut lengths: Vec<usize>, mut remaining: usize) -> usize {
     usize::MAX
 }
 
+/// Returns the number of tasks that start together.
+fn members(request: &TaskRequest) -> u32 {
+    if request.options.gang { request.count } else { 1 }
+}
+
 /// Returns a measure of the most CPU time that one start of the request can take.
 fn cpu_time(request: &TaskRequest) -> u128 {
-    let cpus = request.size.scalars.iter().find(|(name, _)| name == "cpus");
-    let members = if request.options.gang { request.count } else { 1 };
-    let width = u128::from(cpus.map_or(1, |(_, amount)| *amount)) * u128::from(members);
+    let cpus = request.size.scalars.get("cpus").copied();
+    let width = u128::from(cpus.unwrap_or(1)) * u128::from(members(request));
     width.saturating_mul(request.options.time_limit.unwrap_or(Duration::MAX).as_millis())
 }
 
@@ -94,6 +111,34 @@ mod tests {
             100
         );
         assert!(kept.requests.len() + kept.any_offers.len() <= REQUESTS_MAX);
+    }
+
+    #[test]
+    fn a_request_that_differs_survives_behind_thousands_of_smaller_ones() {
+        let small = TaskShape::default().cpus(1.0);
+        let mut elsewhere = small.clone();
+        elsewhere
+            .constraints
+            .push(crate::offers::Constraint::Equals("rack".into(), "b".into()));
+        for (shape, is_gang) in [
+            (small.clone(), true),
+            (small.clone().mem(9000.0), false),
+            (elsewhere, false),
+        ] {
+            let mut demand = Demand::new();
+            let mut options = RequestOptions::default();
+            for number in 0..3000 {
+                options.id = Some(number.to_string());
+                demand.add_with("a", &small, 1, options.clone());
+            }
+            options.id = Some("last".to_owned());
+            options.gang = is_gang;
+            demand.add_with("a", &shape, 2, options);
+            assert_eq!(
+                demand.for_master(&["a".to_owned()].into()).requests.last(),
+                demand.requests.last()
+            );
+        }
     }
 
     #[test]
