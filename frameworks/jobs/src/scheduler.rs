@@ -46,8 +46,6 @@ pub(crate) struct Jobs {
     roles: Roles,
     cluster: ClusterView,
     avoidance: Avoidance,
-    /// True if offers were declined that a step could have used.
-    needs_revive: bool,
     upload_transfers: UploadTransfers,
     results: results::Results,
     owner_checks: owners::OwnerChecks,
@@ -88,7 +86,6 @@ impl Jobs {
             roles,
             cluster,
             avoidance: Avoidance::default(),
-            needs_revive: false,
             service_values: service_values::ServiceValues::new(options.masters.clone()),
             web_ui: WebUi::default(),
             upload_transfers: UploadTransfers::new(uploads),

@@ -1,7 +1,7 @@
 //! The scheduler's demand: one request for each launchable step, in the order of the queue. The master holds resources
 //! for the first request of a role, lends them to later ones by their time limits, and chooses the agents of gangs.
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use proffer_sdk::offers::TaskShape;
 use proffer_sdk::{Context, Demand, RequestOptions};
@@ -19,14 +19,6 @@ impl Jobs {
         self.service_values.refresh(&steps);
         let has_values = |step: &Launchable| self.service_values.of(step.spec.role(), &step.step_spec().task).is_ok();
         steps.retain(|step| self.store_error.is_none() && has_values(step));
-        if std::mem::take(&mut self.needs_revive) {
-            let mut roles: BTreeSet<&str> = steps.iter().map(|step| step.spec.role()).collect();
-            roles.retain(|role| self.roles.subscribed().contains(*role));
-            // An empty list means all roles.
-            if !roles.is_empty() {
-                context.revive_roles(roles.into_iter().map(str::to_owned).collect());
-            }
-        }
         for step in &steps {
             let mut options = options(step.step_spec());
             options.id = Some(step.id());
@@ -53,7 +45,8 @@ pub(super) fn shape(spec: &StepSpec) -> TaskShape {
 /// The options that follow from the specification alone.
 pub(super) fn options(spec: &StepSpec) -> RequestOptions {
     let mut options = RequestOptions::default();
-    options.time_limit = spec.time_limit();
+    let grace = Duration::from_secs_f64(spec.task.kill_grace_seconds);
+    options.time_limit = spec.time_limit().map(|limit| limit + grace);
     options.gang = spec.gang.is_some();
     options.one_per_host = spec.task.is_one_per_host();
     options.constraints = role_constraints(&spec.task.constraints);

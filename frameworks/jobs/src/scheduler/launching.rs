@@ -82,7 +82,9 @@ impl Jobs {
                 round.place(&step);
             }
         }
-        self.needs_revive |= round.needs_revive;
+        if round.needs_revive {
+            context.offer_again();
+        }
         let Round {
             tasks, gangs, task_ids, ..
         } = round;

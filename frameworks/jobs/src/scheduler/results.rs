@@ -161,7 +161,6 @@ impl Jobs {
             .into_iter()
             .filter(|role| self.lack_of_room(role).is_some())
             .collect();
-        self.needs_revive |= !self.queue.full_roles.is_subset(&full_roles);
         self.queue.full_roles = full_roles;
     }
 

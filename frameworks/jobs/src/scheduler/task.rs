@@ -56,6 +56,9 @@ pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership
     if !spec.latency_sensitive {
         built = built.batch_priority();
     }
+    if !spec.at_most_once {
+        built = built.preemptible();
+    }
     match spec.time_limit() {
         Some(limit) => built.max_completion_time(limit),
         None => built,
