@@ -316,6 +316,18 @@ impl Plan {
         !self.suppressed
     }
 
+    /// Handles the updates that lack room for surge instances. Returns true if there are any, and a tick must follow.
+    pub(crate) fn wait_for_surge_room(&mut self, now: Millis, fits_in_place: impl Fn(&ServiceSpec) -> bool) -> bool {
+        let mut is_waiting = false;
+        for service in self.services.values_mut() {
+            if let Some(since) = service.lacks_surge_room_since() {
+                service.wait_for_surge_room(now, since, fits_in_place(&service.spec));
+                is_waiting = true;
+            }
+        }
+        is_waiting
+    }
+
     /// Returns true if the agent has an instance that is not being killed. Per-agent instances do not count.
     pub fn uses(&self, agent_id: &str) -> bool {
         let services = self.services.values().filter(|service| !service.spec.per_agent);

@@ -93,6 +93,8 @@ pub struct Services {
     versions: BTreeMap<String, Versions>,
     /// The size that those versions count as in the share of their team.
     stored_bytes: BTreeMap<String, u64>,
+    /// The ids of the services that a previous scheduler has run.
+    inherited: BTreeSet<String>,
     version_counters: version_counters::VersionCounters,
     claims: Claims,
     has_unsaved_claims: bool,
@@ -120,8 +122,6 @@ pub struct Services {
     /// The client for the secrets that the masters store. Only their versions are used, not their values.
     secrets: State,
     task_bounds: task_bounds::KnownBounds,
-    /// The subscribed roles that have demand.
-    active_roles: BTreeSet<String>,
     check_outputs: CheckOutputs,
     autoscalers: autoscaling::Autoscalers,
     refused_binds: refused_binds::RefusedBinds,
@@ -194,6 +194,7 @@ impl Services {
             .map(|(id, stored)| (id.clone(), shares::stored_bytes(stored)));
         let mut services = Self {
             stored_bytes: sizes.collect(),
+            inherited: versions.keys().cloned().collect(),
             claims: Claims {
                 ledger: Arc::new(recovered.claims),
                 ..Claims::default()
@@ -220,7 +221,6 @@ impl Services {
             roles,
             secrets: secrets_client(masters.clone()),
             task_bounds: task_bounds::KnownBounds::new(masters),
-            active_roles: BTreeSet::new(),
             check_outputs: CheckOutputs::default(),
             autoscalers: HashMap::new(),
             refused_binds: Default::default(),
@@ -550,6 +550,7 @@ impl Scheduler for Services {
             Message::SecretVersions(latest) => self.restart_for_secrets(context, latest).await,
             Message::Heartbeat => {
                 self.heartbeat(context);
+                self.wait_for_surge_room(context);
                 self.retry_stop_reasons(context);
                 if self.run_commands(context) {
                     self.publish_and_arm_timer(context);

@@ -112,6 +112,13 @@ pub enum Change {
 }
 
 impl Versions {
+    /// The specification to which a failed update returns, unless that is the current one.
+    pub(crate) fn fallback_spec(&self) -> Option<&ServiceSpec> {
+        let mut earlier = self.history.iter().rev();
+        let fallback = earlier.find(|version| self.stable.is_none_or(|stable| stable == version.version))?;
+        Some(&fallback.spec)
+    }
+
     /// The first version of a service. `created` is greater than that of all older services.
     pub fn first(spec: ServiceSpec, version: u64, created: u64, at_ms: u64) -> Self {
         Self {

@@ -1,6 +1,6 @@
 //! A placement round: matches the instances that have no task against one set of offers.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use proffer_proto::v1::{Attribute, Offer};
 use proffer_sdk::offers::{Matcher, Placement, TaskShape};
@@ -28,6 +28,8 @@ pub struct PlacementRound {
     matchers: Vec<Matcher>,
     /// The free millicores of each agent.
     capacity: Vec<u64>,
+    /// The instances of the next service that may use the offers that are dedicated to it.
+    pub(crate) successors: HashSet<u32>,
 }
 
 impl PlacementRound {
@@ -52,6 +54,7 @@ impl PlacementRound {
                 .and_then(|offer| offer.allocation_info.as_ref()?.role.clone()),
             capacity: grouped.iter().map(|offers| offered_millicores(offers)).collect(),
             matchers: grouped.into_iter().map(Matcher::new).collect(),
+            successors: HashSet::new(),
         }
     }
 
@@ -116,7 +119,12 @@ impl PlacementRound {
         for index in indices {
             let found = loop {
                 let Some(agent) = selector.best() else { break None };
-                match self.matchers[agent].place(shape) {
+                let matcher = &mut self.matchers[agent];
+                let vacancy = self
+                    .successors
+                    .contains(&index)
+                    .then(|| matcher.place_dedicated(&spec.id, shape));
+                match vacancy.flatten().or_else(|| matcher.place(shape)) {
                     Some(placement) => break Some((agent, placement)),
                     // All instances need the same resources, so no later instance fits on this agent either.
                     None => selector.exclude(agent),
@@ -148,7 +156,7 @@ impl PlacementRound {
         for (position, agent) in self.agents.iter().enumerate() {
             if let Some(index) = indices.get(agent.agent_id.as_str())
                 && network_obstacle(spec, self.role.as_deref(), &self.agent_set_attributes[position]).is_none()
-                && let Some(placement) = self.matchers[position].place(shape)
+                && let Some(placement) = self.matchers[position].place_for(&spec.id, shape)
             {
                 self.capacity[position] = self.capacity[position].saturating_sub(millicores);
                 decisions.push(InstancePlacement {

@@ -49,6 +49,8 @@ pub struct Rollout {
     /// The reason why the version failed its observation period. [`Rollout::evaluate`] takes it and fails the update.
     failure: Option<String>,
     suspect: SuspectAgent,
+    /// True if the canary replaces old instances, because it has found no room beside them.
+    pub(super) is_canary_in_place: bool,
 }
 
 /// The canary instances of a new version.
@@ -184,6 +186,7 @@ impl Rollout {
             min_ready: None,
             failure: None,
             suspect: SuspectAgent::None,
+            is_canary_in_place: false,
         }
     }
 

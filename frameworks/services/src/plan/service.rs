@@ -4,6 +4,7 @@
 //! run during a rolling update. In a blue-green update the old and the new version use two separate ranges of indices,
 //! called *sides*.
 
+mod full_cluster;
 mod member_list;
 mod ordered_stops;
 mod per_agent;
@@ -132,8 +133,11 @@ impl Service {
     /// The indices that may be launched now, including the surge of an update.
     pub(super) fn indices(&self) -> IndexRanges {
         let extra = self.surge();
-        let canary_in_progress = self.rollout.pending_canary();
-        let surge_now = canary_in_progress.map_or(extra, |canary| extra.min(canary.instances));
+        let surge_now = match self.rollout.pending_canary() {
+            Some(_) if self.rollout.is_canary_in_place => 0,
+            Some(canary) => extra.min(canary.instances),
+            None => extra,
+        };
         self.index_ranges(surge_now)
     }
 

@@ -10,6 +10,7 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::unschedulable::Obstacle;
 use proffer_sdk::wait_reason::{WaitCause, WaitingTasks, free_offer};
+use proffer_task_spec::constraints::first_violated;
 
 use super::{Cluster, Scope, agent_id_of, agent_metadata, by_id, impact, occupied_agent, occupied_agents, per_agent};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
@@ -18,8 +19,9 @@ use crate::placement::{
     AgentMetadata, ConstraintCheck, InstancePlacement, network_obstacle, reservation, volume_affinity,
 };
 use crate::plan::Millis;
+use crate::plan::rollout::UpdateBounds;
 use crate::scheduler::shape;
-use crate::spec::{Constraint, ServiceSpec};
+use crate::spec::{Constraint, ServiceSpec, Strategy};
 
 /// Returns the reason for each instance that is not ready, by index.
 pub fn pending_reasons<'a>(
@@ -52,6 +54,7 @@ pub fn pending_reasons<'a>(
                     None => placement_reason
                         .get_or_insert_with(|| {
                             explain_placement(&status.spec, catalogue, cluster, scope, has_volumes, &[])
+                                + &in_place_remedy(status, cluster).unwrap_or_default()
                         })
                         .clone(),
                 },
@@ -72,6 +75,40 @@ pub fn pending_reasons<'a>(
         reasons.insert(instance.index, text);
     }
     reasons
+}
+
+/// Names the setting with which an update needs no spare room, as a suffix for a message. There is none if the new
+/// version could not run where the old one does.
+fn in_place_remedy(status: &ServiceStatus, cluster: &Cluster) -> Option<String> {
+    let spec = &status.spec;
+    let needed = shape(spec).scalars;
+    let could_run_on = |agent: &&Agent| {
+        let total = impact::scalar_totals(&agent.total_resources);
+        needed
+            .iter()
+            .all(|(name, amount)| total.get(name.as_str()).is_some_and(|total| total >= amount))
+            && first_violated(&spec.constraints)(&agent_metadata(agent)).is_none()
+    };
+    let agents = by_id(&cluster.snapshot.agents);
+    let old = status
+        .instances
+        .iter()
+        .filter(|instance| instance.version != Some(status.instance_version));
+    old.filter_map(|instance| agents.get(instance.agent_id.as_deref()?).copied())
+        .find(could_run_on)?;
+
+    let remaining = spec.instances.checked_sub(spec.canary_instances().unwrap_or(1))?;
+    let strategy = match spec.update.strategy {
+        Strategy::BlueGreen => " --set update.strategy=rolling --set update.retire_after_seconds=null",
+        Strategy::Rolling if UpdateBounds::of(spec).min_available > remaining => "",
+        Strategy::Rolling => return None,
+    };
+    let fraction = (100.0 * f64::from(remaining) / f64::from(spec.instances)).floor() / 100.0;
+    Some(format!(
+        "; the old instances keep running. To replace them in place, run \
+         `proffer service update {}{strategy} --set update.minimum_healthy={fraction}`",
+        spec.id
+    ))
 }
 
 /// Returns true if [`pending_reasons`] needs a cluster snapshot from the masters, because an instance is waiting to be

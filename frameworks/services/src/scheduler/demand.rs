@@ -1,7 +1,6 @@
 //! The scheduler's demand: the *missing* instances, which have no task, and the roles whose volumes need offers. The SDK
-//! declares it to the master, which holds resources for an instance that smaller tasks would starve.
-
-use std::collections::BTreeSet;
+//! declares it to the master, which holds resources for an instance that smaller tasks would starve. It also has the
+//! size of each service, for which the master holds the resources of terminated instances.
 
 use proffer_sdk::{Context, Demand, RequestOptions};
 use proffer_task_spec::offer_constraints::role_constraints;
@@ -9,53 +8,74 @@ use proffer_task_spec::offer_constraints::role_constraints;
 use super::{Message, Services, task};
 use crate::claims::{Claim, fixed_ports};
 use crate::placement::volume_affinity;
-use crate::plan::{InstanceId, Service};
-use crate::spec::{Constraint, Operator};
+use crate::plan::{Input, InstanceId, Service};
+use crate::spec::{Constraint, Operator, ServiceSpec};
+use crate::versions::Versions;
 
 impl Services {
-    /// States the demand, and clears the offer filters of the roles that already had some: an offer that they declined
-    /// may have become useful.
+    /// States the demand, and clears the offer filters: a declined offer may have become useful.
     pub(super) fn request_offers(&mut self, context: &mut Context<Message>) {
-        let before = std::mem::take(&mut self.active_roles);
         self.state_demand(context);
-        let filtered: Vec<String> = self.active_roles.intersection(&before).cloned().collect();
-        if !filtered.is_empty() {
-            context.revive_roles(filtered);
-        }
+        context.offer_again();
     }
 
-    pub(super) fn state_demand(&mut self, context: &mut Context<Message>) {
-        let (mut demand, mut active) = (Demand::new(), BTreeSet::new());
+    pub(super) fn state_demand(&self, context: &mut Context<Message>) {
+        let mut demand = Demand::new();
+        for service in self.plan.services().values().filter(|service| !service.removed) {
+            self.keep(&mut demand, service);
+        }
         if self.plan.needs_offers() {
             for (service, indices) in self.missing() {
-                active.insert(self.role_of(service));
-                match service.has_stable_identity() {
-                    true => self.add_stable(&mut demand, service, &indices),
-                    false => self.add_unplaced(&mut demand, service, indices.len()),
+                if service.has_stable_identity() {
+                    self.add_stable(&mut demand, service, &indices);
+                } else {
+                    self.add_unplaced(&mut demand, service, indices.len(), service.successor_count(&indices));
                 }
             }
             let volume_sets = self.plan.volume_sets();
             for volume_set in volume_sets.obsolete().chain(volume_sets.changing()) {
-                active.insert(volume_set.role_or(self.roles.own()));
                 demand.any_offers(volume_set.role_or(self.roles.own()));
             }
         }
-        let subscribed = active
-            .into_iter()
-            .filter(|role| self.roles.subscribed().contains(*role));
-        self.active_roles = subscribed.map(str::to_owned).collect();
         context.set_demand(demand);
     }
 
-    /// Adds instances that have no agent yet, with the disk for their volumes.
-    fn add_unplaced(&self, demand: &mut Demand, service: &Service, count: usize) {
+    /// Lets the updates that find no room for surge instances wait, or continue in place.
+    pub(super) fn wait_for_surge_room(&mut self, context: &mut Context<Message>) {
+        let fits = |spec: &ServiceSpec| {
+            let old = self.versions.get(&spec.id).and_then(Versions::fallback_spec);
+            old.is_some_and(|old| fits_in_place(spec, old))
+        };
+        if context.is_connected() && self.plan.wait_for_surge_room(self.clock.now(), fits) {
+            self.step(context, Input::Tick);
+        }
+    }
+
+    /// Declares the size of a service. Until an update is done, that includes what a rollback needs.
+    fn keep(&self, demand: &mut Demand, service: &Service) {
+        let id = &service.spec.id;
+        let mut places = service.places();
+        if service.has_stable_identity() {
+            // A reservation keeps the place of such an instance, once it has one.
+            let reserved = self.plan.volume_sets().of_service(id).filter(|set| set.exists);
+            places = places.saturating_sub(u32::try_from(reserved.count()).unwrap_or(u32::MAX));
+        }
+        let fallback = self.versions.get(id).and_then(Versions::fallback_spec);
+        for spec in fallback.into_iter().chain([&service.spec]) {
+            demand.keep(self.role_of(service), id, &task::shape(spec), places);
+        }
+    }
+
+    /// Adds instances that have no agent yet, with the disk for their volumes. Of these, `successors` may take the
+    /// resources of earlier instances.
+    fn add_unplaced(&self, demand: &mut Demand, service: &Service, count: usize, successors: usize) {
         let spec = &service.spec;
         let is_unique = |rule: &Constraint| {
             rule.operator == Operator::Unique && matches!(rule.attribute.as_str(), "hostname" | "@hostname" | "@agent")
         };
         let mut options = RequestOptions::default();
         options.constraints = role_constraints(&spec.constraints);
-        if spec.per_agent || spec.constraints.iter().any(is_unique) {
+        if spec.per_agent || spec.constraints.iter().any(is_unique) || fixed_ports(spec).next().is_some() {
             // Resources that the master held on these agents could not be used.
             let used = self.member_agents(service, &[]).into_iter();
             options.avoid = used.map(|agent| agent.agent_id.into()).collect();
@@ -76,12 +96,13 @@ impl Services {
         }
         let volumes_mib = spec.persistent_volumes().map(|(_, size)| size).sum();
         let shape = volume_affinity::shape_with(&task::shape(spec), volumes_mib);
-        demand.add_with(
-            self.role_of(service),
-            &shape,
-            u32::try_from(count).unwrap_or(u32::MAX),
-            options,
-        );
+        // Requests without a name can be merged, which matters when many services are created at once.
+        let may_have_vacancy = service.has_history() || self.inherited.contains(&spec.id);
+        let successors = if may_have_vacancy { successors } else { 0 };
+        for (count, workload) in [(successors, Some(spec.id.clone())), (count - successors, None)] {
+            options.workload = workload;
+            demand.add_with(role, &shape, u32::try_from(count).unwrap_or(u32::MAX), options.clone());
+        }
     }
 
     /// Adds instances with a stable identity. No shape describes their volumes and reservations, so their role takes
@@ -103,6 +124,17 @@ impl Services {
                 None => unplaced += 1,
             }
         }
-        self.add_unplaced(demand, service, unplaced);
+        self.add_unplaced(demand, service, unplaced, unplaced);
     }
+}
+
+/// Returns true if an instance of the `new` specification can run wherever one of the `old` does.
+fn fits_in_place(new: &ServiceSpec, old: &ServiceSpec) -> bool {
+    let available = task::shape(old).scalars;
+    let is_available = |(name, amount): (&String, &f64)| *amount <= available.get(name).copied().unwrap_or(0.0);
+    task::shape(new).scalars.iter().all(is_available)
+        && fixed_ports(new).eq(fixed_ports(old))
+        && new.constraints == old.constraints
+        && new.network == old.network
+        && new.role == old.role
 }

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use proffer_proto::demand::{REQUEST, offered_request};
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::{Filters, Offer};
 use proffer_sdk::offers::Placement;
@@ -107,8 +108,16 @@ impl Services {
         if !has_identities && self.missing_in(role, /* stable */ true).next().is_none() && offers.iter().all(is_plain) {
             return self.place_stateless(role, offers, decisions, /* last_resort */ false);
         }
-        let unused = self.place_stable(role, framework_id, offers, decisions);
-        let remaining = unused.undedicated();
+        let (vacancies, mut ordinary): (Vec<Offer>, Vec<Offer>) = offers.iter().cloned().partition(|offer| {
+            let service = offered_request(offer).and_then(|id| self.plan.services().get(id));
+            service.is_some_and(|service| !service.has_stable_identity())
+        });
+        // A service that has just got a stable identity makes its reservations from the vacancies of its old instances.
+        for offer in &mut ordinary {
+            offer.attributes.retain(|attribute| attribute.name != REQUEST);
+        }
+        let unused = self.place_stable(role, framework_id, &ordinary, decisions);
+        let remaining = unused.undedicated(&vacancies);
         let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = remaining.partition(|offer| self.is_preferred(offer));
         self.place_stateless(role, &preferred, decisions, /* last_resort */ false);
         self.place_stateless(role, &avoided, decisions, /* last_resort */ true);
@@ -144,6 +153,7 @@ impl Services {
                 indices.truncate((service.desired() as usize).saturating_sub(live_count));
             }
             let shape = task::shape(&service.spec);
+            round.successors = indices[..service.successor_count(&indices)].iter().copied().collect();
             let placements = round.decide_avoiding(
                 &service.spec,
                 &shape,
@@ -289,7 +299,7 @@ impl Services {
     /// The missing instances by service.
     pub(super) fn missing(&self) -> impl Iterator<Item = (&Service, Vec<u32>)> {
         let services = self.plan.services().values();
-        let missing = services.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
+        let missing = services.map(|service| (service, service.launch_order(self.stepped_at)));
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 
@@ -298,7 +308,7 @@ impl Services {
         let services = self.plan.services().values();
         let of_role = services.filter(move |service| self.role_of(service) == role);
         let matching = of_role.filter(move |service| service.has_stable_identity() == stable);
-        let missing = matching.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
+        let missing = matching.map(|service| (service, service.launch_order(self.stepped_at)));
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 

@@ -82,12 +82,12 @@ impl UnusedOffers<'_> {
         volume_affinity::ids(&self.by_agent.remove(agent_id).unwrap_or_default())
     }
 
-    /// The offers, minus the reservations and ports that are dedicated to instances with a stable identity.
-    pub(super) fn undedicated(&self) -> impl Iterator<Item = Offer> {
-        self.by_agent.iter().flat_map(|(agent_id, offers)| {
-            let held_ports = self.held_ports.get(agent_id).unwrap_or(&NO_PORTS);
-            let offers = offers.iter();
-            offers.map(move |offer| reservation::without_dedicated(offer, held_ports))
+    /// The offers and some `further` ones, minus the reservations and ports that are dedicated to instances with a stable
+    /// identity.
+    pub(super) fn undedicated<'a>(&'a self, further: &'a [Offer]) -> impl Iterator<Item = Offer> {
+        self.by_agent.values().flatten().copied().chain(further).map(|offer| {
+            let held_ports = self.held_ports.get(offer.agent_id.value.as_str()).unwrap_or(&NO_PORTS);
+            reservation::without_dedicated(offer, held_ports)
         })
     }
 
@@ -280,7 +280,7 @@ impl Services {
         for index in indices {
             // An instance without volumes would be moved off a draining agent at once.
             let stays = |offer: &Offer| spec.is_stateful() || !self.plan.draining().contains(&offer.agent_id.value);
-            let offers = unused.undedicated().filter(stays);
+            let offers = unused.undedicated(&[]).filter(stays);
             let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = offers
                 .map(volume_affinity::without_reserved_disk)
                 .partition(|offer| self.is_preferred(offer));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::demand::LONG_RUNNING;
+use proffer_proto::demand::{LONG_RUNNING, WORKLOAD};
 use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, ORDERED_DRAIN_LABEL, STATELESS_LABEL, STOP_SIGNAL_LABEL};
 use proffer_proto::secrets;
 use proffer_proto::v1::{
@@ -233,6 +233,7 @@ fn labels(spec: &ServiceSpec, index: u32, sidecar: Option<&Sidecar>) -> Labels {
     let mut labels = vec![label("service", &spec.id), label("instance", &index.to_string())];
     labels.extend(sidecar.map(|sidecar| label("sidecar", &sidecar.name)));
     labels.push(label(LONG_RUNNING, "true"));
+    labels.extend((!spec.is_stateful()).then(|| label(WORKLOAD, &spec.id)));
     labels.extend(spec.has_ordered_drain().then(|| label(ORDERED_DRAIN_LABEL, "true")));
     labels.extend(spec.is_movable().then(|| label(STATELESS_LABEL, "true")));
     if sidecar.is_none() {

@@ -133,6 +133,7 @@ impl Streaming {
             role: spec.role_or(&self.config.role).to_owned(),
             shape: worker::shape(spec, options, &self.config.role),
             constraints: options.constraints.clone(),
+            workload: None,
             least: 1,
             most: 1,
             kept: None,

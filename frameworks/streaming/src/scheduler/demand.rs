@@ -14,6 +14,7 @@ use proffer_sdk::{Context, Demand};
 use super::event_loop::{Message, Streaming};
 use super::placement::WorkerRequest;
 use super::record::Millis;
+use super::worker;
 
 /// The time for which offers are held while a job waits for more. It is below one second, because the masters
 /// penalize a framework that holds an offer that long while another framework wants it.
@@ -49,7 +50,7 @@ impl Streaming {
             let role = &roles[(self.now() / TIME_SLICE_MS % roles.len() as Millis) as usize];
             requests.retain(|request| request.role == *role);
         }
-        let mut demand = Demand::new();
+        let mut demand = self.workloads();
         // The requests whose dedicated offers may still be used.
         let mut promising = BTreeSet::new();
         // The roles that collect ordinary offers.
@@ -61,7 +62,7 @@ impl Streaming {
             if !offers
                 .any(|offer| offered_request(offer) == Some(&request.id) && options.avoid.contains(&offer.agent_id))
             {
-                promising.insert(request.id.as_str());
+                promising.extend(request.names());
             }
             let avoids_too_many = options.avoid.len() > AVOIDED_MAX;
             if avoids_too_many || search.awaits_more() || !context.has_dedicated_offers() {
@@ -99,6 +100,27 @@ impl Streaming {
             decline(context, self.take_offers(|_| true), OFFER_FILTER);
             self.offers_held_since = Instant::now();
         }
+    }
+
+    /// Declares the jobs that have not ended, so that each attempt gets the resources of the one before. A changed job
+    /// also keeps those of its last working version, until the new one has committed a snapshot.
+    fn workloads(&mut self) -> Demand {
+        let mut demand = Demand::new();
+        self.proven_sizes
+            .retain(|name, _| self.jobs.get(name).is_some_and(|job| !job.has_ended()));
+        for (name, job) in self.jobs.iter().filter(|(_, job)| !job.has_ended()) {
+            let spec = job.record().spec();
+            let role = spec.role_or(&self.config.role);
+            let shape = worker::shape(spec, job.options(), &self.config.role);
+            let workers = job.record().workers as u32;
+            demand.keep(role, name, &shape, workers);
+            if job.has_proven_version() {
+                self.proven_sizes.insert(name.clone(), (shape, workers));
+            } else if let Some((shape, workers)) = self.proven_sizes.get(name) {
+                demand.keep(role, name, shape, *workers);
+            }
+        }
+        demand
     }
 
     /// Removes the selected offers from the held ones, and returns their ids.

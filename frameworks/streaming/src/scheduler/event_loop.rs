@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use proffer_sdk::agent_avoidance::AgentAvoidance;
 use proffer_sdk::clock::Clock;
+use proffer_sdk::offers::TaskShape;
 use proffer_sdk::proto::v1::scheduler::Call;
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
@@ -112,6 +113,8 @@ pub struct Streaming {
     pub(super) reserved_offers: HashMap<String, Vec<OfferId>>,
     /// The state of each declared request, by its id.
     pub(super) searches: HashMap<String, Search>,
+    /// The shape and the number of the workers with which each job has last committed a snapshot.
+    pub(super) proven_sizes: HashMap<String, (TaskShape, u32)>,
     pub(super) is_placing: bool,
     /// It records no successes, so it pauses no job on an agent: one worker's crash says little about its peers' agents.
     pub(super) avoidance: AgentAvoidance,
@@ -174,6 +177,7 @@ impl Streaming {
             offers_held_since: Instant::now(),
             reserved_offers: HashMap::new(),
             searches: HashMap::new(),
+            proven_sizes: HashMap::new(),
             is_placing: false,
             avoidance: AgentAvoidance::default(),
             cluster_poll: None,

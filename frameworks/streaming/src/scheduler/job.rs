@@ -276,9 +276,14 @@ impl Job {
     pub fn snapshot_of_one_host(&self) -> Option<&str> {
         let placements = &self.active()?.placements;
         let is_one_host = placements.windows(2).all(|pair| pair[0].hostname == pair[1].hostname);
+        self.own_manifest().filter(|_| is_one_host)
+    }
+
+    /// The latest manifest, if the current attempt has committed it.
+    fn own_manifest(&self) -> Option<&str> {
         let directory = format!("/attempt-{}/", self.attempt()?.number);
         let manifest = self.commit_entry.manifest.as_deref();
-        manifest.filter(|manifest| is_one_host && manifest.contains(&directory))
+        manifest.filter(|manifest| manifest.contains(&directory))
     }
 
     /// Its commit entry.

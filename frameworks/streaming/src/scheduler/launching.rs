@@ -102,6 +102,7 @@ impl Streaming {
         Some(WorkerRequest {
             avoided: avoided.into_iter().map(str::to_owned).collect(),
             id,
+            workload: Some(job.record().name().to_owned()),
             role: spec.role_or(&self.config.role).to_owned(),
             shape: worker::shape(spec, job.options(), &self.config.role),
             constraints: job.options().constraints.clone(),
@@ -186,7 +187,11 @@ impl Streaming {
         for (index, (worker, placement)) in attempt.workers.iter().zip(&placements).enumerate() {
             assignment.index = index;
             let task = worker::task(spec, job.options(), &self.config, &assignment, &worker.task_id);
-            let task = task.long_running().for_request(request_id(&record)).at(placement);
+            let task = task
+                .long_running()
+                .workload(name)
+                .for_request(request_id(&record))
+                .at(placement);
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             let task = worker::with_secret(task, resume::VARIABLE, &resume);

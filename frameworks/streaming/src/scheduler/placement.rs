@@ -28,6 +28,8 @@ const MORE_OFFERS_MS: Millis = 200;
 pub(super) struct WorkerRequest {
     /// The id of the request, which is also the workload in the [`AgentAvoidance`].
     pub(super) id: String,
+    /// The job's name, if the workers may take the resources of its earlier ones.
+    pub(super) workload: Option<String>,
     pub(super) role: String,
     pub(super) shape: TaskShape,
     pub(super) constraints: Vec<Constraint>,
@@ -111,6 +113,7 @@ impl Search {
     pub(super) fn options(&self, request: &WorkerRequest) -> RequestOptions {
         let mut options = RequestOptions::default();
         options.id = Some(request.id.clone());
+        options.workload.clone_from(&request.workload);
         (options.gang, options.spread) = (true, true);
         options.constraints = role_constraints(&request.constraints);
         let avoided: BTreeSet<&String> = self.skipped.keys().chain(&request.avoided).collect();
@@ -120,6 +123,11 @@ impl Search {
 }
 
 impl WorkerRequest {
+    /// The names that its dedicated offers carry. Those for the workers beyond the minimum have the workload's.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.id.as_str()).chain(self.workload.as_deref())
+    }
+
     /// An offer with the port of a kept placement is unusable: that worker has terminated, although its status update has
     /// not arrived yet.
     fn may_use(&self, offer: &Offer) -> bool {
@@ -127,7 +135,8 @@ impl WorkerRequest {
             let is_offered = |port: &u16| ports(&offer.resources).contains_value((*port).into());
             offer.agent_id == placement.agent_id && placement.ports.iter().any(is_offered)
         };
-        offered_request(offer).is_none_or(|id| id == self.id) && !self.kept.iter().flatten().any(has_port)
+        offered_request(offer).is_none_or(|name| self.names().any(|own| own == name))
+            && !self.kept.iter().flatten().any(has_port)
     }
 
     /// A job that runs keeps waiting, rather than use an agent that it would soon have to leave.
@@ -159,7 +168,7 @@ impl WorkerRequest {
     fn place_on(&self, offers: &[&Offer]) -> Vec<Placement> {
         let mut matcher = Matcher::new(offers.iter().copied());
         let shape = self.shape.clone().strategy(&*self.id, Strategy::Spread);
-        let placements = (0..self.most).map_while(|_| matcher.place_for(&self.id, &shape));
+        let placements = (0..self.most).map_while(|_| self.names().find_map(|name| matcher.place_for(name, &shape)));
         placements.collect()
     }
 }

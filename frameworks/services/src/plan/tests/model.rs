@@ -1,5 +1,8 @@
 //! A small cluster model. In random histories an instance must never have two live tasks, and the cluster must converge
 //! to the desired state once failures stop.
+//!
+//! The cluster is full: endless batch tasks take all that the master does not hold for the service. Once failures stop,
+//! the service gets room only for the instances that have no place yet.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,6 +16,7 @@ enum Event {
     Scale(u32),
     Change,
     Remove,
+    /// The vacancies are offered, and the room of some batch tasks that have finished.
     Offers {
         room: usize,
     },
@@ -67,6 +71,8 @@ struct World {
     unique: u64,
     /// The sidecars of each instance.
     sidecars: Vec<LaunchedSidecar>,
+    /// The number of instances whose resources the service has: those that run, and its vacancies.
+    places: usize,
 }
 
 impl World {
@@ -83,6 +89,7 @@ impl World {
             kills: VecDeque::new(),
             unique: 0,
             sidecars,
+            places: 0,
         }
     }
 
@@ -112,8 +119,24 @@ impl World {
 
     fn apply_desired(&mut self) {
         if let Some((instances, version)) = self.wanted {
-            self.step(desired(spec("web", instances), version));
+            let mut spec = spec("web", instances);
+            if version % 2 == 0 && instances > 1 {
+                spec.update.over_capacity = Some(0.5);
+            }
+            self.step(desired(spec, version));
         }
+    }
+
+    fn running(&self) -> usize {
+        let live = self.tasks.iter().filter(|(_, task)| task.alive);
+        BTreeSet::from_iter(live.map(|(task_id, _)| main_of(task_id))).len()
+    }
+
+    /// Gives the vacancies beyond the declared size to the batch tasks.
+    fn trim_vacancies(&mut self) {
+        let service = self.plan.services().get("web").filter(|service| !service.removed);
+        let declared = service.map_or(0, Service::places) as usize;
+        self.places = self.places.min(declared.max(self.running()));
     }
 
     fn apply(&mut self, event: &Event) {
@@ -153,6 +176,7 @@ impl World {
                 self.step(Input::Tick);
             }
         }
+        self.trim_vacancies();
     }
 
     /// One unreachable task makes its whole instance unreachable.
@@ -166,8 +190,21 @@ impl World {
         }
     }
 
-    fn launch(&mut self, room: usize) {
-        for instance in self.plan.desired(self.now).take(room).collect::<Vec<_>>() {
+    fn launch(&mut self, mut room: usize) {
+        let Some(service) = self.plan.services().get("web") else {
+            return;
+        };
+        let missing = service.launch_order(self.now);
+        let successors = service.successor_count(&missing);
+        for (position, index) in missing.into_iter().enumerate() {
+            if position >= successors || self.places == self.running() {
+                if room == 0 {
+                    return;
+                }
+                room -= 1;
+                self.places += 1;
+            }
+            let instance = InstanceId::new("web", index);
             self.unique += 1;
             let version = self.plan.services()[&instance.service].instance_version;
             let launch = Launch {
@@ -326,12 +363,14 @@ impl World {
         for agent in 0..3 {
             self.apply(&Event::AgentReturns(agent));
         }
+        let wanted = self.wanted.map_or(0, |(instances, _)| instances);
+        self.places = self.places.max(wanted as usize);
         for _ in 0..60 {
             for event in [
                 Event::Hear(usize::MAX - 1),
                 Event::KillsArrive,
                 Event::Time(50),
-                Event::Offers { room: 9 },
+                Event::Offers { room: 0 },
             ] {
                 self.apply(&event);
                 self.check();
@@ -384,6 +423,26 @@ fn ends_as_wanted(events: &[Event], sidecars: &[(&str, bool)]) -> Result<(), Tes
     );
     prop_assert_eq!(world.kept.len(), wanted as usize);
     Ok(())
+}
+
+#[test]
+fn an_update_that_lacks_only_surge_room_waits_beyond_its_deadline() {
+    for fits_in_place in [true, false] {
+        let mut world = World::new(Vec::new());
+        world.apply(&Event::Scale(2));
+        world.heal();
+        let spec = ServiceSpec {
+            update: UpdatePolicy::default(),
+            ..spec("web", 2)
+        };
+        world.step(desired(spec, 2));
+        for _ in 0..20 {
+            world.plan.wait_for_surge_room(world.now, |_| fits_in_place);
+            world.apply(&Event::Time(60_000));
+        }
+        let service = &world.plan.services()["web"];
+        assert_eq!((service.rollout.is_rolling(), service.serving()), (fits_in_place, 2));
+    }
 }
 
 proptest! {

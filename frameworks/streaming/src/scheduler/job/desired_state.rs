@@ -156,6 +156,11 @@ impl Job {
         has_old_program || active.placements.len() != self.record.workers || self.is_on_draining_agent(active)
     }
 
+    /// Returns true if the desired workers run, and have committed a snapshot.
+    pub(crate) fn has_proven_version(&self) -> bool {
+        self.active().is_some_and(|active| !self.is_outdated(active)) && self.own_manifest().is_some()
+    }
+
     pub(super) fn runs_current_program(&self) -> bool {
         let attempt = self.record.attempt.as_ref();
         attempt.is_some_and(|attempt| attempt.program_version == self.record.versions.program_version)
