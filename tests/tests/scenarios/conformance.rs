@@ -1,7 +1,10 @@
 //! The conformance suite: every bundled scheduler meets the same situations, on one cluster of two agents.
 //!
 //! Each scheduler runs one task with the same fields in a role of its own. The masters' task list shows the outcome.
+//! Meanwhile another role's endless batch tasks run on both agents, and thousands wait. They leave the room that a new
+//! task needs. In the situation that fills the cluster, and in [`full_cluster`], they leave none.
 
+mod full_cluster;
 mod pool_client;
 mod schedulers;
 mod situations;
@@ -15,13 +18,18 @@ use proffer_sdk::operator::OperatorClient;
 use proffer_tests::{Cluster, require_isolation, until};
 use tokio::sync::Mutex;
 
-use self::schedulers::{KINDS, Scheduler};
+use self::schedulers::{KINDS, Kind, Scheduler, Server};
 use self::situations::SITUATIONS;
 use crate::administer;
 
 /// The host names of the agents. The first has a GPU. Schedulers connect to them, so they are loopback addresses.
 const HOSTS: [&str; 2] = ["127.0.0.2", "127.0.0.3"];
+/// The CPUs of an agent that remain beside its task of the backlog.
 const AGENT_CPUS: f64 = 2.0;
+const BACKLOG_CPUS: f64 = 3.0;
+/// The role of the endless batch tasks.
+const BACKLOG: &str = "backlog";
+const SLEEP: &str = "exec sleep 1000";
 /// The role of the small tasks that compete with a large one.
 const SWEEP: &str = "sweep";
 
@@ -38,6 +46,7 @@ async fn every_scheduler_handles_every_situation() -> anyhow::Result<()> {
     for (name, situation) in SITUATIONS {
         for scheduler in &mut schedulers {
             let (started, role) = (std::time::Instant::now(), scheduler.role());
+            bench.until_running(BACKLOG, HOSTS.len()).await?;
             if let Err(error) = situation(&mut bench, scheduler).await {
                 eprintln!("{role} {name}: {error:#}");
                 failures.push(format!("{role} {name}"));
@@ -50,6 +59,7 @@ async fn every_scheduler_handles_every_situation() -> anyhow::Result<()> {
     for scheduler in schedulers {
         scheduler.stop().await?;
     }
+    bench.backlog.stop().await?;
     bench.cluster.stop().await
 }
 
@@ -60,11 +70,12 @@ struct Bench {
     operator: Mutex<OperatorClient>,
     /// The agent ids, in the order of [`HOSTS`].
     agents: Vec<String>,
+    backlog: Server,
 }
 
 impl Bench {
     async fn start() -> anyhow::Result<Self> {
-        let builder = Cluster::builder("conformance").agents(0).role(SWEEP);
+        let builder = Cluster::builder("conformance").agents(0).role(SWEEP).role(BACKLOG);
         let builder = KINDS.iter().fold(builder, |builder, kind| builder.role(kind.role()));
         let mut cluster = builder.default_offer_patience().start().await?;
         let (mut operator, mut agents) = (cluster.operator(), Vec::new());
@@ -77,7 +88,10 @@ impl Bench {
             args.extend((index == 0).then(|| "--devices=gpus=/dev/full".to_owned()));
             let ports = format!("[{first}-{first},{last}-{last}]");
             let options = AgentOptions {
-                resources: Some(format!("cpus:{AGENT_CPUS};mem:1024;disk:1024;ports:{ports}")),
+                resources: Some(format!(
+                    "cpus:{};mem:1024;disk:1024;ports:{ports}",
+                    AGENT_CPUS + BACKLOG_CPUS
+                )),
                 args,
                 ..AgentOptions::default()
             };
@@ -95,7 +109,10 @@ impl Bench {
             })
             .await?;
         }
+        let backlog = Server::start(&mut cluster, Kind::Jobs, BACKLOG, BACKLOG).await?;
+        backlog.submit_backlog(BACKLOG, BACKLOG_CPUS).await?;
         Ok(Self {
+            backlog,
             masters: cluster.addresses(),
             cluster,
             operator: Mutex::new(operator),
@@ -144,6 +161,13 @@ impl Bench {
         })
         .await?;
         found.context("an agent")
+    }
+
+    async fn until_running(&self, role: &str, count: usize) -> anyhow::Result<()> {
+        until(&format!("{count} running tasks of {role}"), async || {
+            Ok(self.agents_of(role, TaskState::TaskRunning).await?.len() == count)
+        })
+        .await
     }
 
     /// Removes a scheduler's workload, and waits until its tasks have terminated.

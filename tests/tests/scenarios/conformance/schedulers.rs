@@ -117,6 +117,15 @@ impl Server {
         self.ask(method, &path, &spec.to_string()).await.map(drop)
     }
 
+    /// Submits far more endless batch tasks than fit.
+    pub(super) async fn submit_backlog(&self, name: &str, cpus: f64) -> anyhow::Result<()> {
+        let fields = json!({"cpus": cpus, "array": "1-5000", "time_limit": "8h", "retries": 0});
+        until("the backlog to be accepted", async || {
+            Ok(self.submit(name, super::SLEEP, &fields).await.is_ok())
+        })
+        .await
+    }
+
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         let (method, path) = match self.kind {
             Kind::Jobs => ("POST", format!("/v1/jobs/{name}/cancel")),

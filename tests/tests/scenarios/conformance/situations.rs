@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::schedulers::{Connection, Kind, Scheduler, Server};
-use super::{AGENT_CPUS, Bench, HOSTS, SWEEP};
+use super::{AGENT_CPUS, BACKLOG, Bench, HOSTS, SLEEP, SWEEP};
 
 type Situation = for<'a> fn(&'a mut Bench, &'a mut Scheduler) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
 
@@ -31,10 +31,9 @@ pub(super) const SITUATIONS: &[(&str, Situation)] = situations![
     leaves_a_drained_agent,
     retries_elsewhere,
     does_not_starve_beside_small_tasks,
+    returns_after_a_crash_in_a_full_cluster,
     cannot_write_once_replaced
 ];
-
-const SLEEP: &str = "exec sleep 1000";
 
 async fn runs_on_an_agent_with_gpus(bench: &mut Bench, scheduler: &mut Scheduler) -> anyhow::Result<()> {
     scheduler.submit(SLEEP, json!({"gpus": 1})).await?;
@@ -161,10 +160,7 @@ async fn does_not_starve_beside_small_tasks(bench: &mut Bench, scheduler: &mut S
     until("the sweep to be accepted", submit).await?;
     let mut result = Ok(());
     for fields in variants {
-        until("a full cluster", async || {
-            Ok(bench.agents_of(SWEEP, TaskState::TaskRunning).await?.len() == 8)
-        })
-        .await?;
+        bench.until_running(SWEEP, 8).await?;
         scheduler.submit(SLEEP, fields.clone()).await?;
         let started = bench.running(scheduler.role(), |_| true).await;
         result = result.and(started.map(drop).context(fields));
@@ -174,6 +170,38 @@ async fn does_not_starve_beside_small_tasks(bench: &mut Bench, scheduler: &mut S
     bench.terminated(SWEEP).await?;
     sweeper.stop().await?;
     result
+}
+
+/// A service or a streaming job keeps its place by default. Batch jobs and pools need a guarantee.
+async fn returns_after_a_crash_in_a_full_cluster(bench: &mut Bench, scheduler: &mut Scheduler) -> anyhow::Result<()> {
+    let role = scheduler.role();
+    let quota = match scheduler.kind {
+        Kind::Services | Kind::Streaming => "--limit",
+        Kind::Jobs | Kind::Pool => "--guarantee",
+    };
+    bench.administer(&format!("quota set {role} {quota} cpus:1")).await?;
+    scheduler.submit(SLEEP, json!({"cpus": 1})).await?;
+    bench.running(role, |_| true).await?;
+    bench.backlog.submit_backlog("filler", 1.0).await?;
+    bench.until_running(BACKLOG, HOSTS.len() + 3).await?;
+
+    let running = async || {
+        let mut tasks = bench.tasks(role).await?.into_iter();
+        anyhow::Ok(
+            tasks
+                .find(|task| task.state() == TaskState::TaskRunning)
+                .map(|task| task.task_id),
+        )
+    };
+    let old = running().await?.context("a task")?;
+    bench.administer(&format!("kill {old}")).await?;
+    let returned = until("a successor", async || {
+        Ok(running().await?.is_some_and(|new| new != old))
+    })
+    .await;
+    bench.backlog.remove("filler").await?;
+    bench.administer(&format!("quota rm {role}")).await?;
+    returned
 }
 
 /// The scheduler is paused while another takes over, and finds a request waiting when it continues.

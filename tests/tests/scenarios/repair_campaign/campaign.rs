@@ -66,6 +66,7 @@ impl Campaign<'_> {
         let (workload, causes, violation) = (&Workload::default(), &Mutex::new(Vec::new()), &Mutex::new(None));
         Workload::deploy(cluster)?;
         retry("the workload", || workload.discover(cluster))?;
+        Workload::fill(cluster)?;
         std::thread::scope(|scope| {
             let client = |probe: Probe| repeat(scope, probe.interval(), move || workload.probe(cluster, probe));
             let _monitor = repeat(scope, Duration::from_millis(500), move || {

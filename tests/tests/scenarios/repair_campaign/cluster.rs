@@ -33,7 +33,7 @@ snapshot_entries = 2000
 const AGENT: &str = r#"
 join_token = "@/srv/join-token"
 listen = "0.0.0.0:5051"
-resources = "cpus:4;mem:2048;disk:3000;ports:[31000-31099]"
+resources = "cpus:2;mem:2048;disk:3000;ports:[31000-31099]"
 writable = ["/srv/streams", "/srv/out"]
 gc_delay = "2min"
 "#;

@@ -25,7 +25,7 @@ use proffer_tests::require_isolation;
 use actions::{ACTIONS, Action};
 use campaign::{Campaign, Random};
 use cluster::{CLIENT, Cluster};
-use workload::Probe;
+use workload::{Probe, Workload};
 
 /// The timeout of every wait. It covers the longest restart backoff of the schedulers.
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -37,6 +37,8 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("/usr/sbin/xfs_io", "xfsprogs"),
     ("/usr/bin/gcc", "gcc"),
 ];
+/// The actions that need free resources on a certain host. All others happen in a full cluster.
+const MOVES: [&str; 3] = ["move", "interrupted-move", "move-member"];
 /// The last commands in the transcript of a failed campaign.
 const DIAGNOSTICS: &str =
     "set +e; proffer status; proffer masters ls; proffer agents; proffer volumes ls; proffer tasks
@@ -119,7 +121,12 @@ fn perform(campaign: &mut Campaign<'_>, seed: u64, plan: &[&Action]) -> anyhow::
     for (number, action) in (1..).zip(plan) {
         let (name, started) = (action.name, Instant::now());
         campaign.cluster.note(&format!("==== action {number}: {name}"));
-        let detail = (action.run)(campaign).with_context(|| format!("in action {number}, {name}"))?;
+        let outcome = if MOVES.contains(&name) {
+            Workload::with_room(campaign.cluster, || (action.run)(campaign))
+        } else {
+            (action.run)(campaign)
+        };
+        let detail = outcome.with_context(|| format!("in action {number}, {name}"))?;
         let settled = campaign.settle();
         settled.with_context(|| format!("after action {number}, {name} ({detail})"))?;
         println!("{number:4} {:5.1} s  {name}: {detail}", started.elapsed().as_secs_f64());

@@ -111,6 +111,23 @@ impl Workload {
         Ok(())
     }
 
+    /// Lets another role's endless batch tasks take all CPUs that are not guaranteed to the workload, now or later.
+    pub(super) fn fill(cluster: &Cluster) -> anyhow::Result<()> {
+        cluster.operate(
+            "proffer quota set web --guarantee 'cpus:1.5;mem:2048'
+            proffer job run --name backlog --role lab --array 1-5000 --cpus 0.5 --mem 32 --time-limit 8h -- sleep 28000",
+        )?;
+        Ok(())
+    }
+
+    /// Makes room for a move, which is refused if its target is full.
+    pub(super) fn with_room<T>(cluster: &Cluster, body: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        cluster.operate("proffer job cancel backlog; while proffer tasks | grep -q backlog; do sleep 0.2; done")?;
+        let result = body()?;
+        Self::fill(cluster)?;
+        Ok(result)
+    }
+
     pub(super) fn ledger(&self, probe: Probe) -> MutexGuard<'_, Ledger> {
         self.ledgers[probe as usize].lock().unwrap()
     }
