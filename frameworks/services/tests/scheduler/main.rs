@@ -39,6 +39,17 @@ struct Bench {
 }
 
 impl Bench {
+    /// Waits for the next REQUEST that does not declare workloads.
+    async fn demand(&mut self) -> call::Request {
+        loop {
+            let call = self.master.call(call::Type::Request).await.request.unwrap();
+            let mut options = call.requests.iter().flat_map(proffer_sdk::RequestOptions::read);
+            if options.all(|options| options.workload_size.is_none()) {
+                return call;
+            }
+        }
+    }
+
     async fn start() -> Self {
         let mut master = FakeMaster::start().await;
         let directory = tempfile::tempdir().unwrap();
@@ -373,7 +384,7 @@ async fn demand_is_sent_to_the_master() {
         .unwrap();
     let told = update.offer_constraints.unwrap();
     assert_eq!(told.role_constraints["*"].groups[0].attribute_constraints.len(), 1);
-    let request = bench.master.call(call::Type::Request).await.request.unwrap();
+    let request = bench.demand().await;
     assert_eq!(request.requests.len(), 1);
     assert_eq!(request.requests[0].count(), 2);
     bench.put(ServiceSpec::command("free", "x")).await;
@@ -388,7 +399,7 @@ async fn demand_is_sent_to_the_master() {
             .offer_constraints
             .is_none_or(|told| told.role_constraints.is_empty())
     );
-    let request = bench.master.call(call::Type::Request).await.request.unwrap();
+    let request = bench.demand().await;
     assert_eq!(request.requests.len(), 2);
 }
 

@@ -219,12 +219,12 @@ async fn demand_is_declared_again_after_a_group_is_launched() {
     let mut small = ServiceSpec::command("small", "x");
     small.constraints = vec![Constraint::new("rack", Operator::Like("r1".to_owned()))];
     bench.put(small).await;
-    bench.master.call(call::Type::Request).await;
+    bench.demand().await;
     bench.put(with_sidecars(1)).await;
-    let before = bench.master.call(call::Type::Request).await.request.unwrap();
+    let before = bench.demand().await;
     assert_eq!(before.requests.len(), 2);
     assert!(!bench.groups_on(vec![big("o1", "a1")]).await.is_empty());
-    let after = bench.master.call(call::Type::Request).await.request.unwrap();
+    let after = bench.demand().await;
     assert_eq!(after.requests, before.requests[..1]);
 }
 

@@ -159,6 +159,15 @@ impl Agent {
             let run = &mut context.history.runs[task.run];
             run.period.end = context.now;
             self.used_cpus -= context.scenario.jobs[run.job].cpus;
+            // A real agent reports the free resources before it has journaled the task's state.
+            if let Some(connection) = self.connection.filter(|_| self.is_registered) {
+                let body = Some(agent_message::Body::Freed(link::Freed {
+                    framework_id: task.framework_id.clone(),
+                    task_id: id.clone(),
+                }));
+                let message = Box::new(link::AgentMessage { body });
+                context.inputs.push_back(Input::AgentMessage { connection, message });
+            }
             self.report(context, id, state);
         }
     }

@@ -14,7 +14,8 @@ impl Cluster {
     async fn requests(&mut self, is_wanted: impl Fn(&[Request]) -> bool) -> Vec<Request> {
         loop {
             let requests = self.master.call(call::Type::Request).await.request.unwrap().requests;
-            if is_wanted(&requests) {
+            let mut options = requests.iter().flat_map(RequestOptions::read);
+            if options.all(|options| options.workload_size.is_none()) && is_wanted(&requests) {
                 return requests;
             }
         }

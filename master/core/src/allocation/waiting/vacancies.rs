@@ -260,10 +260,12 @@ pub(crate) fn count_running(allocation: &mut Allocation, slot: TaskSlot) {
     }
 }
 
-/// Turns the resources of a terminated long-running task into a vacancy. It is idempotent.
+/// Turns the resources that a long-running task has freed into a vacancy, unless they are lost with its agent. The
+/// task's state may not be terminal yet. It is idempotent.
 pub(crate) fn vacate(allocation: &mut Allocation, slot: TaskSlot) {
     let task = &allocation.tasks[slot];
-    let Some(key) = key_of(task).filter(|_| task.state().is_terminal()) else {
+    let is_connected = allocation.agents[task.agent].connection().is_some();
+    let Some(key) = key_of(task).filter(|_| !task.holds_resources && is_connected) else {
         return;
     };
     let task = &mut allocation.base.tasks[slot];
