@@ -160,6 +160,8 @@ struct Active {
     launched_at: Millis,
     /// True if the current specification needs different resources.
     shape_changed: bool,
+    /// True if the desired workers would not fit even in place of the running ones, which therefore keep running.
+    lacks_room: bool,
     /// True if the attempt was launched on a draining agent, because no other had capacity.
     is_last_resort: bool,
     /// When all tasks were running.

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use proffer_errors::with_causes;
+use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::proto::resources::Resources;
 use proffer_sdk::proto::v1::FrameworkId;
 use proffer_sdk::proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::unschedulable::Obstacle;
-use proffer_sdk::wait_reason::{ClusterSnapshot, WaitingTasks};
+use proffer_sdk::wait_reason::{ClusterSnapshot, WaitingTasks, free_offer};
 use proffer_sdk::{CallError, Context, Masters, Sender};
 use proffer_task_spec::agent_metadata::AgentMetadata;
 use proffer_task_spec::constraints::first_violated;
@@ -38,21 +40,54 @@ impl Streaming {
     /// Publishes the reason of each waiting job.
     pub(super) fn explain_waiting(&mut self, cluster: &Result<ClusterSnapshot, CallError>) {
         let now = self.now();
-        for (name, job) in &self.jobs {
-            let Some(request) = self.worker_request(job, now) else {
+        for name in &Vec::from_iter(self.jobs.keys().cloned()) {
+            let Some(request) = self.worker_request(&self.jobs[name], now) else {
                 continue;
             };
             let reason = self.roles.missing_permission(&request.role);
-            let reason = reason.unwrap_or_else(|| match cluster {
+            let mut reason = reason.unwrap_or_else(|| match cluster {
                 Ok(cluster) => explain(cluster, &request, self.searches.get(&request.id)),
                 Err(error) => format!("failed to ask the masters for the reason: {}", with_causes(error)),
             });
+            if let (Ok(cluster), Some(job)) = (cluster, self.jobs.get_mut(name))
+                && job.check_room(|freed, count| fits_in_place(cluster, &request, freed, count))
+            {
+                reason.push_str("; the old workers keep running until there is room, or the job needs less");
+            }
             let (count, plural) = (request.least, if request.least == 1 { "" } else { "s" });
             self.shortfalls
                 .insert(name.clone(), format!("{count} worker{plural}: {reason}"));
             self.publish(name);
         }
     }
+}
+
+/// Returns true if `count` workers fit into the free resources and those of the `freed` placements.
+fn fits_in_place(cluster: &ClusterSnapshot, request: &WorkerRequest, freed: &[Placement], count: usize) -> bool {
+    let violated = first_violated(&request.constraints);
+    let mut offers = Vec::from_iter(
+        cluster
+            .agents
+            .iter()
+            .filter_map(|agent| free_offer(agent, &request.role)),
+    );
+    offers.retain(|offer| violated(&AgentMetadata::from_offer(offer)).is_none());
+    for offer in &mut offers {
+        let own = freed.iter().filter(|placement| placement.agent_id == offer.agent_id);
+        let lists = own.map(|placement| &placement.resources).chain([&offer.resources]);
+        let sum: Resources = lists
+            .flat_map(|list| Resources::from_wire(list))
+            .map(Resources::unallocate)
+            .sum();
+        offer.resources = sum.to_wire();
+    }
+
+    let mut matcher = Matcher::new(&offers);
+    let shape = TaskShape {
+        role: None,
+        ..request.shape.clone()
+    };
+    (0..count).all(|_| matcher.place(&shape).is_some())
 }
 
 fn explain(cluster: &ClusterSnapshot, request: &WorkerRequest, search: Option<&Search>) -> String {

@@ -156,6 +156,18 @@ impl Job {
         has_old_program || active.placements.len() != self.record.workers || self.is_on_draining_agent(active)
     }
 
+    /// Records whether a changed job could restart. `fits` gets the placements that its workers would free, and the
+    /// fewest workers that it starts with. Returns true if the job keeps running because they do not fit.
+    pub(crate) fn check_room(&mut self, fits: impl FnOnce(&[Placement], usize) -> bool) -> bool {
+        let is_updating = !self.runs_current_program();
+        let Stage::Active(active) = &mut self.stage else {
+            return false;
+        };
+        let least = self.record.spec().min_workers().min(self.record.workers);
+        active.lacks_room = is_updating && !fits(&active.placements, least);
+        active.lacks_room
+    }
+
     /// Returns true if the desired workers run, and have committed a snapshot.
     pub(crate) fn has_proven_version(&self) -> bool {
         self.active().is_some_and(|active| !self.is_outdated(active)) && self.own_manifest().is_some()
@@ -195,10 +207,11 @@ impl Job {
         let kept = self.reusable_placements(active);
         let needs_placements = kept.len() < self.record.workers;
         // A scale-up can wait for resources indefinitely. A new program or a drain cannot, unless a restart would only
-        // return to the draining agent.
+        // return to the draining agent, or leave the job without workers.
         let is_only_scale_up = active.placements.len() < self.record.workers && kept.len() == active.placements.len();
         let has_no_alternative = active.is_last_resort && active.placements.len() <= self.record.workers;
-        let can_wait = (is_only_scale_up || has_no_alternative) && self.runs_current_program();
+        let can_wait = (is_only_scale_up || has_no_alternative) && self.runs_current_program()
+            || active.lacks_room && !self.is_on_draining_agent(active);
         let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !can_wait;
         if let Stage::Active(active) = &mut self.stage {
             active.outdated_since = since;
