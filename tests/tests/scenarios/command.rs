@@ -99,7 +99,10 @@ async fn failures_have_exit_codes_and_say_what_to_do() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_demo_holds() -> anyhow::Result<()> {
     require_isolation!();
-    let output = proffer("", &["demo", "--requests", "3000", "--json"]).await?;
+    let mut demo = Command::new(built("proffer-under-test")?);
+    demo.args(["demo", "--requests", "3000", "--json"]).kill_on_drop(true);
+    // The demo waits for many conditions in a row, each with a deadline of its own.
+    let output = tokio::time::timeout(3 * proffer_tests::DEADLINE, demo.output()).await??;
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "{told}");
     let printed = String::from_utf8(output.stdout)?;
