@@ -316,16 +316,18 @@ impl Plan {
         !self.suppressed
     }
 
-    /// Handles the updates that lack room for surge instances. Returns true if there are any, and a tick must follow.
-    pub(crate) fn wait_for_surge_room(&mut self, now: Millis, fits_in_place: impl Fn(&ServiceSpec) -> bool) -> bool {
-        let mut is_waiting = false;
+    /// Handles the updates whose instances find no room. Returns true if a tick must follow.
+    pub(crate) fn handle_lack_of_room(
+        &mut self,
+        now: Millis,
+        fits_in_place: impl Fn(&ServiceSpec) -> bool,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let mut is_changed = false;
         for service in self.services.values_mut() {
-            if let Some(since) = service.lacks_surge_room_since() {
-                service.wait_for_surge_room(now, since, fits_in_place(&service.spec));
-                is_waiting = true;
-            }
+            is_changed |= service.handle_lack_of_room(now, &fits_in_place, effects);
         }
-        is_waiting
+        is_changed
     }
 
     /// Returns true if the agent has an instance that is not being killed. Per-agent instances do not count.

@@ -56,6 +56,7 @@ mod stable_placement;
 mod stalls;
 mod state_repair;
 mod stop_reason;
+mod surplus_reservations;
 mod task;
 mod task_bounds;
 mod task_checks;
@@ -131,6 +132,7 @@ pub struct Services {
     /// The volumes that agents have. `None` from each disconnection until the next poll.
     inventory: Option<Arc<Inventory>>,
     placement_waits: BTreeMap<String, stable_placement::PlacementWait>,
+    surplus: surplus_reservations::SurplusReservations,
     old_addresses: old_addresses::OldAddresses,
     timer: Option<(Millis, AbortHandle)>,
     published_at: Millis,
@@ -229,6 +231,7 @@ impl Services {
             volume_sizes: BTreeMap::new(),
             inventory: None,
             placement_waits: BTreeMap::new(),
+            surplus: BTreeMap::new(),
             old_addresses: BTreeMap::new(),
             timer: None,
             published_at: 0,
@@ -550,7 +553,7 @@ impl Scheduler for Services {
             Message::SecretVersions(latest) => self.restart_for_secrets(context, latest).await,
             Message::Heartbeat => {
                 self.heartbeat(context);
-                self.wait_for_surge_room(context);
+                self.handle_lack_of_room(context);
                 self.retry_stop_reasons(context);
                 if self.run_commands(context) {
                     self.publish_and_arm_timer(context);

@@ -97,7 +97,7 @@ async fn requests_follow_the_priorities_and_a_dedicated_offer_serves_only_its_st
     let options = requested(&mut master, |options| options.len() == 3).await;
     let limit = |options: &RequestOptions| options.time_limit.map(|limit| limit.as_secs());
     let summary: Vec<_> = options.iter().map(|options| (options.gang, limit(options))).collect();
-    assert_eq!(summary, [(false, None), (false, Some(60)), (true, None)]);
+    assert_eq!(summary, [(false, None), (false, Some(60 + 5)), (true, None)]);
     let id = options[2].id.as_deref().unwrap();
     master.offers(vec![dedicated(offer("b", 1.0), id), dedicated(offer("a", 0.5), id)]);
     assert_eq!(

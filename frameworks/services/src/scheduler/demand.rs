@@ -2,6 +2,7 @@
 //! declares it to the master, which holds resources for an instance that smaller tasks would starve. It also has the
 //! size of each service, for which the master holds the resources of terminated instances.
 
+use proffer_sdk::offers::TaskShape;
 use proffer_sdk::{Context, Demand, RequestOptions};
 use proffer_task_spec::offer_constraints::role_constraints;
 
@@ -37,16 +38,21 @@ impl Services {
                 demand.any_offers(volume_set.role_or(self.roles.own()));
             }
         }
+        for (service, _) in self.releasable_surplus() {
+            demand.any_offers(self.role_of(service));
+        }
         context.set_demand(demand);
     }
 
     /// Lets the updates that find no room for surge instances wait, or continue in place.
-    pub(super) fn wait_for_surge_room(&mut self, context: &mut Context<Message>) {
+    pub(super) fn handle_lack_of_room(&mut self, context: &mut Context<Message>) {
         let fits = |spec: &ServiceSpec| {
             let old = self.versions.get(&spec.id).and_then(Versions::fallback_spec);
             old.is_some_and(|old| fits_in_place(spec, old))
         };
-        if context.is_connected() && self.plan.wait_for_surge_room(self.clock.now(), fits) {
+        let mut effects = Vec::new();
+        if context.is_connected() && self.plan.handle_lack_of_room(self.clock.now(), fits, &mut effects) {
+            self.apply_effects(context, effects);
             self.step(context, Input::Tick);
         }
     }
@@ -59,11 +65,19 @@ impl Services {
             // A reservation keeps the place of such an instance, once it has one.
             let reserved = self.plan.volume_sets().of_service(id).filter(|set| set.exists);
             places = places.saturating_sub(u32::try_from(reserved.count()).unwrap_or(u32::MAX));
+            // Only a declared workload can preempt for its guarantee.
+            places = places.max(u32::from(!self.growth(&service.spec).scalars.is_empty()));
         }
         let fallback = self.versions.get(id).and_then(Versions::fallback_spec);
         for spec in fallback.into_iter().chain([&service.spec]) {
             demand.keep(self.role_of(service), id, &task::shape(spec), places);
         }
+    }
+
+    /// Returns what an instance needs beyond the resources of the version that it is updated from.
+    fn growth(&self, spec: &ServiceSpec) -> TaskShape {
+        let old = self.versions.get(&spec.id).and_then(Versions::fallback_spec);
+        old.map(|old| growth(spec, old)).unwrap_or_default()
     }
 
     /// Adds instances that have no agent yet, with the disk for their volumes. Of these, `successors` may take the
@@ -118,7 +132,7 @@ impl Services {
                     let host = Operator::Cluster(Some(record.agent.hostname.clone()));
                     let mut options = RequestOptions::default();
                     options.constraints = role_constraints(&[Constraint::new("hostname", host)]);
-                    demand.add_with(role, &task::shape(&service.spec), 1, options);
+                    demand.add_with(role, &self.growth(&service.spec), 1, options);
                 }
                 Some(_) => {}
                 None => unplaced += 1,
@@ -130,11 +144,24 @@ impl Services {
 
 /// Returns true if an instance of the `new` specification can run wherever one of the `old` does.
 fn fits_in_place(new: &ServiceSpec, old: &ServiceSpec) -> bool {
-    let available = task::shape(old).scalars;
-    let is_available = |(name, amount): (&String, &f64)| *amount <= available.get(name).copied().unwrap_or(0.0);
-    task::shape(new).scalars.iter().all(is_available)
+    growth(new, old).scalars.is_empty()
         && fixed_ports(new).eq(fixed_ports(old))
         && new.constraints == old.constraints
         && new.network == old.network
         && new.role == old.role
+}
+
+/// Returns the amounts by which an instance of the `new` specification exceeds one of the `old`.
+fn growth(new: &ServiceSpec, old: &ServiceSpec) -> TaskShape {
+    let old = task::shape(old).scalars;
+    let mut scalars = task::shape(new).scalars;
+    scalars.retain(|name, amount| {
+        // Amounts are counted in thousandths, and a request rounds up.
+        *amount = (1000.0 * (*amount - old.get(name).unwrap_or(&0.0))).round() / 1000.0;
+        *amount > 0.0
+    });
+    TaskShape {
+        scalars,
+        ..TaskShape::default()
+    }
 }

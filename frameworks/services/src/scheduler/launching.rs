@@ -45,6 +45,8 @@ pub(super) struct OfferDecisions {
     pub(super) is_truncated: bool,
     /// For each agent with unneeded volumes or reservations: its offers, and the operations that release them.
     pub(super) released: Vec<(Vec<proffer_proto::v1::OfferId>, Vec<Operation>)>,
+    /// The instances whose surplus reservation is among them.
+    pub(super) released_surplus: Vec<InstanceId>,
     /// The changes of volumes or reservations that come without a launch, and the offers that they use.
     pub(super) prepared: Vec<Preparation>,
     /// The new state of the wait for better agents, for each service that got or could have got a stable identity.
@@ -278,6 +280,11 @@ impl Services {
             tracing::info!(agent_offers = offers.len(), "releasing volumes or reservations");
             context.accept(offers, operations, no_filter());
         }
+        if !decisions.released_surplus.is_empty() {
+            self.surplus
+                .retain(|instance, _| !decisions.released_surplus.contains(instance));
+            self.state_demand(context);
+        }
         for placed in decisions.placed {
             let (placement, task) = (placed.placement, placed.task);
             tracing::info!(
@@ -289,6 +296,7 @@ impl Services {
             match placed.volumes {
                 None => task.launch(context, placement),
                 Some((_, mut operations)) => {
+                    self.postpone_release(&placed.launch, &mut operations);
                     operations.extend(task.at(&placement));
                     context.accept(placement.offer_ids, operations, no_filter());
                 }

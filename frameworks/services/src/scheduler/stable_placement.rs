@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_proto::resources::Resources;
 use proffer_proto::v1::{Offer, OfferId, OperationState, OperationStatus};
 use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers, operations};
@@ -158,6 +159,7 @@ impl Services {
             self.place_members(service, indices.into_iter().collect(), &mut unused, decisions);
         }
         self.change_volumes(&mut unused, decisions);
+        self.release_surplus(&mut unused, decisions);
         unused
     }
 
@@ -209,6 +211,19 @@ impl Services {
                 agent.map(|agent| agent.reservations(|id| !needed.contains(id) && !unrecorded.contains(id)));
             if let Some(operation) = leftovers.and_then(reservation::release) {
                 decisions.released.push((unused.take(agent_id), vec![operation]));
+            }
+        }
+    }
+
+    fn release_surplus(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
+        let parse = |resources: &[_]| Resources::from_wire(resources).unwrap_or_default();
+        for (_, surplus) in self.releasable_surplus() {
+            let agent_id = &surplus.launch.agent.agent_id;
+            let offered = unused.of(agent_id).map(|agent| agent.reservations(|_| true));
+            if offered.is_some_and(|offered| parse(&offered).contains(&parse(&surplus.resources))) {
+                let operation = operations::unreserve(surplus.resources.clone());
+                decisions.released.push((unused.take(agent_id), vec![operation]));
+                decisions.released_surplus.push(surplus.launch.instance.clone());
             }
         }
     }

@@ -994,8 +994,8 @@ async fn a_service_asked_for_before_there_is_a_master_is_launched_when_there_is(
     let services = run(Config::new(master.masters(), directory.path())).await.unwrap();
     services.remote().put(web(1)).await.unwrap();
     master.lead();
-    master.subscribe().await;
-    master.call(call::Type::Revive).await;
+    assert!(master.subscribe().await.suppressed_roles.is_empty());
+    master.call(call::Type::Request).await;
     assert!(master.calls_so_far(call::Type::Suppress).is_empty());
     let mut bench = Bench {
         master,

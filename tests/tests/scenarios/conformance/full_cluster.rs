@@ -23,7 +23,12 @@ struct FullCluster {
 
 impl FullCluster {
     async fn start(name: &str, kind: Kind, masters: usize) -> anyhow::Result<Self> {
-        let builder = Cluster::builder(name).masters(masters).agents(2).cpus(AGENT_CPUS);
+        let builder = Cluster::builder(name)
+            .masters(masters)
+            .agents(2)
+            .cpus(AGENT_CPUS)
+            .mem(2048)
+            .disk(256);
         let builder = builder.role(kind.role()).role(BACKLOG).default_offer_patience();
         let mut cluster = builder.start().await?;
         Ok(Self {
@@ -136,10 +141,22 @@ async fn an_instance_keeps_its_place_through_its_backoff_an_election_and_a_takeo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run frameworks"]
 async fn a_service_with_a_fixed_port_is_updated_and_rolled_back_in_place() -> anyhow::Result<()> {
+    update_and_roll_back("full_rollback", json!([])).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_reservation_shrinks_only_when_its_update_is_done() -> anyhow::Result<()> {
+    update_and_roll_back("full_volume", json!([{"persistent": {"size": 8}, "path": "data"}])).await
+}
+
+async fn update_and_roll_back(name: &str, volumes: Value) -> anyhow::Result<()> {
     require_isolation!();
-    let mut full = FullCluster::start("full_rollback", Kind::Services, 1).await?;
+    let mut full = FullCluster::start(name, Kind::Services, 1).await?;
     let ports = json!([{"name": "http", "port": full.cluster.ports(0).1}]);
-    let fields = json!({"cpus": 1, "ports": ports, "update": {"min_ready_seconds": 2}});
+    let fields = json!({
+        "cpus": 1, "ports": ports, "volumes": volumes, "update": {"min_ready_seconds": 3}, "backoff": {"initial_ms": 10},
+    });
     full.deploy(1, fields).await?;
     full.run("service update shop --set env.MODE=new --wait 60").await?;
 
@@ -149,6 +166,65 @@ async fn a_service_with_a_fixed_port_is_updated_and_rolled_back_in_place() -> an
     ensure!(!outcome.status.success(), "{outcome:?}");
     let restored = full.replaced(&old, 1).await?;
     assert_eq!(Resources::from_wire(&restored[0].resources)?.cpus().as_f64(), 1.0);
+
+    full.run("service update shop --set cpus=0.5 --wait 60").await?;
+    full.until_full().await?;
+
+    // It can grow only on its own agent, where a batch task has to make room.
+    administer(&full.masters, &["quota", "set", "services", "--guarantee", "cpus:1"]).await?;
+    full.run("service update shop --set cpus=1 --wait 90").await?;
+    full.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_per_agent_service_keeps_its_places_while_it_has_no_scheduler() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut full = FullCluster::start("full_per_agent", Kind::Services, 1).await?;
+    let old = full.deploy(2, json!({"cpus": 1, "instances": "per-agent"})).await?;
+    full.scheduler.process.kill();
+    for task in &old {
+        full.kill(task).await?;
+    }
+    full.replaced(&[], 0).await?;
+    full.scheduler = Server::start(&mut full.cluster, full.kind, full.kind.role(), "standby").await?;
+    full.replaced(&old, 2).await?;
+    full.remove_and_stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_streaming_job_is_updated_in_place_or_keeps_running() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut full = FullCluster::start("full_stream_update", Kind::Streaming, 1).await?;
+    let script = full.cluster.local().directory().join("shop.sql");
+    std::fs::write(
+        &script,
+        "CREATE SOURCE numbers (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 1);
+         CREATE SINK printed WITH (connector = 'print') AS SELECT n FROM numbers;",
+    )?;
+    let job = format!("{} --workers 2", script.display());
+    full.run(&format!("stream run {job} --cpus 1 --mem 256 --detach"))
+        .await?;
+    let old = full.replaced(&[], 2).await?;
+    full.backlog.submit_backlog(BACKLOG, 0.5).await?;
+    full.until_full().await?;
+
+    let too_large = format!("stream update {job} --cpus 1.5 --mem 256 --wait 6");
+    let outcome = proffer(&full.masters, &Vec::from_iter(too_large.split(' '))).await?;
+    ensure!(!outcome.status.success(), "{outcome:?}");
+    until("the reason", async || {
+        Ok(full
+            .run("stream show shop")
+            .await?
+            .contains("the old workers keep running"))
+    })
+    .await?;
+    assert_eq!(full.running("shop").await.len(), 2);
+
+    full.run(&format!("stream update {job} --cpus 1 --mem 300 --wait 60"))
+        .await?;
+    full.replaced(&old, 2).await?;
     full.remove_and_stop().await
 }
 
@@ -220,6 +296,7 @@ async fn a_guarantee_outlives_the_host_on_which_it_was_used() -> anyhow::Result<
         .await?;
         let old = full.deploy(1, json!({"cpus": 1})).await?;
 
+        full.cluster.expect_error("the master rejected this agent");
         let lost = &old[0].agent_id;
         administer(&full.masters, &["agents", "gone", &lost.value]).await?;
         full.replaced(&old, 1).await?;

@@ -5,10 +5,11 @@
 
 use super::{Service, progress_timeout};
 use crate::plan::rollout::UpdateBounds;
-use crate::plan::{Millis, Phase};
+use crate::plan::{Effect, Millis, Phase, Slot};
+use crate::spec::ServiceSpec;
 
-/// The time for which a canary waits for room beside the old instances, before it replaces some of them.
-const CANARY_ROOM_TIMEOUT: Millis = 5_000;
+/// The time for which an instance of an update waits for room, before it takes the place of another.
+const ROOM_TIMEOUT: Millis = 5_000;
 
 impl Service {
     /// The instances that may be launched now, the desired ones first.
@@ -35,10 +36,14 @@ impl Service {
 
     /// The number of instances for which the master keeps resources, including the surge.
     pub(crate) fn places(&self) -> u32 {
+        if self.awaits_agents() {
+            // A new scheduler does not know the size of a per-agent service yet.
+            return u32::MAX;
+        }
         let wanted = self.index_ranges(0);
         let allowed = self.allowed_indices();
         // Surplus instances count while they stop, or they would displace the vacancy of one that stays.
-        let is_kept = |(index, slot): &(&u32, &super::Slot)| {
+        let is_kept = |(index, slot): &(&u32, &Slot)| {
             wanted.contains(**index) || slot.task.is_some() || allowed.contains(**index) && slot.last_exit.is_some()
         };
         u32::try_from(self.slots.iter().filter(is_kept).count()).unwrap_or(u32::MAX)
@@ -49,26 +54,27 @@ impl Service {
         self.version > 1 || self.restarts > 0 || self.slots.values().any(|slot| slot.last_exit.is_some())
     }
 
-    /// Returns the time since which an update has waited for nothing but room for surge instances.
-    pub(in crate::plan) fn lacks_surge_room_since(&self) -> Option<Millis> {
-        if !self.rollout.is_rolling() || self.outdated() == 0 || self.is_evacuating() {
-            return None;
+    /// Lets an update whose instances find no room continue in place, or wait. `fits_in_place` returns true if a new
+    /// instance fits wherever an old one runs, so that the version is not at fault. Returns true if a tick must follow.
+    pub(in crate::plan) fn handle_lack_of_room(
+        &mut self,
+        now: Millis,
+        fits_in_place: impl Fn(&ServiceSpec) -> bool,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        if !self.rollout.is_rolling() || self.surge() == 0 || self.missing(now).next().is_none() {
+            return false;
         }
-        let mut since = None;
-        for (index, slot) in &self.slots {
-            match slot.phase {
-                Phase::Missing { due } if !self.is_wanted(*index) && slot.failures == 0 => since = since.max(Some(due)),
-                _ if slot.is_ready() => {}
-                _ => return None,
-            }
+        let is_overdue = self.missing(now.saturating_sub(ROOM_TIMEOUT)).next().is_some();
+        if is_overdue && let Some(index) = self.dispensable_instance(now) {
+            self.kill(index, effects);
+            return true;
         }
-        since.filter(|_| !self.dependencies.awaits_address)
-    }
+        if !self.lacks_only_surge() {
+            return false;
+        }
 
-    /// Handles an update that lacks room for surge instances. `fits_in_place` is true if a new instance fits wherever
-    /// an old one runs, so that the version is not at fault.
-    pub(in crate::plan) fn wait_for_surge_room(&mut self, now: Millis, since: Millis, fits_in_place: bool) {
-        if fits_in_place {
+        if fits_in_place(&self.spec) {
             self.rollout.extend(now.saturating_add(progress_timeout(&self.spec)));
         }
         let replaceable = self
@@ -78,6 +84,44 @@ impl Service {
             .rollout
             .pending_canary()
             .is_some_and(|canary| canary.instances <= replaceable);
-        self.rollout.is_canary_in_place |= may_replace && now >= since + CANARY_ROOM_TIMEOUT;
+        self.rollout.is_canary_in_place |= is_overdue && may_replace;
+        true
+    }
+
+    /// Returns an instance whose place the update needs, and that it can stop within `minimum_healthy`.
+    fn dispensable_instance(&self, now: Millis) -> Option<u32> {
+        if self.is_ordered() || self.slots.values().any(Slot::is_terminating) {
+            return None;
+        }
+        if self.outdated() > 0 {
+            // An instance of a broken version serves nothing, and must not block the way back.
+            let mut unready = self.counters.outdated_unready.iter().copied();
+            let is_rollback = self.rollout.rollback.is_some();
+            let is_broken = |index: &u32| {
+                let slot = &self.slots[index];
+                !self.is_silent(slot) && (is_rollback || !slot.has_been_ready)
+            };
+            return unready
+                .find(is_broken)
+                .filter(|_| self.rollout.pending_canary().is_none());
+        }
+
+        // A desired instance has lost its place, and a surge instance has one.
+        self.missing(now.saturating_sub(ROOM_TIMEOUT))
+            .find(|index| self.is_wanted(*index))?;
+        let (index, _) = self
+            .slots
+            .iter()
+            .rfind(|(index, slot)| slot.is_ready() && !self.is_wanted(**index))?;
+        (self.counters.ready > UpdateBounds::of(&self.spec).min_available).then_some(*index)
+    }
+
+    /// Returns true if all instances are ready, except for surge instances that have not failed.
+    fn lacks_only_surge(&self) -> bool {
+        let is_fine = |(index, slot): (&u32, &Slot)| match slot.phase {
+            Phase::Missing { .. } => !self.is_wanted(*index) && slot.failures == 0,
+            _ => slot.is_ready(),
+        };
+        self.outdated() > 0 && !self.is_evacuating() && self.slots.iter().all(is_fine)
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{Service, progress_timeout};
 use crate::plan::rollout::{InstanceCounts, RolloutState, UpdateBounds};
-use crate::plan::{Effect, Millis};
+use crate::plan::{Effect, Millis, Slot};
 
 impl Service {
     /// Advances the update, and kills as many outdated instances as the update policy allows. Returns true if the set
@@ -135,7 +135,10 @@ impl Service {
     /// may get it.
     pub(super) fn canary_allows_more(&self) -> bool {
         self.rollout.pending_canary().is_none_or(|canary| {
-            let others = self.outdated() as usize + self.exempt_from_update();
+            // The empty surge slots of a canary that found no room are about to be removed.
+            let is_given_up = |(index, slot): &(&u32, &Slot)| slot.task.is_none() && !self.is_wanted(**index);
+            let slots = self.slots.iter().take_while(|_| self.rollout.is_canary_in_place);
+            let others = self.outdated() as usize + self.exempt_from_update() + slots.filter(is_given_up).count();
             self.slots.len().saturating_sub(others) < canary.instances as usize
         })
     }

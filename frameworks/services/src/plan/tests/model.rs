@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::*;
 
@@ -73,6 +74,7 @@ struct World {
     sidecars: Vec<LaunchedSidecar>,
     /// The number of instances whose resources the service has: those that run, and its vacancies.
     places: usize,
+    fits_in_place: bool,
 }
 
 impl World {
@@ -90,11 +92,16 @@ impl World {
             unique: 0,
             sidecars,
             places: 0,
+            fits_in_place: true,
         }
     }
 
     fn step(&mut self, input: Input) {
         let mut effects = Vec::new();
+        if matches!(input, Input::Tick) {
+            self.plan
+                .handle_lack_of_room(self.now, |_| self.fits_in_place, &mut effects);
+        }
         self.plan.step(self.now, input, &mut effects);
         for effect in effects {
             match effect {
@@ -369,7 +376,7 @@ impl World {
             for event in [
                 Event::Hear(usize::MAX - 1),
                 Event::KillsArrive,
-                Event::Time(50),
+                Event::Time(500),
                 Event::Offers { room: 0 },
             ] {
                 self.apply(&event);
@@ -436,8 +443,8 @@ fn an_update_that_lacks_only_surge_room_waits_beyond_its_deadline() {
             ..spec("web", 2)
         };
         world.step(desired(spec, 2));
+        world.fits_in_place = fits_in_place;
         for _ in 0..20 {
-            world.plan.wait_for_surge_room(world.now, |_| fits_in_place);
             world.apply(&Event::Time(60_000));
         }
         let service = &world.plan.services()["web"];
@@ -445,8 +452,23 @@ fn an_update_that_lacks_only_surge_room_waits_beyond_its_deadline() {
     }
 }
 
+#[test]
+fn an_instance_that_never_became_ready_is_replaced_in_place() {
+    let mut world = World::new(Vec::new());
+    world.apply(&Event::Scale(1));
+    world.apply(&Event::Offers { room: 1 });
+    world.updates.clear();
+    let spec = ServiceSpec {
+        update: UpdatePolicy::default(),
+        ..spec("web", 1)
+    };
+    world.step(desired(spec, 2));
+    world.heal();
+    assert_eq!(Vec::from_iter(world.kept.iter().map(|launch| launch.version)), [2]);
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 600, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn instances_are_never_duplicated_and_converge(events in proptest::collection::vec(event(), 1..80)) {

@@ -143,7 +143,10 @@ impl Pass<'_, '_> {
     /// about to get for these agents. Later waiters leave those agents alone.
     fn leave_for_offers(&mut self, waiter: &Waiter, agents: &[AgentSlot], wanted: usize) -> usize {
         let (allocator, class) = (&self.allocation.allocator, &waiter.classes[0]);
-        let fitting = |resources: &Resources| allocator.amounts(resources).quotient(&class.amounts).min(wanted);
+        let fitting = |resources: &Resources| {
+            let usable = resources.filter(|entry| entry.key().is_revocable() || class.shape.can_use(entry));
+            allocator.amounts(&usable).quotient(&class.amounts).min(wanted)
+        };
         let offers = self.allocation.offers_to(waiter.framework).filter(|offer| {
             offer.framework_role == waiter.framework_role && offer.dedication.is_none() && class.may_run_on(offer.agent)
         });
