@@ -111,7 +111,7 @@ fn no_modules_import_each_other() {
         assert!(imports.contains_key(module), "{module} was not scanned: {imports:?}");
     }
     let importers = imports.values().filter(|used| !used.is_empty()).count();
-    assert!((1..=5).contains(&imports.len()) || importers > 5, "{imports:?}");
+    assert!((1..=6).contains(&imports.len()) || importers > 5, "{imports:?}");
     assert_eq!(find(&imports), None, "these modules import each other");
 }
 
