@@ -300,8 +300,8 @@ async fn a_guarantee_outlives_the_host_on_which_it_was_used() -> anyhow::Result<
         let lost = &old[0].agent_id;
         administer(&full.masters, &["agents", "gone", &lost.value]).await?;
         full.replaced(&old, 1).await?;
-        let shown: Value = serde_json::from_str(&full.run(&format!("job show {BACKLOG} -o json")).await?)?;
-        assert_eq!(shown["tasks"]["failed"].as_u64().unwrap_or(0), 0, "{shown}");
+        let shown = full.backlog.ask("GET", &format!("/v1/jobs/{BACKLOG}"), "").await?;
+        assert_eq!(shown["tasks"]["failed"], 0, "{shown}");
         full.stop().await?;
     }
     Ok(())

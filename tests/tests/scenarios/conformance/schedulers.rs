@@ -102,7 +102,7 @@ impl Server {
         })
     }
 
-    async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
+    pub(super) async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
         let (status, answer) = http::ask(&self.masters, &self.control, method, path, body).await?;
         ensure!((200..300).contains(&status), "{method} {path}: {status} {answer}");
         Ok(answer)

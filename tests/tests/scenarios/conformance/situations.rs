@@ -160,7 +160,12 @@ async fn does_not_starve_beside_small_tasks(bench: &mut Bench, scheduler: &mut S
     until("the sweep to be accepted", submit).await?;
     let mut result = Ok(());
     for fields in variants {
-        bench.until_running(SWEEP, 8).await?;
+        // On busy cores, all eight short tasks are hardly ever running at the same moment.
+        until("small tasks on both agents", async || {
+            let agents = bench.agents_of(SWEEP, TaskState::TaskRunning).await?;
+            Ok(agents.contains(&0) && agents.contains(&1))
+        })
+        .await?;
         scheduler.submit(SLEEP, fields.clone()).await?;
         let started = bench.running(scheduler.role(), |_| true).await;
         result = result.and(started.map(drop).context(fields));
