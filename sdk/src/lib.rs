@@ -134,6 +134,8 @@ pub mod http_api;
 #[cfg(test)]
 #[path = "../../tests/imports.rs"]
 mod imports;
+#[doc(hidden)]
+pub mod internal;
 mod leader_connection;
 pub mod leadership;
 mod master_group;

@@ -505,7 +505,7 @@ fn region(domain: &DomainInfo) -> Option<&str> {
 }
 
 /// A part that the masters refuse to show only makes the reason less detailed.
-fn unless_rejected<T: Default>(result: Result<T, CallError>) -> Result<T, CallError> {
+pub(crate) fn unless_rejected<T: Default>(result: Result<T, CallError>) -> Result<T, CallError> {
     match result {
         Err(CallError::Rejected(_)) => Ok(T::default()),
         result => result,

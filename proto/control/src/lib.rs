@@ -4,6 +4,7 @@
 //! The JSON is released, but the Rust types are not. A missing field gets its default, because a client may be newer
 //! than the scheduler.
 
+pub mod changes;
 pub mod jobs;
 pub mod openapi;
 pub mod services;

@@ -163,6 +163,14 @@ impl SchedulerClient {
         self.request_with_timeout(REQUEST_TIMEOUT, method, path, body).await
     }
 
+    /// Sends a request that changes a workload, with a new request id.
+    pub(crate) async fn change(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let id = proffer_sdk::internal::RequestId::random().id;
+        self.request(method, &format!("{path}{separator}request_id={id}"), body)
+            .await
+    }
+
     /// Sends a request, and parses the response.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,

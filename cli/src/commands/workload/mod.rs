@@ -8,6 +8,7 @@ pub(crate) mod instances;
 pub(crate) mod last_output;
 pub(crate) mod logs;
 mod scheduler_choice;
+pub(crate) mod wait;
 
 use super::ClusterArgs;
 pub(crate) use super::percent_encoded;
