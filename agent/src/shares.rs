@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use proffer_http::internal::fair_semaphore::FairSemaphore;
+pub(crate) use proffer_http::internal::fair_semaphore::Permit;
 use proffer_proto::internal::link::AtShare;
 use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
 use proffer_proto::roles;
-use tokio::sync::oneshot;
 
 use crate::spec::ContainerId;
 
@@ -46,8 +47,7 @@ impl Shares {
         let limit = |name, share| {
             Arc::new(SharedLimit {
                 name,
-                limit: limit_for_share(share),
-                state: Mutex::default(),
+                semaphore: FairSemaphore::new(limit_for_share(share)),
                 refusals: Arc::clone(&refusals),
             })
         };
@@ -138,102 +138,27 @@ impl Refusals {
     }
 }
 
-/// A semaphore with a share for each tenant.
+/// A limit whose refusals are reported to the master.
 #[derive(Debug)]
 pub(crate) struct SharedLimit {
     name: &'static str,
-    limit: u64,
-    state: Mutex<State>,
+    semaphore: Arc<FairSemaphore>,
     refusals: Arc<Refusals>,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    usage: Usage,
-    /// Each tenant's waiters in order, with their numbers of arrival.
-    waiting: BTreeMap<Tenant, VecDeque<(u64, oneshot::Sender<Permit>)>>,
-    arrivals: u64,
-}
-
-/// One unit of a limit, which is released on drop.
-#[derive(Debug)]
-pub(crate) struct Permit {
-    limit: Arc<SharedLimit>,
-    tenant: Tenant,
-}
-
 impl SharedLimit {
-    /// # Errors
-    /// The tenant is at its share. The refusal is also reported to the master.
-    pub(crate) fn try_acquire(self: &Arc<Self>, tenant: Tenant) -> Result<Permit, String> {
-        let mut state = self.state.lock();
-        if let Err(exceeded) = state.usage.check(self.limit, &tenant, 1) {
-            let text = format!(
-                "{} of this agent are limited, and {exceeded}; stop one first",
-                self.name
-            );
-            self.refusals.record(tenant, self.name, &text);
-            return Err(text);
-        }
-        Ok(self.grant(&mut state, tenant))
+    /// Fails if the tenant is at its share.
+    pub(crate) fn try_acquire(&self, tenant: Tenant) -> Result<Permit, String> {
+        self.semaphore.try_acquire(&tenant, 1).map_err(|exceeded| {
+            let name = self.name;
+            let text = format!("{name} of this agent are limited, and {exceeded}; stop one first");
+            self.refusals.record(tenant, name, &text);
+            text
+        })
     }
 
-    /// Waits until the tenant is below its share. Among waiting tenants, the one that holds least goes first.
-    pub(crate) async fn acquire(self: &Arc<Self>, tenant: Tenant) -> Option<Permit> {
-        let (sender, permit) = oneshot::channel();
-        self.change(|state| {
-            state.arrivals += 1;
-            state
-                .waiting
-                .entry(tenant)
-                .or_default()
-                .push_back((state.arrivals, sender));
-        });
-        permit.await.ok()
-    }
-
-    fn grant(self: &Arc<Self>, state: &mut State, tenant: Tenant) -> Permit {
-        state.usage.add(&tenant, 1);
-        let limit = Arc::clone(self);
-        Permit { limit, tenant }
-    }
-
-    /// Changes the state, and serves the waiters that then fit.
-    fn change(self: &Arc<Self>, change: impl FnOnce(&mut State)) {
-        let mut state = self.state.lock();
-        change(&mut state);
-        let mut granted = Vec::new();
-        while let Some((tenant, waiter)) = state.next_waiter(self.limit) {
-            if !waiter.is_closed() {
-                granted.push((waiter, self.grant(&mut state, tenant)));
-            }
-        }
-        // A permit that cannot be sent is dropped, which takes the lock.
-        drop(state);
-        for (waiter, permit) in granted {
-            drop(waiter.send(permit));
-        }
-    }
-}
-
-impl State {
-    fn next_waiter(&mut self, limit: u64) -> Option<(Tenant, oneshot::Sender<Permit>)> {
-        let fitting = self.waiting.iter();
-        let fitting = fitting.filter(|(tenant, _)| self.usage.check(limit, tenant, 1).is_ok());
-        let next = fitting.min_by_key(|(tenant, queue)| (self.usage.of(tenant), queue.front().map(|first| first.0)));
-        let tenant = next?.0.clone();
-        let queue = self.waiting.get_mut(&tenant)?;
-        let (_, waiter) = queue.pop_front()?;
-        if queue.is_empty() {
-            self.waiting.remove(&tenant);
-        }
-        Some((tenant, waiter))
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.limit.change(|state| state.usage.release(&self.tenant, 1));
+    pub(crate) async fn acquire(&self, tenant: Tenant) -> Permit {
+        self.semaphore.acquire(tenant).await
     }
 }
 

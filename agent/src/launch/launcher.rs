@@ -243,7 +243,7 @@ impl Launcher {
             Stage::Start => &self.shares.starts,
         };
         tokio::select! {
-            permit = permits.acquire(self.shares.team_of(container)) => permit,
+            permit = permits.acquire(self.shares.team_of(container)) => Some(permit),
             _ = cancelled.wait_for(|cancelled| *cancelled), if stage < Stage::Start => None,
         }
     }

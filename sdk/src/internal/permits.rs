@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use proffer_proto::internal::shares::{ShareExceeded, Tenant, Usage};
+use proffer_http::internal::fair_semaphore::FairSemaphore;
+pub use proffer_http::internal::fair_semaphore::Permit;
+use proffer_proto::internal::shares::{ShareExceeded, Tenant};
 use proffer_proto::permissions::ALL;
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use super::RequestError;
 use crate::caller::Caller;
@@ -21,70 +21,36 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 pub struct Permits {
     /// The name in messages and in `proffer status`, such as "the requests for batch jobs".
     name: &'static str,
-    limit: u64,
-    usage: Mutex<Usage>,
-    released: Notify,
-}
-
-/// Counts against its tenant's share until it is dropped.
-#[derive(Debug)]
-pub struct Permit {
-    permits: Arc<Permits>,
-    tenant: Tenant,
-    amount: u64,
+    semaphore: Arc<FairSemaphore>,
 }
 
 impl Permits {
     pub fn new(name: &'static str, limit: u64) -> Arc<Self> {
-        Arc::new(Self {
-            name,
-            limit,
-            usage: Mutex::default(),
-            released: Notify::new(),
-        })
+        let semaphore = FairSemaphore::new(limit);
+        Arc::new(Self { name, semaphore })
     }
 
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    pub fn try_acquire(self: &Arc<Self>, tenant: &Tenant, amount: u64) -> Result<Permit, ShareExceeded> {
-        let mut usage = self.usage.lock();
-        usage.check(self.limit, tenant, amount)?;
-        usage.add(tenant, amount);
-        Ok(Permit {
-            permits: self.clone(),
-            tenant: tenant.clone(),
-            amount,
-        })
+    pub fn try_acquire(&self, tenant: &Tenant, amount: u64) -> Result<Permit, ShareExceeded> {
+        self.semaphore.try_acquire(tenant, amount)
     }
 
     /// Waits for one permit. A refusal is also reported to the masters, for `proffer status`.
-    pub async fn acquire(self: &Arc<Self>, caller: &Caller, publisher: &Publisher) -> Result<Permit, RequestError> {
+    pub async fn acquire(&self, caller: &Caller, publisher: &Publisher) -> Result<Permit, RequestError> {
         let tenant = tenant_of(caller);
-        let deadline = Instant::now() + WAIT_MAX;
-        let exceeded = loop {
-            let released = self.released.notified();
-            let exceeded = match self.try_acquire(&tenant, 1) {
-                Ok(permit) => return Ok(permit),
-                Err(exceeded) => exceeded,
-            };
-            if Instant::now() >= deadline || timeout_at(deadline, released).await.is_err() {
-                break exceeded;
-            }
-        };
+        if let Ok(permit) = timeout(WAIT_MAX, self.semaphore.acquire(tenant.clone())).await {
+            return Ok(permit);
+        }
 
-        let name = self.name;
-        let refusal = format!("too many of {name} at once: {exceeded}; try again, with fewer in parallel");
-        publisher.report_share(&tenant.name(), name, &refusal);
-        Err(RequestError::unavailable(refusal))
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.permits.usage.lock().release(&self.tenant, self.amount);
-        self.permits.released.notify_waiters();
+        self.try_acquire(&tenant, 1).map_err(|exceeded| {
+            let name = self.name;
+            let refusal = format!("too many of {name} at once: {exceeded}; try again, with fewer in parallel");
+            publisher.report_share(&tenant.name(), name, &refusal);
+            RequestError::unavailable(refusal)
+        })
     }
 }
 

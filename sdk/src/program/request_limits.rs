@@ -3,11 +3,13 @@
 //! A caller without a token counts by its address.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::body::HttpBody as _;
 use axum::extract::{ConnectInfo, Request};
-use parking_lot::Mutex;
-use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
+use proffer_proto::internal::shares::{Tenant, limit_for_share};
+
+use crate::internal::{Permit, Permits};
 
 const REQUESTS_MAX: u64 = limit_for_share(2048);
 const BODIES_BYTES_MAX: u64 = limit_for_share(64 << 20);
@@ -15,21 +17,10 @@ const BODIES_BYTES_MAX: u64 = limit_for_share(64 << 20);
 const BODY_BYTES_MAX: u64 = 2 << 20;
 
 /// The requests in progress.
-#[derive(Debug, Default)]
-pub(super) struct RequestLimits(Mutex<InProgress>);
-
-#[derive(Debug, Default)]
-struct InProgress {
-    requests: Usage,
-    body_bytes: Usage,
-}
-
-/// Counts a request until it is dropped.
 #[derive(Debug)]
-pub(super) struct Permit<'a> {
-    limits: &'a RequestLimits,
-    tenant: Tenant,
-    body_bytes: u64,
+pub(super) struct RequestLimits {
+    requests: Arc<Permits>,
+    body_bytes: Arc<Permits>,
 }
 
 /// A refusal because a tenant has used its share.
@@ -41,43 +32,26 @@ pub(super) struct Refusal {
 }
 
 impl RequestLimits {
-    pub(super) fn admit(&self, tenant: &Tenant, request: &Request) -> Result<Permit<'_>, Refusal> {
+    pub(super) fn admit(&self, tenant: &Tenant, request: &Request) -> Result<[Permit; 2], Refusal> {
         let length = request.body().size_hint().upper();
         let body_bytes = length.map_or(BODY_BYTES_MAX, |length| length.min(BODY_BYTES_MAX));
-        let mut in_progress = self.0.lock();
-        let InProgress {
-            requests,
-            body_bytes: bodies,
-        } = &mut *in_progress;
-        for (limit, usage, total, amount) in [
-            ("the requests at a control port", &*requests, REQUESTS_MAX, 1),
-            (
-                "the request bytes at a control port",
-                &*bodies,
-                BODIES_BYTES_MAX,
-                body_bytes,
-            ),
-        ] {
-            usage.check(total, tenant, amount).map_err(|exceeded| Refusal {
+        let acquire = |permits: &Permits, amount| {
+            let limit = permits.name();
+            permits.try_acquire(tenant, amount).map_err(|exceeded| Refusal {
                 limit,
                 text: format!("the limit on {limit} is reached: {exceeded}; retry when earlier requests have finished"),
-            })?;
-        }
-        requests.add(tenant, 1);
-        bodies.add(tenant, body_bytes);
-        Ok(Permit {
-            limits: self,
-            tenant: tenant.clone(),
-            body_bytes,
-        })
+            })
+        };
+        Ok([acquire(&self.requests, 1)?, acquire(&self.body_bytes, body_bytes)?])
     }
 }
 
-impl Drop for Permit<'_> {
-    fn drop(&mut self) {
-        let mut in_progress = self.limits.0.lock();
-        in_progress.requests.release(&self.tenant, 1);
-        in_progress.body_bytes.release(&self.tenant, self.body_bytes);
+impl Default for RequestLimits {
+    fn default() -> Self {
+        Self {
+            requests: Permits::new("the requests at a control port", REQUESTS_MAX),
+            body_bytes: Permits::new("the request bytes at a control port", BODIES_BYTES_MAX),
+        }
     }
 }
 
@@ -101,7 +75,7 @@ mod tests {
             let request = Request::new(Body::from(Bytes::from(vec![0; body_bytes])));
             let admit = |tenant: &Tenant| limits.admit(tenant, &request);
             let team = Tenant::of_role("b");
-            let mut held: Vec<Permit<'_>> = (0..share).map(|_| admit(&team).unwrap()).collect();
+            let mut held: Vec<[Permit; 2]> = (0..share).map(|_| admit(&team).unwrap()).collect();
             let refusal = admit(&team).unwrap_err().text;
             assert!(refusal.contains("the team b uses"), "{refusal}");
             for other in [Tenant::of_role("a"), Tenant::System, tenant_of_address(&request)] {

@@ -1,3 +1,4 @@
-//! Code that masters and agents share. This module is not released API: any release may change it.
+//! Code that masters, agents and schedulers share. This module is not released API: any release may change it.
 
+pub mod fair_semaphore;
 pub mod stream_queue;

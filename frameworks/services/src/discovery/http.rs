@@ -16,11 +16,11 @@ use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
 use axum::{Json, Router, routing::get};
 use futures_util::stream::{self, Stream};
-use parking_lot::Mutex;
 use proffer_proto::Rejection;
-use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share};
+use proffer_proto::internal::shares::{Tenant, limit_for_share};
 use proffer_proto::permissions::ALL;
 use proffer_sdk::http_api::{error_response, rejected};
+use proffer_sdk::internal::{Permit, Permits, tenant_of};
 use proffer_sdk::{Caller, Publisher};
 use tokio::sync::watch;
 
@@ -47,43 +47,31 @@ const RECONCILING: &str = "the scheduler has just started and is still reconcili
 struct HandlerState {
     latest: watch::Receiver<LatestDirectory>,
     /// The watchers of proxies, which list all roles and belong to no team. Teams cannot use up this pool.
-    proxy_watchers: Arc<Mutex<Usage>>,
-    other_watchers: Arc<Mutex<Usage>>,
+    proxy_watchers: Arc<Permits>,
+    other_watchers: Arc<Permits>,
     publisher: Publisher,
 }
 
-/// One watcher's part of its pool, which is released on drop.
-struct WatcherPermit(Arc<Mutex<Usage>>, Tenant);
-
-impl Drop for WatcherPermit {
-    fn drop(&mut self) {
-        self.0.lock().release(&self.1, 1);
-    }
-}
-
 impl HandlerState {
-    fn admit_watcher(&self, caller: &Caller) -> Result<WatcherPermit, String> {
+    fn admit_watcher(&self, caller: &Caller) -> Result<Permit, String> {
         let is_unauthenticated = caller.name().is_none() && !caller.runs_in(ALL);
-        let tenant = match is_unauthenticated {
-            true => Tenant::Principal("(unauthenticated)".to_owned()),
-            false => Tenant::from_name(&caller.tenant()),
-        };
+        let tenant = tenant_of(caller);
         let is_proxy = caller.lists_in(ALL) && !is_unauthenticated && !matches!(tenant, Tenant::Team(_));
         let pool = if is_proxy {
             &self.proxy_watchers
         } else {
             &self.other_watchers
         };
-        let mut usage = pool.lock();
-        if let Err(exceeded) = usage.check(WATCHERS_MAX, &tenant, 1) {
+        pool.try_acquire(&tenant, 1).map_err(|exceeded| {
             let refusal = format!("too many watchers: {exceeded}; close some, or retry later");
-            self.publisher
-                .report_share(&tenant.name(), "the discovery watchers", &refusal);
-            return Err(refusal);
-        }
-        usage.add(&tenant, 1);
-        Ok(WatcherPermit(Arc::clone(pool), tenant))
+            self.publisher.report_share(&tenant.name(), pool.name(), &refusal);
+            refusal
+        })
     }
+}
+
+fn watcher_pool() -> Arc<Permits> {
+    Permits::new("the discovery watchers", WATCHERS_MAX)
 }
 
 pub(crate) fn router(latest: watch::Receiver<LatestDirectory>, publisher: Publisher) -> Router {
@@ -92,8 +80,8 @@ pub(crate) fn router(latest: watch::Receiver<LatestDirectory>, publisher: Publis
         .route("/v1/discovery/prometheus", get(prometheus_targets))
         .with_state(HandlerState {
             latest,
-            proxy_watchers: Arc::default(),
-            other_watchers: Arc::default(),
+            proxy_watchers: watcher_pool(),
+            other_watchers: watcher_pool(),
             publisher,
         })
 }
@@ -243,7 +231,7 @@ async fn prometheus_targets(
 fn events(
     latest: watch::Receiver<LatestDirectory>,
     request: DiscoveryRequest,
-    permit: WatcherPermit,
+    permit: Permit,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
     stream::unfold((latest, request, permit), async |(mut latest, mut request, permit)| {
         let directory = latest

@@ -128,8 +128,8 @@ fn a_team_at_its_share_of_watchers_leaves_room_for_the_others() {
     };
     let state = HandlerState {
         latest: watch::channel(None).1,
-        proxy_watchers: Arc::default(),
-        other_watchers: Arc::default(),
+        proxy_watchers: watcher_pool(),
+        other_watchers: watcher_pool(),
         publisher: Publisher::default(),
     };
     let fill = |caller: Caller| Vec::from_iter(std::iter::from_fn(|| state.admit_watcher(&caller).ok()));
@@ -147,7 +147,7 @@ fn a_team_at_its_share_of_watchers_leaves_room_for_the_others() {
 #[tokio::test]
 async fn a_slow_stream_reader_skips_to_the_latest_state() {
     let mut bench = Bench::new();
-    let permit = WatcherPermit(Arc::default(), Tenant::System);
+    let permit = watcher_pool().try_acquire(&Tenant::System, 1).unwrap();
     let mut stream = pin!(events(bench.sender.subscribe(), DiscoveryRequest::default(), permit));
     bench.becomes(&[true]);
     let told = |event: Option<Result<Event, Infallible>>| format!("{:?}", event.unwrap().unwrap());
