@@ -25,14 +25,18 @@ pub(super) trait Message: Send + 'static {
 /// Forwards calls to the master's event loop until the client closes the stream or stops reading replies.
 pub(super) async fn forward_calls<M: Message>(
     handle: Handle,
-    mut incoming: Streaming<M>,
+    incoming: tonic::Request<Streaming<M>>,
     admission: CallAdmission,
     request: impl Fn(Vec<(Ticket, M::Call)>) -> Request,
 ) {
+    let (_, extensions, mut incoming) = incoming.into_parts();
+    let mut revoked = std::pin::pin!(super::revocation::revoked(&extensions));
     loop {
         let message = tokio::select! {
-            message = incoming.message() => message,
+            biased;
             () = handle.stopped() => return,
+            refusal = &mut revoked => Err(refusal),
+            message = incoming.message() => message,
         };
         let calls = match message {
             Ok(Some(message)) => message.calls().and_then(check),

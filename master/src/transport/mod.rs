@@ -66,6 +66,7 @@ use proffer_proto::internal::api::tasks_server::TasksServer;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::v1::Flag;
 use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
 
 pub use self::raft::InitialMembers;
 pub use forming::forming;
@@ -226,20 +227,25 @@ pub fn router(
         incoming,
         initial_members,
     });
-    Routes::new(scheduler.max_decoding_message_size(CALL_BYTES_MAX))
+    let self_checked = |request: tonic::Request<()>| {
+        revocation::mark_self_checked(request.extensions());
+        Ok(request)
+    };
+    let scheduler = scheduler.max_decoding_message_size(CALL_BYTES_MAX);
+    Routes::new(InterceptedService::new(scheduler, self_checked))
         .add_service(operator)
         .add_service(link.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX))
         .add_service(tasks)
         .add_service(QuotasServer::new(quotas::Service { handle: handle.clone() }))
         .add_service(principals)
-        .add_service(state)
+        .add_service(InterceptedService::new(state, self_checked))
         .add_service(masters)
         .add_service(backups)
-        .add_service(access)
+        .add_service(InterceptedService::new(access, self_checked))
         .add_service(scoped_tokens)
         .add_service(AuditServer::new(audit::Service).max_decoding_message_size(AUDIT_BYTES_MAX))
         .add_service(joining.max_decoding_message_size(JOIN_BYTES_MAX))
-        .add_service(keys)
+        .add_service(InterceptedService::new(keys, self_checked))
         .add_service(certificates.max_decoding_message_size(JOIN_BYTES_MAX))
         .add_service(raft.max_decoding_message_size(ENVELOPE_BYTES_MAX))
         .into_axum_router()

@@ -5,8 +5,9 @@
 //!
 //! The administrator's token is exempt. It is replaced daily, and its holder could issue a permanent token anyway.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
@@ -14,11 +15,11 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::StreamExt as _;
-use http::{StatusCode, Uri};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
+use http::{Extensions, StatusCode, Uri};
 use parking_lot::Mutex;
 use proffer_http::guard::is_grpc;
 use proffer_http::{HttpError, revocation};
-use proffer_master_core::access::WITHOUT_CREDENTIAL;
 use proffer_master_core::{Access, Caller};
 use proffer_proto::internal::revocation::{PERMISSIONS_CHANGED, is_narrowed};
 use tonic::{Code, Status};
@@ -29,9 +30,6 @@ use crate::driver::Handle;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SESSION_EXPIRED: &str = "the session has expired; log in again";
-/// The gRPC services whose open calls survive the loss of an unrelated permission, because they do not depend on it
-/// or because the state machine closes them. A needless disconnection could cost a scheduler its tasks.
-const SELF_CHECKED_SERVICES: [&str; 4] = ["Scheduler/", "State/", "Access/", "Keys/"];
 
 /// Authorizes a caller as far as the path allows.
 type PathCheck = fn(&Handle, &Caller, &str) -> Result<(), HttpError>;
@@ -41,7 +39,7 @@ type PathCheck = fn(&Handle, &Caller, &str) -> Result<(), HttpError>;
 #[derive(Debug, Clone, Default)]
 pub(super) struct LatestToken(Arc<Mutex<Vec<u8>>>);
 
-/// The authorization of a request in progress.
+/// The authorization of a request in progress. It is also an extension of that request.
 #[derive(Clone)]
 pub(super) struct OpenRequest {
     handle: Handle,
@@ -49,6 +47,10 @@ pub(super) struct OpenRequest {
     access: Arc<Access>,
     owner: CallerIdentity,
     latest_token: Option<LatestToken>,
+    /// True if the caller has no token, and so at most a session cookie.
+    is_session: bool,
+    /// Set by [`mark_self_checked`].
+    is_self_checked: Arc<AtomicBool>,
     uri: Uri,
     check_path: PathCheck,
 }
@@ -71,6 +73,8 @@ impl OpenRequest {
             access,
             owner,
             latest_token,
+            is_session: !request.headers().contains_key(AUTHORIZATION),
+            is_self_checked: Arc::default(),
             uri: request.uri().clone(),
             check_path,
         }
@@ -79,18 +83,14 @@ impl OpenRequest {
     /// Handles the request for as long as it is authorized.
     pub(super) async fn run(self, mut request: Request, next: Next) -> Response {
         let (is_grpc, has_token) = (is_grpc(request.headers()), self.owner.token_id.is_some());
-        let is_live_page = self.uri.path() == "/ui/live";
-        // These calls are read even while the client reads no responses.
-        if self.uri.path().ends_with("/SubmitMany") {
-            request = request.map(|body| revocation::request_body(body, self.clone().revoked()));
-        }
+        request.extensions_mut().insert(self.clone());
         match revocation::run(next.run(request), self.revoked()).await {
             // A new leader may apply a principal's removal after this request was authenticated.
-            Ok(response) if has_token && lacks_credential(&response) => {
+            Ok(response) if is_grpc && has_token && response.headers().contains_key(WWW_AUTHENTICATE) => {
                 Status::unauthenticated(CredentialError::Unknown.to_string()).into_http()
             }
             // A live page has no end that a truncation could pass for, and its browser reconnects.
-            Ok(response) if is_live_page => {
+            Ok(response) if is_event_stream(&response) => {
                 response.map(|body| Body::from_stream(body.into_data_stream().take_while(|chunk| ready(chunk.is_ok()))))
             }
             Ok(response) => response,
@@ -121,7 +121,7 @@ impl OpenRequest {
         let (access, now) = (self.handle.access(), SystemTime::now());
         let before = std::mem::replace(&mut self.access, access.clone());
         let (caller, path) = (&self.owner.caller, self.uri.path());
-        if path.starts_with("/ui/") && self.owner.ends_ms.is_some_and(|expiry| expiry <= milliseconds(now)) {
+        if self.is_session && self.owner.ends_ms.is_some_and(|expiry| expiry <= milliseconds(now)) {
             return Err(Status::unauthenticated(SESSION_EXPIRED));
         }
         if let Some(id) = &self.owner.token_id
@@ -136,8 +136,9 @@ impl OpenRequest {
             return Ok(());
         }
         (self.check_path)(&self.handle, caller, path).map_err(|rejection| status::from_http_error(&rejection))?;
+        let is_self_checked = self.is_self_checked.load(Ordering::Relaxed);
         match before.principal(caller.name()).zip(access.principal(caller.name())) {
-            Some((before, after)) if !is_self_checked(path) && is_narrowed(&before.grants, &after.grants) => {
+            Some((before, after)) if !is_self_checked && is_narrowed(&before.grants, &after.grants) => {
                 Err(Status::unavailable(PERMISSIONS_CHANGED))
             }
             _ => Ok(()),
@@ -145,13 +146,23 @@ impl OpenRequest {
     }
 }
 
-fn lacks_credential(response: &Response) -> bool {
-    Status::from_header_map(response.headers()).is_some_and(|status| status.message() == WITHOUT_CREDENTIAL)
+/// Lets a request survive the loss of an unrelated permission, because it does not depend on it or because the state
+/// machine closes it. A needless disconnection could cost a scheduler its tasks.
+pub(super) fn mark_self_checked(extensions: &Extensions) {
+    if let Some(open) = extensions.get::<OpenRequest>() {
+        open.is_self_checked.store(true, Ordering::Relaxed);
+    }
 }
 
-fn is_self_checked(path: &str) -> bool {
-    match path.strip_prefix("/proffer.api.v1.") {
-        Some(method) => SELF_CHECKED_SERVICES.iter().any(|service| method.starts_with(service)),
-        None => path.trim_end_matches('/').ends_with("/api/v1/scheduler"),
+/// Waits for the revocation of a request, for work that continues while the client reads no responses.
+pub(super) async fn revoked(extensions: &Extensions) -> Status {
+    match extensions.get::<OpenRequest>() {
+        Some(open) => open.clone().revoked().await,
+        None => pending().await,
     }
+}
+
+fn is_event_stream(response: &Response) -> bool {
+    let content_type = response.headers().get(CONTENT_TYPE);
+    content_type.is_some_and(|value| value == "text/event-stream")
 }

@@ -78,11 +78,10 @@ impl Scheduler for Service {
         let stream = stream_id(request.metadata());
         let caller = authentication::caller(request.extensions());
         let (admission, reply_stream) = reply_queue();
-        let forwarder =
-            batched_calls::forward_calls(self.handle.clone(), request.into_inner(), admission, move |calls| {
-                let (caller, stream) = (caller.clone(), stream.clone());
-                driver::Request::SchedulerCalls { caller, stream, calls }
-            });
+        let forwarder = batched_calls::forward_calls(self.handle.clone(), request, admission, move |calls| {
+            let (caller, stream) = (caller.clone(), stream.clone());
+            driver::Request::SchedulerCalls { caller, stream, calls }
+        });
         tokio::spawn(forwarder);
         let handle = self.handle.clone();
         let answers = reply_stream.map(move |replies| {

@@ -46,17 +46,12 @@ impl State for Service {
         let caller = authentication::caller(request.extensions());
         let (admission, reply_stream) = reply_queue();
         let authority = self.authority.clone();
-        let forwarder = batched_calls::forward_calls(
-            self.handle.clone(),
-            request.into_inner(),
-            admission,
-            move |mut calls| {
-                let all = calls.iter_mut().map(|(_, call)| call);
-                all.for_each(|call| secrets::seal(authority.as_deref(), call));
-                let caller = caller.clone();
-                driver::Request::StateCalls { caller, calls }
-            },
-        );
+        let forwarder = batched_calls::forward_calls(self.handle.clone(), request, admission, move |mut calls| {
+            let all = calls.iter_mut().map(|(_, call)| call);
+            all.for_each(|call| secrets::seal(authority.as_deref(), call));
+            let caller = caller.clone();
+            driver::Request::StateCalls { caller, calls }
+        });
         tokio::spawn(forwarder);
         let handle = self.handle.clone();
         let answers = reply_stream.map(move |replies| {

@@ -44,7 +44,7 @@ pub(super) fn into_result(handle: &Handle, answer: Answer) -> Result<Answer, Sta
             Err(Status::failed_precondition(reason))
         }
         Answer::Exhausted(reason) => Err(Status::resource_exhausted(reason)),
-        Answer::Unauthenticated => Err(Status::unauthenticated(WITHOUT_CREDENTIAL)),
+        Answer::Unauthenticated => Err(without_credential()),
         Answer::Forbidden(reason) => Err(Status::permission_denied(reason)),
         Answer::NotLeader => Err(not_leader(handle.leader())),
         answer => Ok(answer),
@@ -55,7 +55,7 @@ pub(super) fn into_result(handle: &Handle, answer: Answer) -> Result<Answer, Sta
 pub(super) fn from_http_error(rejection: &HttpError) -> Status {
     let code = match rejection.status {
         StatusCode::BAD_REQUEST => Code::InvalidArgument,
-        StatusCode::UNAUTHORIZED => Code::Unauthenticated,
+        StatusCode::UNAUTHORIZED => return without_credential(),
         StatusCode::FORBIDDEN => Code::PermissionDenied,
         StatusCode::NOT_FOUND => Code::NotFound,
         StatusCode::CONFLICT => Code::FailedPrecondition,
@@ -63,6 +63,14 @@ pub(super) fn from_http_error(rejection: &HttpError) -> Status {
         _ => Code::Internal,
     };
     Status::new(code, rejection.text.clone())
+}
+
+/// Returns the status for an unknown caller. Its challenge distinguishes it from other failures of authentication.
+fn without_credential() -> Status {
+    let mut status = Status::unauthenticated(WITHOUT_CREDENTIAL);
+    let challenge = MetadataValue::from_static("Bearer");
+    status.metadata_mut().insert("www-authenticate", challenge);
+    status
 }
 
 /// Returns the status that redirects a client to the leader.

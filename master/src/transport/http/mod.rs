@@ -47,5 +47,9 @@ pub(super) fn router(handle: Handle, address: String, limits: QueueLimits, stric
     let routes = PATHS
         .into_iter()
         .fold(Router::new(), |router, path| router.route(path, any(scheduler::call)));
-    routes.with_state(api)
+    let self_checked = axum::middleware::map_request(async |request: axum::extract::Request| {
+        super::revocation::mark_self_checked(request.extensions());
+        request
+    });
+    routes.route_layer(self_checked).with_state(api)
 }
