@@ -20,7 +20,9 @@ pub mod results;
 pub mod revocation;
 pub mod schedulers;
 pub mod shares;
+pub mod task_bounds;
 pub mod task_search;
+pub mod workload_secrets;
 
 // Generated code names other packages by relative paths.
 use crate::mesos;

@@ -2,6 +2,8 @@
 
 use std::io::{IsTerminal as _, Read as _};
 
+use proffer_proto::internal::workload_secrets::declared;
+use proffer_proto::permissions::shell_word;
 use proffer_proto::secrets::{BYTES_MAX, NAMESPACE};
 use proffer_sdk::state::Key;
 use serde::Serialize;
@@ -21,7 +23,7 @@ pub(crate) enum SecretCommand {
     },
     /// List the secrets of the roles for which you have `run`.
     Ls(ListArgs),
-    /// Remove a secret. Running tasks keep their copy.
+    /// Remove a secret. Running tasks keep their copy. Warns about the services and jobs that still use it.
     Rm {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -64,8 +66,31 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
             if existing.is_none() {
                 return Err(Failure::not_found(format!("there is no secret `{name}`")));
             }
-            secrets.delete(name).await.or_fail(&cluster)
+            secrets.delete(name.as_str()).await.or_fail(&cluster)?;
+            warn_about_users(&cluster, &name).await;
+            Ok(())
         }
+    }
+}
+
+/// Names the workloads that need a removed secret, as far as the caller may read them.
+async fn warn_about_users(cluster: &ClusterArgs, name: &str) {
+    let published = match cluster.operator().get_subjects().await {
+        Ok(published) => published,
+        Err(error) => return eprintln!("warning: failed to check which workloads use `{name}`: {error}"),
+    };
+    let workloads = published.iter().map(|published| &published.subject);
+    for user in workloads.filter(|workload| declared(workload).iter().any(|secret| secret == name)) {
+        let noun = match user.kind.as_str() {
+            "job" => "streaming job",
+            "batch" => "batch job",
+            other => other,
+        };
+        eprintln!(
+            "warning: the {noun} {} uses `{name}`, and cannot start new tasks until you run `proffer secret put {}`",
+            output::printable(&user.name),
+            shell_word(name)
+        );
     }
 }
 

@@ -1,11 +1,11 @@
 //! Predicts whether the masters refuse a task for its role's task bounds, so that no running task is stopped for it.
-//!
-//! The rules are those that the masters enforce in `master/core/src/calls/accept/task_bounds.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_proto::permissions::shell_word;
+use proffer_proto::internal::registry;
+use proffer_proto::internal::task_bounds::EffectiveBounds;
+use proffer_proto::resources::Scalar;
 use proffer_proto::{Rejection, roles};
 use proffer_sdk::Masters;
 use proffer_sdk::operator::{OperatorClient, TaskBounds};
@@ -34,37 +34,43 @@ impl Bounds {
 
     /// Checks one task of a role.
     pub fn check(&self, role: &str, task: &TaskResources) -> Result<(), Rejection> {
-        let cpus = self.lowest(role, |bounds| bounds.cpus_limit_max);
-        let mem = self.lowest(role, |bounds| bounds.mem_limit_max);
-        check_max(("limits.cpus", task.limits.cpus), ("cpus_limit_max", cpus), task.cpus)?;
-        check_max(("limits.mem", task.limits.mem), ("mem_limit_max", mem), task.mem)?;
-        self.check_disk(role, "disk", task.disk)?;
-        let nearest = self.lineage(role, |bounds| bounds.disk_default).last();
-        let max = self.lowest(role, |bounds| bounds.disk_max);
-        match [("disk_default", nearest), ("disk_max", max)] {
-            [(name, Some(zero @ (_, 0.0))), _] | [_, (name, Some(zero @ (_, 0.0)))]
-                if rounded(task.disk.unwrap_or(0.0)) == 0.0 =>
-            {
-                Err(reject("disk", "is not set", (name, zero), "a task with `disk`", "MIB"))
+        let bounds = self.effective(role);
+        for (resource, limit, request) in [
+            ("cpus", task.limits.cpus, task.cpus),
+            ("mem", task.limits.mem, task.mem),
+        ] {
+            if let Some(limit) = limit {
+                bounds.check_limit(&format!("limits.{resource}"), resource, limit, scalar(request))?;
             }
-            _ => Ok(()),
+        }
+
+        let disk = task.disk.map_or(Scalar::ZERO, scalar);
+        match bounds.disk_default {
+            Some(default) if default.amount.is_zero() && disk.is_zero() => {
+                Err(default.reject("disk", "is not set", "a task with `disk`", "MIB"))
+            }
+            _ => bounds.check_disk("disk", "is ", disk),
         }
     }
 
     /// Checks the disk of a task or a pod against the maximum.
     pub fn check_disk(&self, role: &str, field: &str, disk: Option<f64>) -> Result<(), Rejection> {
-        let max = self.lowest(role, |bounds| bounds.disk_max);
-        check_max((field, disk), ("disk_max", max), 0.0)
+        let disk = disk.map_or(Scalar::ZERO, scalar);
+        self.effective(role).check_disk(field, "is ", disk)
     }
 
-    /// The values of a bound, from the top-level role down to `role`.
-    fn lineage(&self, role: &str, field: fn(&TaskBounds) -> Option<f64>) -> impl Iterator<Item = Bound<'_>> {
-        let lineage = self.0.iter().filter(move |(other, _)| roles::is_within(role, other));
-        lineage.filter_map(move |(role, bounds)| Some((role.as_str(), field(bounds)?)))
-    }
-
-    fn lowest(&self, role: &str, field: fn(&TaskBounds) -> Option<f64>) -> Option<Bound<'_>> {
-        self.lineage(role, field).min_by(|one, other| one.1.total_cmp(&other.1))
+    fn effective(&self, role: &str) -> EffectiveBounds<'_> {
+        let thousandths = |amount| scalar(amount).thousandths();
+        let lineage = self.0.iter().rev().filter(|(other, _)| roles::is_within(role, other));
+        EffectiveBounds::of(lineage.map(|(role, bounds)| {
+            let bounds = registry::TaskBounds {
+                disk_default: bounds.disk_default.map(thousandths),
+                disk_max: bounds.disk_max.map(thousandths),
+                cpus_limit_max: bounds.cpus_limit_max.map(thousandths),
+                mem_limit_max: bounds.mem_limit_max.map(thousandths),
+            };
+            (role.as_str(), bounds)
+        }))
     }
 }
 
@@ -73,39 +79,9 @@ pub fn is_exceeded(rejection: &Rejection) -> bool {
     rejection.accepted.contains(REMEDY)
 }
 
-/// The role for which a bound is set, and its amount.
-type Bound<'a> = (&'a str, f64);
-
 /// Rounds to the masters' precision.
-fn rounded(amount: f64) -> f64 {
-    (amount * 1000.0).round() / 1000.0
-}
-
-/// An amount up to `request` is always allowed.
-fn check_max(
-    (field, amount): (&str, Option<f64>),
-    (name, max): (&str, Option<Bound<'_>>),
-    request: f64,
-) -> Result<(), Rejection> {
-    let (Some(amount), Some(max)) = (amount.map(rounded), max) else {
-        return Ok(());
-    };
-    let allowed = max.1.max(rounded(request));
-    if amount <= allowed {
-        return Ok(());
-    }
-    let (problem, accepted) = (format!("is {amount}"), format!("at most {allowed}"));
-    Err(reject(field, &problem, (name, max), &accepted, &amount.to_string()))
-}
-
-fn reject(field: &str, problem: &str, bound: (&str, Bound<'_>), accepted: &str, wanted: &str) -> Rejection {
-    let (name, (role, amount)) = bound;
-    let (flag, word) = (name.replace('_', "-"), shell_word(role));
-    Rejection::new(
-        field,
-        format!("{problem}, but the role {role} has {name} {amount}"),
-        format!("{accepted}, {REMEDY} {word} --{flag} {wanted}`"),
-    )
+fn scalar(amount: f64) -> Scalar {
+    Scalar::from_f64(amount).unwrap_or(Scalar::ACCEPTED_MAX)
 }
 
 #[cfg(test)]
@@ -132,7 +108,7 @@ mod tests {
         ] {
             let mut task = TaskResources::default();
             (task.mem, task.disk, task.limits.mem) = (32.0, disk, limit);
-            let rejection = bounds.check(role, &task).err().filter(is_exceeded);
+            let rejection = bounds.check(role, &task).err();
             assert_eq!(rejection.as_ref().map(|found| &*found.field), expected, "{role}");
         }
     }

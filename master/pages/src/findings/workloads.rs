@@ -31,7 +31,7 @@ const WORKLOAD_FINDINGS: [(&str, Millis, &str); 15] = [
     (
         "batch-stopped",
         0,
-        "schedules are stopped, because their owners may no longer run them",
+        "batch jobs cannot start, because a permission or a secret is missing",
     ),
     ("batch-failed", 0, "batch jobs have failed"),
     (

@@ -53,8 +53,12 @@ impl Launcher {
         let mut batch = link::Launch::default();
         for (index, mut info) in launch.task_infos.into_iter().enumerate() {
             health_checks::infer_type(&mut info);
-            let authorized = authorization::authorize_task_user(leader, step, self.framework, &mut info)
-                .and_then(|()| authorization::secrets::check_task(step, &self.role, &mut info));
+            // The owner of a workload reads this message, and has no use for the task's position in the call.
+            if let Err(rejection) = authorization::secrets::check_task(step, &self.role, &mut info) {
+                self.reject(leader, step, &info, Reason::TaskInvalid, &rejection.to_string());
+                continue;
+            }
+            let authorized = authorization::authorize_task_user(leader, step, self.framework, &mut info);
             let bounded = authorized
                 .and_then(|()| self.check(leader, &info))
                 .and_then(|validated| {
@@ -100,6 +104,14 @@ impl Launcher {
     ) {
         let mut infos = group.task_group.tasks;
         infos.iter_mut().for_each(health_checks::infer_type);
+        let check_secrets = |info| authorization::secrets::check_task(step, &self.role, info);
+        if let Err(rejection) = infos.iter_mut().try_for_each(check_secrets) {
+            for info in &infos {
+                self.reject(leader, step, info, Reason::TaskGroupInvalid, &rejection.to_string());
+            }
+            return;
+        }
+
         let mut executor = group.executor;
         let authorized = self.authorize_group(leader, step, &mut executor, &mut infos);
         let checked = authorized.and_then(|()| self.check_group(leader, executor, &infos));
@@ -141,7 +153,7 @@ impl Launcher {
         self.send(leader, step, launch);
     }
 
-    /// Checks the users and the secrets of a group.
+    /// Checks the users of a group, and the secrets of its executor.
     fn authorize_group(
         &self,
         leader: &LeaderState,
@@ -153,8 +165,7 @@ impl Launcher {
             .and_then(|()| authorization::secrets::check_executor(step, &self.role, executor));
         authorized.map_err(|rejection| rejection.within("executor"))?;
         for (index, info) in infos.iter_mut().enumerate() {
-            let may_run = authorization::authorize_task_user(leader, step, self.framework, info)
-                .and_then(|()| authorization::secrets::check_task(step, &self.role, info));
+            let may_run = authorization::authorize_task_user(leader, step, self.framework, info);
             may_run.map_err(|rejection| rejection.at(index).within("task_group.tasks"))?;
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
+use proffer_proto::permissions::shell_word;
 use proffer_proto::secrets::{NAMESPACE, in_executor, in_task, name_of, role_of};
 use proffer_proto::v1::{ExecutorInfo, Secret, TaskInfo};
 
@@ -57,8 +58,8 @@ pub(crate) fn check_executor(step: &Step<'_>, role: &str, executor: &mut Executo
     checked
 }
 
-/// Stores a rejection in `checked` if a task in `role` may not use the secret. A secret of another role gets the same
-/// rejection as a missing secret, so that its existence is not revealed.
+/// Stores a rejection in `checked` if a task in `role` may not use the secret. The rejection does not reveal
+/// whether another role's secret exists.
 fn check(step: &Step<'_>, role: &str, secret: &Secret, checked: &mut Result<(), Rejection>) {
     let Some(name) = name_of(secret).filter(|_| checked.is_ok()) else {
         return;
@@ -66,7 +67,14 @@ fn check(step: &Step<'_>, role: &str, secret: &Secret, checked: &mut Result<(), 
     let is_for_role = role_of(name).is_some_and(|owner| covers(owner, role));
     if !is_for_role || step.registry.state.get(NAMESPACE, name).is_none() {
         let problem = format!("is {name:?}, which is not a secret of role {role}");
-        let accepted = format!("one that \"proffer secret ls\" lists, such as \"{role}/NAME\"");
-        *checked = Err(Rejection::new("secret.reference.name", problem, accepted));
+        let accepted = if is_for_role {
+            format!(
+                "an existing one; store it with `proffer secret put {}`",
+                shell_word(name)
+            )
+        } else {
+            format!("one that \"proffer secret ls\" lists, such as \"{role}/NAME\"")
+        };
+        *checked = Err(Rejection::new("secret", problem, accepted));
     }
 }

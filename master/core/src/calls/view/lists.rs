@@ -56,6 +56,7 @@ pub(super) fn subjects(view: &View) -> GetSubjects {
         subjects.extend(framework.workloads.iter().map(|published| {
             let mut subject = (*published.workload).clone();
             subject.role = subject.role.or_else(|| role.cloned());
+            super::missing_secrets::report(&view.registry, &mut subject);
             get_subjects::Published {
                 framework_id: framework.id.clone(),
                 framework_name: framework.info.name.clone(),

@@ -12,6 +12,7 @@ mod filter;
 mod holds;
 mod lists;
 mod messages;
+mod missing_secrets;
 mod role_usage;
 mod rows;
 mod task_search;

@@ -35,6 +35,10 @@ fn split<T>(entries: impl Iterator<Item = T>, add: fn(&mut wire::Registry, T)) -
 }
 
 impl RegistrySnapshot {
+    pub(crate) fn has_secret(&self, name: &str) -> bool {
+        self.state.get(proffer_proto::secrets::NAMESPACE, name).is_some()
+    }
+
     /// Returns the id of an agent's certificate, if it has one.
     pub(crate) fn credential(&self, agent: &v1::AgentId) -> Option<&str> {
         self.agents.get(agent)?.credential.as_deref()
