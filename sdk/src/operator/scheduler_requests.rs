@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use proffer_proto::v1::master;
 use proffer_proto::v1::master::response::get_subjects::Published;
 use tokio::time::Instant;
+use tonic::{Code, Response};
 
-use super::{OperatorClient, missing, submit_with_timeout};
+use super::{GrpcClient, OperatorClient, RESPONSE_BYTES_MAX, missing};
 use crate::calls::CallError;
 use crate::gzip::{GZIP, decompress};
 
@@ -26,6 +28,17 @@ impl OperatorClient {
         request: master::call::Ask,
         timeout: Duration,
     ) -> Result<master::response::Ask, CallError> {
+        self.forward(request, timeout).await?.map_err(CallError::Rejected)
+    }
+
+    /// Like [`Self::ask`]. The inner error is the leading master's reason why the scheduler has not responded, which
+    /// is no rejection of the request. Not released.
+    #[doc(hidden)]
+    pub async fn forward(
+        &mut self,
+        request: master::call::Ask,
+        timeout: Duration,
+    ) -> Result<Result<master::response::Ask, String>, CallError> {
         let is_read = request.method == "GET";
         let payload = master::call::Ask {
             timeout: Some(crate::task::duration(timeout)),
@@ -41,8 +54,14 @@ impl OperatorClient {
                 self.get_master().await?;
             }
             let connection = self.leader.connection().await;
-            let error = match submit_with_timeout(&connection, call.clone(), timeout + FORWARDING_ALLOWANCE).await {
-                Ok(response) => return decompress_response(response.ask.ok_or_else(|| missing("ask"))?),
+            let mut client = GrpcClient::new(connection.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            let submit = client.submit(call.clone()).map(|result| match result {
+                Err(status) if status.code() == Code::FailedPrecondition => Ok(Response::new(Err(status))),
+                result => result.map(|response| response.map(Ok)),
+            });
+            let error = match connection.attempt(timeout + FORWARDING_ALLOWANCE, submit.boxed()).await {
+                Ok(Ok(response)) => return decompress_response(response.ask.ok_or_else(|| missing("ask"))?).map(Ok),
+                Ok(Err(unanswered)) => return Ok(Err(unanswered.message().to_owned())),
                 Err((error, _)) if error.is_rejection() => return Err(error),
                 Err((error, failed)) => {
                     self.leader.failed(&connection, failed, error.to_string()).await;

@@ -1,6 +1,8 @@
 //! A client of the HTTP control API of a bundled scheduler. Requests go through the masters, or
 //! directly to the scheduler's control port.
 
+mod change;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -151,7 +153,7 @@ impl SchedulerClient {
         if failure.kind != FailureKind::Rejected || matches!(self.route, Route::Control(_)) {
             return failure.kind == FailureKind::Rejected;
         }
-        // The masters also reject requests for a scheduler that is busy.
+        // The masters also reject requests for a framework that is being replaced.
         match self.args.cluster.whoami().await {
             Ok(caller) => !caller.grants.has(Right::List) && !caller.grants.has(Right::Run),
             Err(failure) => failure.kind == FailureKind::Rejected,
@@ -161,14 +163,6 @@ impl SchedulerClient {
     /// Sends a request. An empty response body becomes null.
     pub(crate) async fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
         self.request_with_timeout(REQUEST_TIMEOUT, method, path, body).await
-    }
-
-    /// Sends a request that changes a workload, with a new request id.
-    pub(crate) async fn change(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
-        let separator = if path.contains('?') { '&' } else { '?' };
-        let id = proffer_sdk::internal::RequestId::random().id;
-        self.request(method, &format!("{path}{separator}request_id={id}"), body)
-            .await
     }
 
     /// Sends a request, and parses the response.
@@ -216,6 +210,18 @@ impl SchedulerClient {
         path: &str,
         body: Option<Body>,
     ) -> Result<Response, Failure> {
+        let response = self.attempt(timeout, method, path, body).await;
+        response.map_err(|failure| unconfirmed(method, failure))
+    }
+
+    /// Sends a request once, unless it is a GET. After [`FailureKind::Unreachable`], it may have taken effect.
+    async fn attempt(
+        &self,
+        timeout: Duration,
+        method: &str,
+        path: &str,
+        body: Option<Body>,
+    ) -> Result<Response, Failure> {
         if let (Some(distrust_reason), Some(_)) = (&self.distrust_reason, &body) {
             return Err(Failure::rejected(distrust_reason));
         }
@@ -225,16 +231,16 @@ impl SchedulerClient {
                 let mut operator = operator.lock().await;
                 match request_through_masters(&mut operator, framework, timeout, method, path, body.as_ref()).await {
                     // A standby scheduler may be taking over. A GET request is safe to repeat.
-                    Err(CallError::Rejected(_)) if method == "GET" => self.relocate_and_get(timeout, path).await?,
-                    Err(error) if method != "GET" && !error.is_rejection() => {
-                        return Err(unconfirmed(method, Failure::unreachable(error)));
+                    Ok(Err(_)) | Err(CallError::Rejected(_)) if method == "GET" => {
+                        self.relocate_and_get(timeout, path).await?
                     }
-                    response => response.or_fail(&self.args.cluster)?,
+                    Err(error) if method != "GET" && !error.is_rejection() => return Err(Failure::unreachable(error)),
+                    response => response.or_fail(&self.args.cluster)?.map_err(Failure::unreachable)?,
                 }
             }
             Route::Control(address) => {
-                let response = self.request_control_port(address, timeout, method, path, body.as_ref());
-                response.await.map_err(|failure| unconfirmed(method, failure))?
+                self.request_control_port(address, timeout, method, path, body.as_ref())
+                    .await?
             }
         };
         let request = format!("{method} {path}");
@@ -251,7 +257,7 @@ impl SchedulerClient {
             Route::Masters(operator, framework) => {
                 let mut operator = operator.into_inner();
                 let response = request_through_masters(&mut operator, &framework, timeout, "GET", path, None).await;
-                response.or_fail(&self.args.cluster)
+                response.or_fail(&self.args.cluster)?.map_err(Failure::unreachable)
             }
             Route::Control(address) => self.request_control_port(&address, timeout, "GET", path, None).await,
         }
@@ -291,11 +297,11 @@ impl SchedulerClient {
             }
         };
         let mut response = send(address).await;
-        if let Ok((307, reply)) = &response
+        if let Ok((307 | 503, reply)) = &response
             && let Ok(reply) = serde_json::from_slice::<Value>(reply)
             && let Some(active) = reply["active"].as_str()
         {
-            // A standby redirects to the active scheduler.
+            // A standby names the active scheduler: with 503 for `/health`, and otherwise in a redirect.
             response = send(active).await;
         }
         if withholds_token && matches!(response, Ok((401, _))) {
@@ -423,6 +429,7 @@ fn unconfirmed(method: &str, failure: Failure) -> Failure {
     }
 }
 
+/// The inner error is the reason why the scheduler has not responded to the masters.
 async fn request_through_masters(
     operator: &mut OperatorClient,
     framework: &FrameworkId,
@@ -430,7 +437,7 @@ async fn request_through_masters(
     method: &str,
     path: &str,
     body: Option<&Body>,
-) -> Result<(u16, Vec<u8>), CallError> {
+) -> Result<Result<(u16, Vec<u8>), String>, CallError> {
     let request = call::Ask {
         framework_id: framework.clone(),
         method: method.to_owned(),
@@ -441,9 +448,11 @@ async fn request_through_masters(
         }),
         ..call::Ask::default()
     };
-    let reply = operator.ask(request, timeout).await?;
-    let status = u16::try_from(reply.status).unwrap_or_default();
-    Ok((status, reply.body.unwrap_or_default()))
+    let reply = operator.forward(request, timeout).await?;
+    Ok(reply.map(|reply| {
+        let status = u16::try_from(reply.status).unwrap_or_default();
+        (status, reply.body.unwrap_or_default())
+    }))
 }
 
 fn is_loopback(address: &str) -> bool {
