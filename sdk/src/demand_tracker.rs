@@ -401,6 +401,29 @@ impl DemandTracker {
     pub(crate) fn set(&mut self, demand: Demand) {
         self.is_changed |= self.stated.as_ref() != Some(&demand);
         self.stated = Some(demand);
+        if let Some(declared) = &mut self.master.workloads {
+            declared.amended = None;
+        }
+    }
+
+    /// Like [`Self::set`], but keeps the earlier workloads, except those that are `withdrawn` or declared again.
+    pub(crate) fn amend(&mut self, demand: Demand, withdrawn: Vec<(String, String)>) {
+        self.is_changed |= self.stated.is_none() || !withdrawn.is_empty() || !demand.workloads.is_empty();
+        let stated = self.stated.get_or_insert_default();
+        self.is_changed |= stated.requests != demand.requests || stated.any_offers != demand.any_offers;
+        stated.requests = demand.requests;
+        stated.any_offers = demand.any_offers;
+
+        for key in &withdrawn {
+            stated.workloads.remove(key);
+        }
+        if let Some(DeclaredWorkloads {
+            amended: Some(keys), ..
+        }) = &mut self.master.workloads
+        {
+            keys.extend(withdrawn.into_iter().chain(demand.workloads.keys().cloned()));
+        }
+        stated.workloads.extend(demand.workloads);
     }
 
     /// Treats the whole demand as new, which clears the offer filters of its roles.

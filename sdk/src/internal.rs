@@ -11,6 +11,8 @@ mod call;
 mod permits;
 mod request_error;
 mod request_id;
+#[cfg(test)]
+mod tests;
 
 pub use admission::{Admission, TaskBoundsByRole, never_fits};
 pub use call::{Call, call, read};

@@ -61,6 +61,8 @@ struct Shared {
 struct State {
     subjects: BTreeMap<(String, String), Entry>,
     removed: Vec<Name>,
+    /// No subject is due before this time. It spares the event loop a pass over all subjects after each event.
+    idle_until: Option<Instant>,
     /// True if the scheduler serves HTTP requests that the masters forward.
     takes_requests: bool,
     /// True once this subscription's first PUBLISH call was sent. That call tells the master the value of
@@ -165,6 +167,7 @@ impl Publisher {
     pub(crate) fn subscribed(&self) {
         let mut state = self.lock();
         state.removed.clear();
+        state.idle_until = None;
         state.shares_reported.clear();
         (state.is_announced, state.is_unsupported) = (false, false);
         for entry in state.subjects.values_mut() {
@@ -216,6 +219,7 @@ impl State {
         }
         self.removed
             .retain(|removed| removed.kind != key.0 || removed.name != key.1);
+        self.idle_until = None;
         match self.subjects.get_mut(&key) {
             Some(entry) if entry.subject == subject => false,
             Some(entry) => {
@@ -260,6 +264,9 @@ impl State {
         if let Some((_, report)) = self.share_reports.pop_first() {
             return Due::Now(Box::new(report));
         }
+        if self.removed.is_empty() && self.idle_until.is_some_and(|until| now < until) {
+            return Due::At(self.idle_until);
+        }
         let (mut subjects, mut bytes, mut next) = (Vec::new(), 0, None::<Instant>);
         for entry in self.subjects.values_mut() {
             let interval = if entry.is_dirty {
@@ -277,6 +284,7 @@ impl State {
             }
         }
         if subjects.is_empty() && self.removed.is_empty() {
+            self.idle_until = next;
             return Due::At(next);
         }
         Due::Now(Box::new(build::publish(call::Publish {

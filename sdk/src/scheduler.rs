@@ -426,6 +426,13 @@ impl<M> Context<M> {
         self.demand.set(demand);
     }
 
+    /// Like [`Self::set_demand`], at a cost that does not grow with the number of workloads: those of earlier calls stay
+    /// declared, unless `withdrawn` has their role and name. Not released.
+    #[doc(hidden)]
+    pub fn amend_demand(&mut self, demand: Demand, withdrawn: Vec<(String, String)>) {
+        self.demand.amend(demand, withdrawn);
+    }
+
     /// Has declined resources offered again to all roles with [demand](Self::set_demand), after the current handler. Call
     /// it if they have become useful although the demand has not grown.
     pub fn offer_again(&mut self) {

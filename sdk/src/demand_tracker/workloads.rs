@@ -14,6 +14,10 @@ pub(super) type Workloads = BTreeMap<(String, String), (Size, u32)>;
 #[derive(Debug, Default)]
 pub(super) struct DeclaredWorkloads {
     sent: Workloads,
+    /// The subscribed roles at the last comparison.
+    roles: BTreeSet<String>,
+    /// The only workloads that may have changed since then. `None` if any may have.
+    pub(super) amended: Option<BTreeSet<(String, String)>>,
     /// True if the master may have rejected some, because it has refused the framework a role.
     pub(super) is_doubtful: bool,
 }
@@ -22,18 +26,23 @@ impl DeclaredWorkloads {
     /// Returns the REQUEST calls that declare the `stated` workloads of these roles, and assumes that they are sent.
     pub(super) fn changes(&mut self, stated: &Workloads, roles: &BTreeSet<String>) -> Vec<Vec<Request>> {
         let resends_all = std::mem::take(&mut self.is_doubtful);
-        let ended = self
-            .sent
-            .extract_if(.., |key, _| !stated.contains_key(key) || !roles.contains(&key.0));
-        let ended: Vec<Request> = ended
-            .map(|((_, name), (size, _))| declaration(&name, &size, 0))
-            .collect();
+        let keys = match self.amended.replace(BTreeSet::new()) {
+            Some(amended) if !resends_all && self.roles == *roles => amended,
+            _ => self.sent.keys().chain(stated.keys()).cloned().collect(),
+        };
+        self.roles.clone_from(roles);
 
+        let mut ended = Vec::new();
         let mut changed = Vec::new();
-        for (key, workload) in stated.iter().filter(|((role, _), _)| roles.contains(role)) {
-            if resends_all || self.sent.get(key) != Some(workload) {
-                changed.push(declaration(&key.1, &workload.0, workload.1));
-                self.sent.insert(key.clone(), workload.clone());
+        for key in keys {
+            let (role, name) = &key;
+            match stated.get(&key).filter(|_| roles.contains(role)) {
+                None => ended.extend(self.sent.remove(&key).map(|(size, _)| declaration(name, &size, 0))),
+                Some(workload) if resends_all || self.sent.get(&key) != Some(workload) => {
+                    changed.push(declaration(name, &workload.0, workload.1));
+                    self.sent.insert(key, workload.clone());
+                }
+                Some(_) => {}
             }
         }
         let calls = ended.chunks(REQUESTS_MAX).chain(changed.chunks(REQUESTS_MAX));
@@ -67,6 +76,7 @@ mod tests {
         for (role, name, count) in stated {
             demand.keep(role, name, &TaskShape::default().cpus(1.0), *count);
         }
+        declared.amended = None;
         let requests = declared.changes(&demand.workloads, &["web".to_owned()].into()).concat();
         let options = requests.iter().map(|request| RequestOptions::read(request).unwrap());
         options
@@ -85,6 +95,32 @@ mod tests {
         assert_eq!(changes(declared, &[("web", "b", 3)]), ["a 0"]);
         declared.is_doubtful = true;
         assert_eq!(changes(declared, &[("web", "b", 3)]), ["b 3"]);
+    }
+
+    #[test]
+    fn amendments_send_what_whole_demands_send() {
+        let shape = TaskShape::default().cpus(1.0);
+        let mut trackers: [super::super::DemandTracker; 2] = Default::default();
+        let mut counts = BTreeMap::new();
+        for step in 0..200 {
+            let name = (step % 7).to_string();
+            counts.insert(name.clone(), step % 3);
+            let mut whole = Demand::new();
+            for (name, count) in &counts {
+                whole.keep("web", name, &shape, *count);
+            }
+            trackers[0].set(whole);
+            let mut amendment = Demand::new();
+            amendment.keep("web", &name, &shape, step % 3);
+            trackers[1].amend(amendment, vec![("web".to_owned(), name)]);
+
+            let roles = BTreeSet::from_iter((step % 20 > 2).then(|| "web".to_owned()));
+            let [expected, sent] = trackers.each_mut().map(|tracker| {
+                let declared = tracker.master.workloads.get_or_insert_default();
+                declared.changes(&tracker.stated.as_ref().unwrap().workloads, &roles)
+            });
+            assert_eq!(sent, expected, "step {step}");
+        }
     }
 
     #[test]
