@@ -290,7 +290,7 @@ def test_steps_overrides_and_permissions(start_site, store):
     replaced = [old != new for old, new in zip(tasks, tasks[2:], strict=False)]
     assert replaced == [False, True, True, True] * 2
     assert printed[-1] == "store.1 has 1 and 1"
-    fails(1, "was reverted", "run", "store", "break")
+    fails(1, "was rolled back", "run", "store", "break")
 
     password = site.run("service", "generated", "store", "password").strip()
     assert site.run("package", "connect", "store").startswith(f"password={password}\nservers=")

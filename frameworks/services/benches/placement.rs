@@ -65,6 +65,7 @@ fn round(agents: u32, ruled: bool) -> Times {
         rollback_reason: None,
         base: 0,
         is_stable: false,
+        needs_room: false,
     };
     plan.step(0, Input::Put(Box::new(put)), &mut effects);
 

@@ -1,7 +1,7 @@
 //! The service catalogue: the status of every service and instance, as the HTTP API returns it. An instance is one
 //! replica of a service, identified by its index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::Serialize;
 
@@ -19,7 +19,10 @@ pub use proffer_control_api::services::{
 
 pub type ServiceStatus = proffer_control_api::services::ServiceStatus<ServiceSpec>;
 
-/// A snapshot of all services and their instances. The scheduler publishes a new one after each change.
+/// A reader that has missed more changes than this examines all services.
+const RECENT_CHANGES_MAX: usize = 1024;
+
+/// All services and their instances. The scheduler updates it after each change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Catalogue {
     /// The framework id, once registered. Sandbox paths contain it.
@@ -39,6 +42,12 @@ pub struct Catalogue {
     /// The claims of all roles. The visibility filter leaves them in place, so they are never serialized.
     #[serde(skip)]
     pub claims: Claims,
+    /// The number of changes of services so far.
+    #[serde(skip)]
+    pub(crate) revision: usize,
+    /// The ids of the services of the latest changes, newest first.
+    #[serde(skip)]
+    pub(crate) recent_changes: VecDeque<String>,
 }
 
 /// Launch and restart statistics.
@@ -68,83 +77,24 @@ pub struct Endpoint {
 }
 
 impl Catalogue {
-    pub(crate) fn build(
-        plan: &Plan,
-        versions: &BTreeMap<String, Versions>,
-        claims: &Claims,
-        default_role: &str,
-        framework_id: Option<String>,
-        connected: bool,
-        counts: &SchedulerStats,
-    ) -> Self {
-        let services = plan.services().iter().map(|(id, service)| {
-            let instances: Vec<_> = service
-                .slots
-                .iter()
-                .map(|(index, slot)| {
-                    let id = InstanceId::new(id, *index);
-                    instance_status(&id, service, slot, plan.volume_sets().of(&id))
-                })
-                .collect();
-            let unused_sets = plan
-                .volume_sets()
-                .of_service(id)
-                .filter(|volume_set| !service.slots.contains_key(&volume_set.instance.index));
-            let running = instances
-                .iter()
-                .filter(|instance| instance.state == State::Running)
-                .count();
-            let silent = instances.iter().any(|instance| instance.silent);
-            let (wanted, mut spec) = (service.wanted(), service.spec.clone());
-            if spec.per_agent {
-                spec.instances = wanted;
-            }
-            let status = ServiceStatus {
-                outage: plan.outage().filter(|_| silent).cloned(),
-                spec,
-                wanted,
-                no_agent_reason: service.no_agent_reason().map(str::to_owned),
-                autoscale: None,
-                role: service.spec.role_or(default_role).to_owned(),
-                blocked_reason: None,
-                version: service.version,
-                instance_version: service.instance_version,
-                // A service that is being removed loses every conflict between claims.
-                created: versions.get(id).map_or(u64::MAX, |versions| versions.created),
-                claimed: versions
-                    .get(id)
-                    .map(|versions| versions.claimed.clone())
-                    .unwrap_or_default(),
-                ignored_labels: claims.index.notes(id).to_vec(),
-                update: update_status(service),
-                outdated_secrets: versions.get(id).is_some_and(Versions::has_outdated_secrets),
-                ready: service.serving(),
-                removed: service.removed,
-                running: u32::try_from(running).unwrap_or(u32::MAX),
-                restarts: service.restarts,
-                recent_failures: service.recent_failures.iter().cloned().collect(),
-                instances,
-                retained_volumes: unused_sets.map(volume_location).collect(),
-                pending: Vec::new(),
-            };
-            (id.clone(), status)
-        });
-        let services: BTreeMap<_, _> = services.collect();
-        let restarts = services.values().map(|service| service.restarts).sum();
-        let slots = plan.services().values().flat_map(|service| service.slots.values());
-        let unreconciled = slots.filter(|slot| slot.task.is_some() && !slot.is_reconciled).count();
-        Self {
-            framework_id,
-            connected,
-            unreconciled: u32::try_from(unreconciled).unwrap_or(u32::MAX),
-            outage: plan.outage().cloned(),
-            claims: claims.clone(),
-            services,
-            counts: SchedulerStats {
-                restarts,
-                ..counts.clone()
-            },
-        }
+    /// Replaces or deletes the status of a service.
+    pub(crate) fn set(&mut self, id: String, status: Option<ServiceStatus>) {
+        self.counts.restarts += status.as_ref().map_or(0, |status| status.restarts);
+        let previous = match status {
+            Some(status) => self.services.insert(id.clone(), status),
+            None => self.services.remove(&id),
+        };
+        self.counts.restarts -= previous.map_or(0, |status| status.restarts);
+
+        self.revision += 1;
+        self.recent_changes.push_front(id);
+        self.recent_changes.truncate(RECENT_CHANGES_MAX);
+    }
+
+    /// Returns the services that have changed since the revision `seen`, and advances it. Returns `None` if any may have.
+    pub(crate) fn changes_since(&self, seen: &mut Option<usize>) -> Option<BTreeSet<String>> {
+        let count = self.revision - seen.replace(self.revision)?;
+        (count <= self.recent_changes.len()).then(|| self.recent_changes.iter().take(count).cloned().collect())
     }
 
     /// Returns the endpoints of all ready instances.
@@ -174,6 +124,64 @@ impl Catalogue {
             .filter(|endpoint| endpoint.service == service && endpoint.name == port_name)
             .map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
             .collect()
+    }
+}
+
+/// The part of a service's status that follows from the plan and from its stored versions.
+pub(crate) fn service_status(
+    plan: &Plan,
+    service: &Service,
+    versions: Option<&Versions>,
+    claims: &Claims,
+    default_role: &str,
+) -> ServiceStatus {
+    let id = &service.spec.id;
+    let instances: Vec<_> = service
+        .slots
+        .iter()
+        .map(|(index, slot)| {
+            let id = InstanceId::new(id, *index);
+            instance_status(&id, service, slot, plan.volume_sets().of(&id))
+        })
+        .collect();
+    let unused_sets = plan
+        .volume_sets()
+        .of_service(id)
+        .filter(|volume_set| !service.slots.contains_key(&volume_set.instance.index));
+    let running = instances
+        .iter()
+        .filter(|instance| instance.state == State::Running)
+        .count();
+    let silent = instances.iter().any(|instance| instance.silent);
+    let (wanted, mut spec) = (service.wanted(), service.spec.clone());
+    if spec.per_agent {
+        spec.instances = wanted;
+    }
+    ServiceStatus {
+        outage: plan.outage().filter(|_| silent).cloned(),
+        spec,
+        wanted,
+        no_agent_reason: service.no_agent_reason().map(str::to_owned),
+        autoscale: None,
+        role: service.spec.role_or(default_role).to_owned(),
+        blocked_reason: None,
+        version: service.version,
+        instance_version: service.instance_version,
+        // A service that is being removed loses every conflict between claims.
+        created: versions.map_or(u64::MAX, |versions| versions.created),
+        claimed: versions.map(|versions| versions.claimed.clone()).unwrap_or_default(),
+        ignored_labels: claims.index.notes(id).to_vec(),
+        update: update_status(service),
+        outdated_secrets: versions.is_some_and(Versions::has_outdated_secrets),
+        ready: service.serving(),
+        removed: service.removed,
+        running: u32::try_from(running).unwrap_or(u32::MAX),
+        restarts: service.restarts,
+        recent_failures: service.recent_failures.iter().cloned().collect(),
+        instances,
+        retained_volumes: unused_sets.map(volume_location).collect(),
+        pending: Vec::new(),
+        verdicts: Default::default(),
     }
 }
 

@@ -34,12 +34,11 @@
 //! A change with `?version=N` applies only if the service has that version; otherwise the response is 409. `?by=NAME`
 //! names the author for the version history if the caller has no credential. Every route is authorized by the service's
 //! role, and a service that the caller may not list appears not to exist. An invalid request gets 400 with `{"error":
-//! ..., "field": ...}`.
+//! ..., "field": ...}`. A change that is repeated with its `?request_id=ID` gets the first response.
 
 use std::convert::Infallible;
 
 use axum::body::Bytes;
-use axum::extract::rejection::QueryRejection;
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
@@ -47,11 +46,11 @@ use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put as put_route};
 use axum::{Json, Router};
-use proffer_errors::with_causes;
 use proffer_http::metrics::CONTENT_TYPE;
 use proffer_proto::Rejection;
 use proffer_sdk::Caller;
-use proffer_sdk::http_api::{error_response, field_error_response, health_response, reject_cross_site, rejected};
+use proffer_sdk::http_api::{field_error_response, health_response, reject_cross_site, rejected};
+use proffer_sdk::internal::RequestId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -59,9 +58,10 @@ use crate::catalogue::Catalogue;
 use crate::discovery;
 use crate::metrics;
 use crate::plan::InstanceId;
+use crate::scheduler::Request;
 use crate::spec::ServiceSpec;
 use crate::versions::Change;
-use crate::{ChangeError, InstanceChange, Remote, RequestError};
+use crate::{InstanceChange, Remote, RequestError};
 
 mod action_locks;
 mod claims;
@@ -157,14 +157,33 @@ struct ChangeParams {
     version: Option<u64>,
     /// The author of the change.
     by: Option<String>,
+    /// The ids of the services that are changed together with this one, separated by commas.
+    #[serde(default)]
+    with: String,
+    #[serde(skip)]
+    request_id: Option<RequestId>,
+}
+
+impl ChangeParams {
+    fn into_request(self, remote: &Remote, id: &str, change: Change, body: &[u8]) -> Request {
+        Request {
+            expected: self.version,
+            author: self.by.map(|by| by.chars().take(AUTHOR_LENGTH_MAX).collect()),
+            request_id: self.request_id.map(|request_id| request_id.with_body(body)),
+            companions: self.with.split_terminator(',').map(str::to_owned).collect(),
+            ..remote.request(id, change)
+        }
+    }
 }
 
 /// An authenticated caller is always the author.
 impl<S: Send + Sync> FromRequestParts<S> for ChangeParams {
-    type Rejection = QueryRejection;
+    type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, QueryRejection> {
-        let Query(mut params) = Query::<Self>::from_request_parts(parts, state).await?;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Response> {
+        let Query(mut params) = Query::<Self>::try_from_uri(&parts.uri).map_err(IntoResponse::into_response)?;
+        let request_id = RequestId::from_request_parts(parts, state).await;
+        params.request_id = Some(request_id.map_err(IntoResponse::into_response)?);
         let caller = parts.extensions.get::<Caller>().and_then(Caller::name);
         params.by = caller.map(str::to_owned).or(params.by);
         Ok(params)
@@ -173,19 +192,32 @@ impl<S: Send + Sync> FromRequestParts<S> for ChangeParams {
 
 async fn put(Authorized(remote): Authorized, Path(id): Path<String>, params: ChangeParams, body: Bytes) -> Response {
     match parse_spec(&id, &body) {
-        Ok(spec) => change(&remote, &id, Change::Spec(Box::new(spec)), params).await,
+        Ok(spec) => {
+            change(
+                &remote,
+                params.into_request(&remote, &id, Change::Spec(Box::new(spec)), &body),
+            )
+            .await
+        }
         Err(rejection) => rejected(&rejection),
     }
 }
 
-async fn plan(Authorized(remote): Authorized, Path(id): Path<String>, body: Bytes) -> Response {
+async fn plan(Authorized(remote): Authorized, Path(id): Path<String>, params: ChangeParams, body: Bytes) -> Response {
     let spec = match parse_spec(&id, &body) {
         Ok(spec) => spec,
         Err(rejection) => return rejected(&rejection),
     };
-    match remote.preview(&spec).await {
+    let request = params.into_request(&remote, &id, Change::Spec(Box::new(spec)), &body);
+    match remote
+        .dry_run(Request {
+            expected: None,
+            ..request
+        })
+        .await
+    {
         Ok(preview) => Json(preview).into_response(),
-        Err(error) => failure_response(error),
+        Err(error) => error.into_response(),
     }
 }
 
@@ -194,7 +226,11 @@ async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, params: C
     match parse_number(&body, "instances", accepted) {
         Ok(Some(instances)) => {
             let instances = u32::try_from(instances).unwrap_or(u32::MAX);
-            change(&remote, &id, Change::Scale(instances), params).await
+            change(
+                &remote,
+                params.into_request(&remote, &id, Change::Scale(instances), &body),
+            )
+            .await
         }
         Ok(None) => rejected(&Rejection::new("instances", "is missing", accepted)),
         Err(rejection) => rejected(&rejection),
@@ -202,7 +238,7 @@ async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, params: C
 }
 
 async fn restart(Authorized(remote): Authorized, Path(id): Path<String>, params: ChangeParams) -> Response {
-    change(&remote, &id, Change::Restart, params).await
+    change(&remote, params.into_request(&remote, &id, Change::Restart, &[])).await
 }
 
 async fn rollback(
@@ -216,7 +252,13 @@ async fn rollback(
         "version",
         "{\"version\": N}, or an empty body for the previous version",
     ) {
-        Ok(version) => change(&remote, &id, Change::Rollback(version), params).await,
+        Ok(version) => {
+            change(
+                &remote,
+                params.into_request(&remote, &id, Change::Rollback(version), &body),
+            )
+            .await
+        }
         Err(rejection) => rejected(&rejection),
     }
 }
@@ -225,13 +267,13 @@ async fn generated(Authorized(remote): Authorized, Path(id): Path<String>) -> Re
     match remote.generated(&id).await {
         Ok(Some(values)) => ([(header::CACHE_CONTROL, "no-store")], Json(values)).into_response(),
         Ok(None) => not_found(&id, &remote.catalogue()),
-        Err(error) => failure_response(error),
+        Err(error) => error.into_response(),
     }
 }
 
-async fn change(remote: &Remote, id: &str, change: Change, params: ChangeParams) -> Response {
-    let author = params.by.map(|by| by.chars().take(AUTHOR_LENGTH_MAX).collect());
-    match remote.change_by(author, id, change, params.version).await {
+async fn change(remote: &Remote, request: Request) -> Response {
+    let id = &request.id.clone();
+    match remote.submit(request).await {
         Ok(mut accepted) => {
             let status = if accepted.created {
                 StatusCode::CREATED
@@ -241,8 +283,7 @@ async fn change(remote: &Remote, id: &str, change: Change, params: ChangeParams)
             accepted.ignored_labels = remote.watch().borrow().claims.index.notes(id).to_vec();
             (status, Json(accepted)).into_response()
         }
-        Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
-        Err(error) => failure_response(error),
+        Err(error) => failure_response(remote, id, error),
     }
 }
 
@@ -307,7 +348,7 @@ async fn begin_move(
     params: Query<MoveParams>,
 ) -> Response {
     let result = remote.begin_move(&InstanceId::new(&id, index), &params.to).await;
-    instance_response(&remote, result.map(|()| json!({})))
+    instance_response(&remote, &id, result.map(|()| json!({})))
 }
 
 async fn commit_move(
@@ -316,7 +357,7 @@ async fn commit_move(
     Query(params): Query<MoveParams>,
 ) -> Response {
     let result = remote.commit_move(&InstanceId::new(&id, index), params.id).await;
-    instance_response(&remote, result.map(|()| json!({})))
+    instance_response(&remote, &id, result.map(|()| json!({})))
 }
 
 async fn cancel_move(
@@ -325,7 +366,7 @@ async fn cancel_move(
     Query(ReplaceParams { destroy_volumes, .. }): Query<ReplaceParams>,
 ) -> Response {
     let result = remote.cancel_move(&InstanceId::new(&id, index), destroy_volumes).await;
-    instance_response(&remote, result.map(|()| json!({})))
+    instance_response(&remote, &id, result.map(|()| json!({})))
 }
 
 async fn cancel_replacement(Authorized(remote): Authorized, path: InstancePath, params: ChangeParams) -> Response {
@@ -338,15 +379,14 @@ async fn change_instance(
     change: InstanceChange,
     params: ChangeParams,
 ) -> Response {
-    let instance = InstanceId::new(&id, index);
-    instance_response(remote, remote.change_instance(&instance, change, params.version).await)
+    let request = params.into_request(remote, &id, Change::Restart, &[]);
+    instance_response(remote, &id, remote.submit_for_instance(request, index, change).await)
 }
 
-fn instance_response(remote: &Remote, result: Result<impl serde::Serialize, RequestError>) -> Response {
+fn instance_response(remote: &Remote, id: &str, result: Result<impl serde::Serialize, RequestError>) -> Response {
     match result {
         Ok(accepted) => (StatusCode::ACCEPTED, Json(accepted)).into_response(),
-        Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
-        Err(error) => failure_response(error),
+        Err(error) => failure_response(remote, id, error),
     }
 }
 
@@ -376,7 +416,7 @@ async fn remove(Authorized(remote): Authorized, Path(id): Path<String>) -> Respo
     match remote.remove(&id).await {
         Ok(true) => StatusCode::ACCEPTED.into_response(),
         Ok(false) => not_found(&id, &remote.catalogue()),
-        Err(error) => failure_response(error),
+        Err(error) => error.into_response(),
     }
 }
 
@@ -399,7 +439,9 @@ async fn endpoints(Authorized(remote): Authorized, Query(query): Query<Endpoints
 }
 
 async fn health(Authorized(remote): Authorized) -> Response {
-    health_response(remote.is_connected())
+    let connected = remote.is_connected();
+    let body = json!({ "connected": connected, "request_ids": true });
+    (health_response(connected).status(), Json(body)).into_response()
 }
 
 fn parse_spec(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
@@ -421,29 +463,32 @@ fn parse_spec(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
 }
 
 fn not_found(id: &str, catalogue: &Catalogue) -> Response {
+    with_existing_services(format!("no service `{id}`"), catalogue)
+}
+
+fn with_existing_services(mut error: String, catalogue: &Catalogue) -> Response {
     let existing: Vec<_> = catalogue.services.keys().take(20).map(String::as_str).collect();
-    let error = match existing.is_empty() {
-        true => format!("no service `{id}`"),
-        false => format!("no service `{id}`; existing services: {}", existing.join(", ")),
-    };
+    if !existing.is_empty() {
+        error.push_str(&format!("; existing services: {}", existing.join(", ")));
+    }
     field_error_response(StatusCode::NOT_FOUND, &error, "id")
 }
 
-fn failure_response(error: RequestError) -> Response {
+/// Adds the existing services, or the current version of the service `id`, to an error that concerns them.
+fn failure_response(remote: &Remote, id: &str, error: RequestError) -> Response {
     match error {
-        RequestError::Rejected(rejection) => rejected(&rejection),
-        RequestError::Change(ChangeError::Conflict { found, .. }) => {
-            let body = json!({ "error": error.to_string(), "field": "version", "version": found });
+        RequestError::NotFound { message, .. } => with_existing_services(message, &remote.catalogue()),
+        RequestError::Conflict {
+            message,
+            field: Some("version"),
+        } => {
+            let catalogue = remote.catalogue();
+            let service = catalogue.services.get(id).filter(|service| !service.removed);
+            let version = service.map_or(0, |service| service.version);
+            let body = json!({ "error": message, "field": "version", "version": version });
             (StatusCode::CONFLICT, Json(body)).into_response()
         }
-        RequestError::Change(ChangeError::Taken(_)) => {
-            field_error_response(StatusCode::CONFLICT, &error.to_string(), "id")
-        }
-        RequestError::Change(ChangeError::Claimed { field, message }) => {
-            field_error_response(StatusCode::CONFLICT, &message, field)
-        }
-        RequestError::Change(ChangeError::Forbidden(reason)) => error_response(StatusCode::FORBIDDEN, &reason),
-        error => error_response(StatusCode::SERVICE_UNAVAILABLE, &with_causes(&error)),
+        error => error.into_response(),
     }
 }
 

@@ -19,6 +19,7 @@
 //! | [`plan`] | pure: the reconciliation state machine: launches, kills, restarts and rolling updates |
 //! | [`placement`] | pure: the choice of an agent |
 //! | [`inventory`] | pure: the volumes that agents have, and their comparison with the scheduler's records |
+//! | `fit` | pure: whether instances could fit in an idle cluster |
 //! | [`preview`] | pure: the dry run of a change |
 //! | `scheduler` | the SDK event loop: offers, task updates and change requests |
 //! | [`store`] | persistent state |
@@ -41,6 +42,7 @@ pub mod claims;
 pub mod diff;
 pub mod discovery;
 pub mod dns;
+mod fit;
 pub mod generated;
 mod http_api;
 #[cfg(test)]
@@ -63,6 +65,7 @@ mod scheduler;
 pub mod spec;
 mod startup;
 pub mod store;
+mod tracked_map;
 pub mod versions;
 mod visibility;
 mod web_ui;
@@ -76,9 +79,10 @@ pub use catalogue::{Catalogue, Endpoint, ServiceStatus};
 pub use discovery::Directory;
 pub use dns::DnsConfig;
 pub use preview::Preview;
+pub use proffer_sdk::internal::RequestError;
 pub use program::{Args, main_with};
-pub use remote::{Remote, RequestError};
-pub use scheduler::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
+pub use remote::Remote;
+pub use scheduler::{Accepted, InstanceAccepted, InstanceChange};
 pub use spec::ServiceSpec;
 pub use startup::{Handle, ServicesProgram, Standby, listen};
 pub use store::{Namespace, StateLocation, StoreError};

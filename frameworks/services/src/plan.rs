@@ -24,6 +24,7 @@ use std::sync::Arc;
 use crate::agent_metadata::AgentsById;
 use crate::per_agent::AgentList;
 use crate::spec::{ScaleDown, ServiceSpec};
+use crate::tracked_map::TrackedMap;
 
 pub mod agent_outage;
 mod blue_green;
@@ -83,6 +84,8 @@ pub enum Input {
     },
     /// The [`Gate`] with this serial number has passed. A gate is a command that must succeed before an instance stops.
     GatePassed { service: String, serial: u64 },
+    /// The successor of this task has room.
+    RoomSecured { service: String, task_id: String },
     /// An agent is killing or has killed this task, perhaps for a previous scheduler.
     Killing(String),
     /// The existing or planned persistent volumes of an instance.
@@ -135,6 +138,8 @@ pub struct DesiredService {
     /// True if the instances have the same definition as in the last version that became fully ready. The update then
     /// skips the `min_ready_seconds` wait.
     pub is_stable: bool,
+    /// True if its instances do not fit in the places of those that they replace.
+    pub needs_room: bool,
 }
 
 impl DesiredService {
@@ -241,7 +246,8 @@ pub enum Effect {
 /// The state of all services.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    services: BTreeMap<String, Service>,
+    /// The marked services are the *active* ones. The others are at rest: only an input for them changes them.
+    services: TrackedMap<Service>,
     /// Abandoned tasks on unreachable agents.
     abandoned: BTreeMap<String, (Launch, CheckResults)>,
     /// Tasks without a slot that are being killed.
@@ -262,7 +268,7 @@ impl Plan {
     /// Creates an empty plan. Equal seeds give equal backoff delays.
     pub fn new(seed: u64) -> Self {
         Self {
-            services: BTreeMap::new(),
+            services: TrackedMap::new(BTreeMap::new()),
             abandoned: BTreeMap::new(),
             orphans: BTreeSet::new(),
             volume_sets: VolumeSets::default(),
@@ -277,6 +283,26 @@ impl Plan {
 
     pub fn services(&self) -> &BTreeMap<String, Service> {
         &self.services
+    }
+
+    /// The services that have changed since the last publication, or that were not at rest then.
+    pub(crate) fn active(&self) -> impl Iterator<Item = &Service> {
+        self.services.iter_marked().map(|(_, service)| service)
+    }
+
+    /// Their ids, and those of the services that were deleted since then.
+    pub(crate) fn active_ids(&mut self) -> &mut BTreeSet<String> {
+        &mut self.services.marked
+    }
+
+    /// Returns true if a service has no timer, and depends on neither volumes nor other services.
+    pub(crate) fn is_self_contained(&self, now: Millis, id: &str) -> bool {
+        let service = &self.services[id];
+        let references = service.references();
+        let has_references = !references.services.is_empty() || !references.held.is_empty();
+        let has_members = service.has_stable_identity() || service.spec.members.is_some();
+        let has_volumes = self.volume_sets.of_service(id).next().is_some();
+        !has_references && !has_members && !has_volumes && service.wake_at(now).is_none()
     }
 
     /// The slot of an instance, if its main task is `main`.
@@ -324,9 +350,9 @@ impl Plan {
         effects: &mut Vec<Effect>,
     ) -> bool {
         let mut is_changed = false;
-        for service in self.services.values_mut() {
+        self.services.for_each_marked(|service| {
             is_changed |= service.handle_lack_of_room(now, &fits_in_place, effects);
-        }
+        });
         is_changed
     }
 
@@ -359,7 +385,7 @@ impl Plan {
 
     /// The time of the next timer.
     pub fn wake_at(&self, now: Millis) -> Option<Millis> {
-        let services = self.services.values().filter_map(|service| service.wake_at(now));
+        let services = self.active().filter_map(|service| service.wake_at(now));
         let settles = self.outage_detector.wake_at().filter(|time| *time > now);
         services
             .chain(self.volume_sets.wake_at(now, &self.services))
@@ -403,6 +429,7 @@ impl Plan {
                 for (id, awaits) in changes {
                     if let Some(service) = self.services.get_mut(&id) {
                         service.set_awaits_address(awaits);
+                        self.advance_rollout(now, &id, effects);
                     }
                 }
             }
@@ -449,6 +476,12 @@ impl Plan {
             Input::GatePassed { service: id, serial } => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.pass_gate(serial);
+                    self.advance_rollout(now, &id, effects);
+                }
+            }
+            Input::RoomSecured { service: id, task_id } => {
+                if let Some(service) = self.services.get_mut(&id) {
+                    service.secure_room(task_id);
                     self.advance_rollout(now, &id, effects);
                 }
             }
@@ -513,7 +546,7 @@ impl Plan {
                 if self.outage_detector.wake_at().is_some_and(|time| time <= now) {
                     self.apply_liveness(now, effects);
                 }
-                for id in self.services.keys().cloned().collect::<Vec<_>>() {
+                for id in self.services.marked.clone() {
                     self.reconcile_due_slots(now, &id, effects);
                 }
             }
@@ -528,9 +561,11 @@ impl Plan {
     /// changes.
     pub fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
         let mut moved = Vec::new();
-        for service in self.services.values_mut() {
+        self.services.change_some(|service| {
+            let before = moved.len();
             service.refresh(agents, &mut moved);
-        }
+            moved.len() > before
+        });
         if !moved.is_empty() {
             effects.push(Effect::SaveLaunches(moved));
         }
@@ -856,10 +891,10 @@ impl Plan {
     fn request_offers(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let mut needs_revive = self.volume_sets.find_changing(&self.services);
         let mut missing = false;
-        for service in self.services.values_mut() {
+        self.services.for_each_marked(|service| {
             needs_revive |= service.request_offers(now);
-            missing |= service.missing(now).next().is_some();
-        }
+            missing |= service.missing(now).next().is_some() || service.awaited_room().is_some();
+        });
         missing |= self.volume_sets.request_offers(now);
         if missing && (needs_revive || self.suppressed) {
             self.suppressed = false;

@@ -196,6 +196,7 @@ pub fn preview<'a>(
         unplaceable,
         starts,
         removed_indices: changes.removed_indices,
+        ..Preview::default()
     }
 }
 

@@ -6,17 +6,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::Rejection;
+use proffer_control_api::changes::{ChangeState, Verdict};
 use proffer_proto::access::Right;
 use proffer_proto::permissions::ALL;
+use proffer_sdk::internal::{Permit, Permits, RequestError, RequestId};
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::wait_reason::ClusterSnapshot;
-use proffer_sdk::{CallError, Caller, Masters, Publisher, Sender};
+use proffer_sdk::{Caller, Masters, Publisher};
 use proffer_units::unix_time;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::action_locks::{ActionLocks, Installation};
+use crate::action_locks::Installation;
 use crate::catalogue::{ActionKind, Catalogue, PendingAction, ServiceStatus};
 use crate::claims::{Claim, ListedClaim};
 use crate::discovery::{self, Directory};
@@ -24,49 +25,23 @@ use crate::plan::{InstanceId, StopCause};
 use crate::preview::{self, Preview, Scope};
 use crate::scheduler::installation_names::installation_of;
 use crate::scheduler::{
-    self, Accepted, ChangeError, ClaimChange, InstanceAccepted, InstanceChange, InstanceRequest, Message, MoveAction,
-    MoveOutcome, MoveRequest, Request,
+    self, Accepted, ClaimChange, InstanceAccepted, InstanceChange, MoveAction, MoveOutcome, Request, Requests,
+    unknown_service,
 };
 use crate::spec::ServiceSpec;
-use crate::store::StoreError;
 use crate::versions::{Change, Versions};
-
-/// A failed request.
-#[derive(Debug, thiserror::Error)]
-pub enum RequestError {
-    #[error(transparent)]
-    Rejected(#[from] Rejection),
-    /// The change was refused.
-    #[error(transparent)]
-    Change(ChangeError),
-    #[error("failed to store the change")]
-    Store(#[from] StoreError),
-    #[error("failed to query the masters")]
-    Masters(#[from] CallError),
-    #[error("the scheduler has stopped")]
-    Ended,
-}
-
-impl From<ChangeError> for RequestError {
-    fn from(error: ChangeError) -> Self {
-        match error {
-            ChangeError::Rejected(rejection) => Self::Rejected(rejection),
-            other => Self::Change(other),
-        }
-    }
-}
 
 /// A handle for requests to a running scheduler. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Remote {
-    sender: Sender<Message>,
+    pub(crate) requests: Requests,
+    permits: Arc<Permits>,
     catalogue: watch::Receiver<Catalogue>,
     directory: watch::Receiver<discovery::LatestDirectory>,
     masters: Masters,
     pub(crate) publisher: Publisher,
     role: String,
     cluster_cache: Arc<ClusterCache>,
-    pub(crate) action_locks: Arc<parking_lot::Mutex<ActionLocks>>,
     /// The caller whose permissions limit every request.
     caller: Caller,
 }
@@ -79,14 +54,13 @@ struct ClusterCache(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>
 /// The timeout for fetching a cluster snapshot.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a change waits for the scheduler to subscribe to a master.
-const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of changes and dry runs that are checked at once.
+const CHANGES_MAX: u64 = 32;
 
 impl Remote {
     /// Creates a handle with all permissions. `role` is the scheduler's default role.
     pub(crate) fn new(
-        sender: Sender<Message>,
+        requests: Requests,
         catalogue: watch::Receiver<Catalogue>,
         directory: watch::Receiver<discovery::LatestDirectory>,
         masters: Masters,
@@ -94,14 +68,14 @@ impl Remote {
         role: String,
     ) -> Self {
         Self {
-            sender,
+            requests,
+            permits: Permits::new("the changes of services", CHANGES_MAX),
             catalogue,
             directory,
             masters,
             publisher,
             role,
             cluster_cache: Arc::default(),
-            action_locks: Arc::default(),
             caller: Caller::unrestricted(),
         }
     }
@@ -112,26 +86,16 @@ impl Remote {
         Self { caller, ..self.clone() }
     }
 
-    /// Sends a message and waits for the reply.
-    async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> Message) -> Result<T, RequestError> {
-        let (reply, response) = oneshot::channel();
-        let sent = self.sender.send_bounded(message(reply)).await;
-        sent.map_err(|_| RequestError::Ended)?;
-        response.await.map_err(|_| RequestError::Ended)
+    async fn permit(&self) -> Result<Permit, RequestError> {
+        self.permits.acquire(&self.caller, &self.publisher).await
     }
 
-    /// Like [`Self::call`], but retries while the scheduler has no master and so cannot authorize the request.
-    async fn call_authorized<T>(
-        &self,
-        message: impl Fn(oneshot::Sender<Result<T, ChangeError>>) -> Message,
-    ) -> Result<T, RequestError> {
-        let deadline = Instant::now() + SUBSCRIPTION_TIMEOUT;
-        loop {
-            match self.call(&message).await? {
-                Err(ChangeError::NoMaster) if Instant::now() < deadline => {}
-                result => return Ok(result?),
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+    /// Creates an unconditional request of the caller.
+    pub(crate) fn request(&self, id: &str, change: Change) -> Request {
+        Request {
+            caller: self.caller.clone(),
+            request_id: Some(RequestId::random()),
+            ..Request::automatic(id, change)
         }
     }
 
@@ -158,17 +122,20 @@ impl Remote {
         change: Change,
         expected: Option<u64>,
     ) -> Result<Accepted, RequestError> {
-        if let Change::Spec(spec) = &change {
+        self.submit(Request {
+            author,
+            expected,
+            ..self.request(id, change)
+        })
+        .await
+    }
+
+    pub(crate) async fn submit(&self, request: Request) -> Result<Accepted, RequestError> {
+        let _permit = self.permit().await?;
+        if let Change::Spec(spec) = &request.change {
             spec.validate()?;
         }
-        let request = || Request {
-            id: id.to_owned(),
-            change: change.clone(),
-            expected,
-            author: author.clone(),
-            caller: self.caller.clone(),
-        };
-        self.call_authorized(|reply| Message::Change(request(), reply)).await
+        self.requests.change(request).await
     }
 
     /// Requests the restart or replacement of one instance. `expected` is as in [`Self::change`].
@@ -178,24 +145,32 @@ impl Remote {
         change: InstanceChange,
         expected: Option<u64>,
     ) -> Result<InstanceAccepted, RequestError> {
-        let request = || InstanceRequest {
-            instance: instance.clone(),
-            change,
+        let request = Request {
             expected,
-            caller: self.caller.clone(),
+            ..self.request(&instance.service, Change::Restart)
         };
-        self.call_authorized(|reply| Message::ChangeInstance(request(), reply))
-            .await
+        self.submit_for_instance(request, instance.index, change).await
+    }
+
+    pub(crate) async fn submit_for_instance(
+        &self,
+        request: Request,
+        index: u32,
+        change: InstanceChange,
+    ) -> Result<InstanceAccepted, RequestError> {
+        let _permit = self.permit().await?;
+        let submitted = self.requests.submit(request, move |services, context, request, facts| {
+            Box::pin(services.change_instance(context, request, facts, index, change))
+        });
+        submitted.await
     }
 
     /// Begins the move of an instance to an agent, or does nothing if it has begun or finished.
     pub(crate) async fn begin_move(&self, instance: &InstanceId, agent_id: &str) -> Result<(), RequestError> {
         let catalogue = self.catalogue();
         let status = catalogue.services.get(&instance.service);
-        let status = status.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
-        self.caller
-            .require(Right::Run, &status.role)
-            .map_err(ChangeError::from)?;
+        let status = status.ok_or_else(|| unknown_service(&instance.service))?;
+        self.caller.require(Right::Run, &status.role)?;
         let cluster = self
             .fetch_cluster(&mut OperatorClient::new(self.masters.clone()))
             .await?;
@@ -219,28 +194,40 @@ impl Remote {
     }
 
     async fn change_move(&self, instance: &InstanceId, action: MoveAction) -> Result<MoveOutcome, RequestError> {
-        let request = || MoveRequest {
-            instance: instance.clone(),
-            action: action.clone(),
-            caller: self.caller.clone(),
-        };
-        self.call_authorized(|reply| Message::Move(request(), reply)).await
+        let _permit = self.permit().await?;
+        let request = self.request(&instance.service, Change::Restart);
+        let index = instance.index;
+        // A move can be cancelled after its service is gone, and then there is nothing to admit.
+        if matches!(action, MoveAction::Cancel { .. }) {
+            let cancelled = self.requests.write(move |services, context| {
+                Box::pin(services.move_instance(context, request, Default::default(), index, action))
+            });
+            return cancelled.await;
+        }
+        let submitted = self.requests.submit(request, move |services, context, request, facts| {
+            Box::pin(services.move_instance(context, request, facts, index, action))
+        });
+        submitted.await
     }
 
     /// Performs a dry run of a specification.
     pub async fn preview(&self, spec: &ServiceSpec) -> Result<Preview, RequestError> {
         spec.validate()?;
-        let admit = |reply| Message::Admit(self.caller.clone(), Box::new(spec.clone()), reply);
-        let (Change::Spec(spec), mut versions) = self.call_authorized(admit).await? else {
-            unreachable!("the services scheduler admits a `Change::Spec` as a `Change::Spec`")
-        };
-        if let Some(versions) = &mut versions
-            && scheduler::find_changed_secret(self.masters.clone(), versions)
-                .await?
-                .is_some()
-        {
-            versions.secrets_changed_in = Some(u64::MAX);
+        self.dry_run(self.request(&spec.id, Change::Spec(Box::new(spec.clone()))))
+            .await
+    }
+
+    pub(crate) async fn dry_run(&self, request: Request) -> Result<Preview, RequestError> {
+        let _permit = self.permit().await?;
+        let reviewed = self.requests.submit(request, |services, context, request, facts| {
+            Box::pin(async move { services.review(context, &request, facts).await })
+        });
+        let mut review = reviewed.await?;
+        if let Some(before) = &mut review.before {
+            before.secrets_changed_in = review.after.secrets_changed_in;
         }
+
+        let spec = &review.after.current.spec;
         let mut operator = OperatorClient::new(self.masters.clone());
         let cluster = preview::Cluster {
             // Older masters do not support this call.
@@ -248,7 +235,10 @@ impl Remote {
             ..self.fetch_cluster(&mut operator).await?
         };
         let scope = self.scope(spec.role_or(&self.role));
-        let mut preview = preview::preview(versions.as_ref(), &spec, &self.catalogue(), &cluster, scope);
+        let mut preview = preview::preview(review.before.as_ref(), spec, &self.catalogue(), &cluster, scope);
+        preview.blocked = Some(review.refusal.is_some() || review.lacks_secrets || preview.lacks_room());
+        preview.refusal = review.refusal.map(|refusal| refusal.to_string());
+        preview.warnings = review.warnings;
         if !self.caller.lists_in(ALL) {
             preview
                 .preemptions
@@ -260,7 +250,7 @@ impl Remote {
 
     /// Returns a service's status, with the reason for each instance that is not ready.
     pub async fn status_with_reasons(&self, id: &str) -> Option<ServiceStatus> {
-        let catalogue = self.catalogue();
+        let catalogue = self.catalogue.borrow().visible_around(&self.caller, id);
         let mut status = catalogue.services.get(id)?.clone();
         let now = unix_time::now();
         let now = u64::try_from(now.as_millis()).unwrap_or_default();
@@ -284,14 +274,18 @@ impl Remote {
                 instance.pending_reason = reasons.remove(&instance.index).or(instance.pending_reason.take());
             }
         }
-        if !status.spec.watched_secrets().is_empty() {
-            let restart = self.pending_secret_restart(&status).await;
-            status.pending.extend(restart.map(|reason| PendingAction {
+        // A client that waits for a pending service will ask again anyway.
+        if !status.verdicts.verdict.as_ref().is_some_and(Verdict::is_pending)
+            && !status.spec.watched_secrets().is_empty()
+            && let Some(reason) = self.pending_secret_restart(&status).await
+        {
+            status.verdicts.verdict = Some(Verdict::new(ChangeState::Pending, &reason));
+            status.pending.push(PendingAction {
                 index: None,
                 kind: ActionKind::Stop(StopCause::Restart),
                 reason,
                 output: None,
-            }));
+            });
         }
         status.explain_pending_actions();
         Some(status)
@@ -300,23 +294,22 @@ impl Remote {
     /// Describes a restart for a changed secret that the status does not show yet. A client that stores a secret and then
     /// waits for the service must not return before the scheduler's next poll.
     async fn pending_secret_restart(&self, status: &ServiceStatus) -> Option<String> {
-        let versions = self
-            .call(|reply| Message::Versions(status.spec.id.clone(), reply))
-            .await;
-        let versions = versions.ok().flatten()?;
-        let reason = match scheduler::find_changed_secret(self.masters.clone(), &versions).await {
-            Ok(None) if versions.current.version == status.version => return None,
-            Ok(None) => "it has just been changed",
-            Ok(Some(_)) => "a secret has changed, so its instances are about to restart",
+        let versions = self.requests.versions(&status.spec.id).await.ok().flatten()?;
+        let reason = match self.requests.has_changed_secret(&versions).await {
+            Ok(false) if versions.current.version == status.version => return None,
+            Ok(false) => "it has just been changed",
+            Ok(true) => "a secret has changed, so its instances are about to restart",
             Err(_) => "the masters have not confirmed that its secrets are unchanged",
         };
         Some(reason.to_owned())
     }
 
-    async fn fetch_cluster(&self, operator: &mut OperatorClient) -> Result<preview::Cluster, CallError> {
+    async fn fetch_cluster(&self, operator: &mut OperatorClient) -> Result<preview::Cluster, RequestError> {
         let framework_id = self.catalogue.borrow().framework_id.clone().map(Into::into);
+        let snapshot = ClusterSnapshot::fetch(operator, framework_id.as_ref()).await;
         Ok(preview::Cluster {
-            snapshot: ClusterSnapshot::fetch(operator, framework_id.as_ref()).await?,
+            snapshot: snapshot
+                .map_err(|error| RequestError::unavailable(format!("failed to query the masters: {error}")))?,
             revocable: Vec::new(),
         })
     }
@@ -346,7 +339,7 @@ impl Remote {
 
     /// Returns the version history of a service.
     pub async fn versions(&self, id: &str) -> Result<Option<Versions>, RequestError> {
-        let versions = self.call(|reply| Message::Versions(id.to_owned(), reply)).await?;
+        let versions = self.requests.versions(id).await?;
         Ok(versions.and_then(|versions| versions.visible_to(&self.caller, &self.role)))
     }
 
@@ -357,23 +350,23 @@ impl Remote {
 
     /// Returns the generated values of a service by name, or `None` if the caller may not list it. Needs `run`.
     pub async fn generated(&self, id: &str) -> Result<Option<BTreeMap<String, String>>, RequestError> {
-        let Some(versions) = self.call(|reply| Message::Versions(id.to_owned(), reply)).await? else {
+        let Some(versions) = self.requests.versions(id).await? else {
             return Ok(None);
         };
         let role = versions.current.spec.role_or(&self.role);
         if !self.caller.lists_in(role) {
             return Ok(None);
         }
-        self.caller.require(Right::Run, role).map_err(ChangeError::from)?;
+        self.caller.require(Right::Run, role)?;
         Ok(Some(versions.generated.reveal()))
     }
 
     /// Returns the installation of a service, if the caller may lock it. Another service is one by itself.
-    pub(crate) fn installation_to_lock(&self, id: &str) -> Result<Installation, ChangeError> {
+    pub(crate) fn installation_to_lock(&self, id: &str) -> Result<Installation, RequestError> {
         let catalogue = self.catalogue.borrow();
         let service = catalogue.services.get(id);
         let service = service.filter(|service| self.caller.lists_in(&service.role));
-        let service = service.ok_or_else(|| ChangeError::Unknown(id.to_owned()))?;
+        let service = service.ok_or_else(|| unknown_service(id))?;
         self.caller.require(Right::Run, &service.role)?;
         let name = installation_of(&service.spec).unwrap_or(id);
         self.caller.record_change(name, &service.role);
@@ -382,12 +375,14 @@ impl Remote {
 
     /// Removes a service, and returns false if it did not exist. Its instances stop asynchronously.
     pub async fn remove(&self, id: &str) -> Result<bool, RequestError> {
-        let remove = |reply| Message::Remove(self.caller.clone(), id.to_owned(), reply);
-        match self.call(remove).await? {
-            Ok(()) => Ok(true),
-            Err(ChangeError::Unknown(_)) => Ok(false),
-            Err(ChangeError::Store(error)) => Err(error.into()),
-            Err(error) => Err(error.into()),
+        let caller = self.caller.clone();
+        let id = id.to_owned();
+        let removed = self
+            .requests
+            .write(|services, context| Box::pin(async move { services.remove(context, &caller, id).await }));
+        match removed.await {
+            Err(RequestError::NotFound { .. }) => Ok(false),
+            result => result.map(|()| true),
         }
     }
 
@@ -403,15 +398,20 @@ impl Remote {
         claim: Claim,
         change: ClaimChange,
     ) -> Result<Vec<ListedClaim>, RequestError> {
-        let message = |reply| Message::ChangeClaim(self.caller.clone(), claim, change, reply);
-        Ok(self.call(message).await??)
+        let caller = self.caller.clone();
+        self.requests
+            .write(|services, context| {
+                Box::pin(async move { services.change_claim(context, &caller, claim, change).await })
+            })
+            .await
     }
 
     /// Lets a service resolve its references to `target` in the current role of that service, which is returned.
     pub(crate) async fn link(&self, id: String, target: String) -> Result<String, RequestError> {
-        Ok(self
-            .call(|reply| Message::Link(self.caller.clone(), id, target, reply))
-            .await??)
+        let caller = self.caller.clone();
+        self.requests
+            .write(|services, context| Box::pin(async move { services.link(context, &caller, id, target).await }))
+            .await
     }
 
     /// The current catalogue, filtered for the caller.
@@ -437,7 +437,7 @@ impl Remote {
     /// Waits until the catalogue satisfies `predicate`. Fails if the scheduler stops first.
     pub async fn wait_for(&self, predicate: impl FnMut(&Catalogue) -> bool) -> Result<Catalogue, RequestError> {
         let mut catalogue = self.catalogue.clone();
-        let found = catalogue.wait_for(predicate).await.map_err(|_| RequestError::Ended)?;
+        let found = catalogue.wait_for(predicate).await.map_err(|_| RequestError::Stopped)?;
         Ok(found.clone())
     }
 }

@@ -9,12 +9,13 @@ use proffer_proto::lifecycle;
 use proffer_proto::v1::scheduler::{Call, event};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskState, TaskStatus};
 use proffer_sdk::clock::Clock;
-use proffer_sdk::state::State;
-use proffer_sdk::{Context, KnownTask, Masters, Offers, Roles, Scheduler};
+use proffer_sdk::internal::{Admission, RequestError};
+use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::action_locks::ActionLocks;
 use crate::agent_metadata::AgentsById;
 use crate::catalogue::{Catalogue, SchedulerStats};
 use crate::claims::Claims;
@@ -22,19 +23,24 @@ use crate::inventory::Inventory;
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, ObservedState, Plan};
 use crate::store::{Recovered, Store, StoreError};
-use crate::versions::{Change, Versions};
+use crate::tracked_map::TrackedMap;
+use crate::versions::Versions;
 
+mod action_locks;
 mod admission;
 mod adoption;
 mod agent_liveness;
+mod authorization;
 mod autoscaling;
 mod change;
 mod check_output;
 mod claims;
 mod connection_draining;
 mod demand;
+mod errors;
 mod generated_values;
 mod holds;
+mod image_digests;
 pub(crate) mod installation_names;
 mod instance_requests;
 mod launching;
@@ -49,7 +55,9 @@ mod private_ports;
 mod publishing;
 mod references;
 mod refused_binds;
+mod requests;
 mod roles;
+mod room_reservations;
 mod secret_changes;
 mod shares;
 mod stable_placement;
@@ -58,24 +66,26 @@ mod state_repair;
 mod stop_reason;
 mod surplus_reservations;
 mod task;
-mod task_bounds;
 mod task_checks;
 mod task_commands;
 mod task_updates;
+mod verdicts;
 mod version_counters;
 mod volume_growth;
 
 pub(crate) use agent_liveness::{poll_interval, poll_liveness};
 use change::desired_service;
 use check_output::CheckOutputs;
+pub(crate) use errors::unknown_service;
 pub(crate) use load_sampling::sample_load;
 use maintenance::InverseOffers;
-pub(crate) use secret_changes::{find_changed_secret, poll_secrets, secrets_client};
+pub(crate) use requests::Requests;
+pub(crate) use secret_changes::poll_secrets;
 use stalls::StallDetector;
 pub(crate) use stalls::heartbeats;
 
-pub use message::{Accepted, ChangeError, InstanceAccepted, InstanceChange};
-pub(crate) use message::{ClaimChange, InstanceRequest, Message, MoveAction, MoveOutcome, MoveRequest, Request};
+pub use message::{Accepted, InstanceAccepted, InstanceChange};
+pub(crate) use message::{ClaimChange, Message, MoveAction, MoveOutcome, Request};
 pub(crate) use task::shape;
 
 /// The delay before a failed write is retried.
@@ -91,7 +101,7 @@ pub struct Services {
     stalls: StallDetector,
     catalogue: watch::Sender<Catalogue>,
     /// The version history of each service that is not removed.
-    versions: BTreeMap<String, Versions>,
+    versions: TrackedMap<Versions>,
     /// The size that those versions count as in the share of their team.
     stored_bytes: BTreeMap<String, u64>,
     /// The ids of the services that a previous scheduler has run.
@@ -103,8 +113,14 @@ pub struct Services {
     dns_domain: Option<String>,
     /// The IP addresses of the agents in the latest offers, by agent id.
     agent_addresses: HashMap<String, String>,
-    /// The ids of the services whose links to other roles are not stored yet.
-    unsaved_links: BTreeSet<String>,
+    /// The ids of the services whose links to other roles or image digests are not stored yet.
+    unsaved_versions: BTreeSet<String>,
+    /// The ids of the services that may have pending changes.
+    undecided: BTreeSet<String>,
+    /// The end of the pause after a verdict could not be stored.
+    decide_after: Millis,
+    /// The ids of the services whose automatic rollback could not be stored.
+    due_reverts: BTreeSet<String>,
     counts: SchedulerStats,
     /// The placement time of each task that is not running yet.
     placed: HashMap<String, Instant>,
@@ -120,9 +136,7 @@ pub struct Services {
     unsaved_volume_sets: BTreeSet<String>,
     inverse_offers: InverseOffers,
     roles: Roles,
-    /// The client for the secrets that the masters store. Only their versions are used, not their values.
-    secrets: State,
-    task_bounds: task_bounds::KnownBounds,
+    admission: Admission,
     check_outputs: CheckOutputs,
     autoscalers: autoscaling::Autoscalers,
     refused_binds: refused_binds::RefusedBinds,
@@ -136,6 +150,11 @@ pub struct Services {
     old_addresses: old_addresses::OldAddresses,
     timer: Option<(Millis, AbortHandle)>,
     published_at: Millis,
+    /// For each role in the catalogue, the permission that the scheduler lacked at the last publication.
+    published_roles: BTreeMap<String, Option<String>>,
+    /// The role in which each service is declared to the master.
+    declared_roles: HashMap<String, String>,
+    action_locks: Vec<ActionLocks>,
     /// The time of the last call of [`Plan::step`]. Timeouts after this time have not been processed yet.
     stepped_at: Millis,
     registered: bool,
@@ -148,7 +167,7 @@ impl Services {
         recovered: Recovered,
         catalogue: watch::Sender<Catalogue>,
         roles: Roles,
-        masters: Masters,
+        admission: Admission,
         dns_domain: Option<String>,
         seed: u64,
     ) -> (Self, Vec<KnownTask>) {
@@ -204,13 +223,16 @@ impl Services {
             has_unsaved_claims: false,
             dns_domain,
             agent_addresses: HashMap::new(),
-            unsaved_links: BTreeSet::new(),
+            unsaved_versions: BTreeSet::new(),
+            undecided: versions.keys().cloned().collect(),
+            decide_after: 0,
+            due_reverts: BTreeSet::new(),
             plan,
             store,
             clock,
             stalls: StallDetector::new(now),
             catalogue,
-            versions,
+            versions: TrackedMap::new(versions),
             version_counters,
             counts: SchedulerStats::default(),
             placed: HashMap::new(),
@@ -221,8 +243,7 @@ impl Services {
             unsaved_volume_sets: BTreeSet::new(),
             inverse_offers: InverseOffers::new(),
             roles,
-            secrets: secrets_client(masters.clone()),
-            task_bounds: task_bounds::KnownBounds::new(masters),
+            admission,
             check_outputs: CheckOutputs::default(),
             autoscalers: HashMap::new(),
             refused_binds: Default::default(),
@@ -235,21 +256,16 @@ impl Services {
             old_addresses: BTreeMap::new(),
             timer: None,
             published_at: 0,
+            published_roles: BTreeMap::new(),
+            declared_roles: HashMap::new(),
+            action_locks: recovered.locks,
             stepped_at: now,
             registered: false,
         };
         services.recover_claims();
         services.narrow_links();
         // Publish now, so that clients see the services even before a master is connected.
-        services.catalogue.send_replace(Catalogue::build(
-            &services.plan,
-            &services.versions,
-            &services.claims,
-            services.roles.own(),
-            recovered.framework_id,
-            false,
-            &services.counts,
-        ));
+        services.update_catalogue(recovered.framework_id, false);
         (services, known_tasks)
     }
 
@@ -428,8 +444,7 @@ impl Scheduler for Services {
         self.record_agent_addresses(&offers);
         let mut decisions = self.place(&framework_id, &offers);
         self.await_best_agents(context, &mut offers, &mut decisions);
-        self.prepare(context, &mut offers, std::mem::take(&mut decisions.prepared))
-            .await;
+        self.prepare(context, &mut offers, &mut decisions).await;
         if decisions.placed.is_empty() {
             self.accept(context, decisions);
             return self.run_deferred_effects(context).await;
@@ -497,6 +512,7 @@ impl Scheduler for Services {
             }
         }
         self.record_failed_ports(&update);
+        self.record_digest(&update);
         self.step(context, Input::Task(update));
         if let Some(agent_id) = draining {
             self.step(context, Input::Drain(agent_id));
@@ -506,51 +522,15 @@ impl Scheduler for Services {
 
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
         match message {
-            Message::Versions(id, reply) => drop(reply.send(self.versions.get(&id).cloned())),
-            Message::Change(request, reply) => {
-                let result = self.change(context, request).await;
-                // Publish first, so that the caller finds its change in the catalogue.
-                self.publish(context);
-                let _ = reply.send(result);
-            }
-            Message::ChangeInstance(request, reply) => {
-                let result = self.change_instance(context, request).await;
-                self.publish(context);
-                let _ = reply.send(result);
-            }
-            Message::Move(request, reply) => {
-                let result = self.move_instance(context, request).await;
-                self.publish(context);
-                let _ = reply.send(result);
-            }
+            Message::Call(call) => call.run(self, context).await,
             Message::Inventory(inventory) => self.apply_inventory(context, inventory),
             Message::DrainedTasks(task_ids) => self.step(context, Input::DrainedTasks(task_ids)),
-            Message::Admit(caller, spec, reply) => {
-                let id = spec.id.clone();
-                let _ = reply.send(self.admit(context, &caller, &id, Change::Spec(spec)).await);
-            }
-            Message::Remove(caller, id, reply) => {
-                let result = self.remove(context, &caller, id).await;
-                self.publish(context);
-                let _ = reply.send(result);
-            }
-            Message::ChangeClaim(caller, claim, change, reply) => {
-                let result = self.change_claim(context, &caller, claim, change).await;
-                self.publish(context);
-                let _ = reply.send(result);
-            }
-            Message::Link(caller, id, target, reply) => {
-                let result = self.link(context, &caller, id, target).await;
-                self.publish(context);
-                let _ = reply.send(result);
-            }
             Message::Drained { task_id, grace_ms } => self.kill_after_drain(context, &task_id, grace_ms),
             Message::SwitchFailed { service, base } => self.step(context, Input::Switched { service, base }),
             Message::AgentLiveness(liveness) => self.step(context, Input::AgentLiveness(liveness)),
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::AgentList(agents) => self.step(context, Input::Agents(agents)),
             Message::Load(samples) => self.autoscale(context, samples).await,
-            Message::SecretVersions(latest) => self.restart_for_secrets(context, latest).await,
             Message::Heartbeat => {
                 self.heartbeat(context);
                 self.handle_lack_of_room(context);
@@ -559,13 +539,16 @@ impl Scheduler for Services {
                     self.publish_and_arm_timer(context);
                 }
                 self.poll_volume_sizes(context);
-                self.refresh_bounds().await;
+                self.skip_needless_room(context);
                 self.check_addresses(context);
                 self.expire_placement_state();
                 self.retry_volume_set(context);
                 if context.is_connected() {
                     self.save_claims(context).await;
-                    self.save_links(context).await;
+                    self.save_versions(context).await;
+                    for id in std::mem::take(&mut self.due_reverts) {
+                        self.revert_if_due(context, &id).await;
+                    }
                 }
                 self.update_roles(context).await;
             }

@@ -5,20 +5,19 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use axum::serve::ListenerExt as _;
+use proffer_sdk::internal::Admission;
 use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::state::State;
 use proffer_sdk::{Driver, Options, Roles};
-use proffer_task_spec::bounds;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::discovery::LatestDirectory;
-use crate::scheduler::{self, Services};
+use crate::scheduler::{self, Requests, Services};
 use crate::store::{Recovered, Store};
 use crate::{
-    Catalogue, ChangeError, Config, Error, Remote, RequestError, ServiceSpec, StateLocation, discovery, dns, http_api,
-    web_ui,
+    Catalogue, Config, Error, Remote, RequestError, ServiceSpec, StateLocation, discovery, dns, http_api, web_ui,
 };
 
 /// The time after which a standby scheduler warns that it has not applied the services from its command line yet.
@@ -158,8 +157,16 @@ impl Program for ServicesProgram {
         let masters = term.masters().clone();
         let roles = Roles::new(role.clone(), term.framework(), masters.clone());
         let dns_domain = self.config.dns.as_ref().map(|dns| dns.domain.clone());
-        let (mut services, known_tasks) =
-            Services::new(store, recovered, catalogue_tx, roles, masters.clone(), dns_domain, seed);
+        let admission = Admission::new(masters.clone());
+        let (mut services, known_tasks) = Services::new(
+            store,
+            recovered,
+            catalogue_tx,
+            roles,
+            admission.clone(),
+            dns_domain,
+            seed,
+        );
         let options = Options::new(masters.clone(), services.framework_for_subscribe())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known_tasks)
@@ -171,7 +178,8 @@ impl Program for ServicesProgram {
         let discovery_task = discovery::follow(catalogue.clone(), self.directory.clone());
         let liveness_task = scheduler::poll_liveness(masters.clone(), catalogue.clone(), driver.sender());
         let load_task = scheduler::sample_load(masters.clone(), catalogue.clone(), driver.sender());
-        let secrets_task = scheduler::poll_secrets(masters.clone(), catalogue.clone(), driver.sender());
+        let requests = Requests::new(driver.sender(), admission.clone(), masters.clone());
+        let secrets_task = scheduler::poll_secrets(requests.clone(), catalogue.clone());
         let heartbeats = scheduler::heartbeats(driver.sender());
         let web_ui_task = web_ui::follow(catalogue.clone(), driver.publisher());
         term.spawn(async {
@@ -181,12 +189,13 @@ impl Program for ServicesProgram {
                 () = liveness_task => {}
                 () = load_task => {}
                 () = secrets_task => {}
+                () = admission.follow_bounds() => {}
                 () = heartbeats => {}
                 () = web_ui_task => {}
             }
         });
         let directory = self.directory.subscribe();
-        let remote = Remote::new(driver.sender(), catalogue, directory, masters, driver.publisher(), role);
+        let remote = Remote::new(requests, catalogue, directory, masters, driver.publisher(), role);
         term.answer(http_api::router(remote.clone()));
         for path in ["/v1/discovery", "/v1/endpoints"] {
             term.open(path);
@@ -195,16 +204,15 @@ impl Program for ServicesProgram {
     }
 
     async fn begun(&mut self, remote: &Remote) -> Result<(), Error> {
+        let has_services = !remote.catalogue().services.is_empty();
         for spec in mem::take(&mut self.specs) {
             let service = spec.id.clone();
             match remote.put(spec).await {
-                // A revoked role, a lost claim or a task bound must not stop the services of the others.
-                Err(RequestError::Change(
-                    ChangeError::Forbidden(reason) | ChangeError::Claimed { message: reason, .. },
-                )) => {
-                    tracing::error!(service, reason, "failed to apply a --service file");
+                // A revoked role, a lost claim or a refused change must not stop the services of the others.
+                Err(reason @ (RequestError::Forbidden(_) | RequestError::Conflict { .. })) => {
+                    tracing::error!(service, %reason, "failed to apply a --service file");
                 }
-                Err(RequestError::Change(ChangeError::Rejected(reason))) if bounds::is_exceeded(&reason) => {
+                Err(RequestError::Rejected(reason)) if has_services => {
                     tracing::error!(service, %reason, "failed to apply a --service file");
                 }
                 result => _ = result?,

@@ -5,8 +5,12 @@
 //! back to an earlier definition of the instances reuses that definition's instance version, so instances that still
 //! run that definition are not replaced.
 
+mod changes;
+mod rollback;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_control_api::changes::ChangeLog;
 use serde::{Deserialize, Serialize};
 
 use crate::autoscaler::Decision;
@@ -14,6 +18,7 @@ use crate::generated::GeneratedValues;
 use crate::plan::StopRequest;
 use crate::proxy_labels::ClaimSequences;
 use crate::spec::ServiceSpec;
+pub use changes::{Receipt, Subject};
 
 /// The maximum length of the history.
 pub const HISTORY_MAX: usize = 20;
@@ -37,6 +42,9 @@ pub struct Version {
     /// True if all its instances have been ready; `None` if an older release stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done: Option<bool>,
+    /// The digest that each of its images had when it was first pulled, by the image's name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub digests: BTreeMap<String, String>,
     pub spec: ServiceSpec,
 }
 
@@ -44,6 +52,13 @@ impl Version {
     /// Returns true if both have the same specification and the same instances.
     pub(crate) fn is_equivalent_to(&self, other: &Self) -> bool {
         (&self.spec, self.instance_version) == (&other.spec, other.instance_version)
+    }
+
+    /// Returns true if a tag has moved between both versions.
+    fn has_other_digests(&self, other: &Self) -> bool {
+        self.digests
+            .iter()
+            .any(|(image, digest)| other.digests.get(image).is_some_and(|other| other != digest))
     }
 }
 
@@ -91,6 +106,12 @@ pub struct Versions {
     /// The version with which one of those secrets last changed. Instances of earlier versions may have its old value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secrets_changed_in: Option<u64>,
+    /// The latest changes, with their verdicts.
+    #[serde(default, skip_serializing_if = "ChangeLog::is_empty")]
+    pub changes: ChangeLog,
+    /// The receipts of those that were requested, by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub receipts: BTreeMap<String, Receipt>,
     /// The earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
@@ -129,6 +150,7 @@ impl Versions {
                 author: None,
                 rollback_reason: None,
                 done: Some(false),
+                digests: BTreeMap::new(),
                 spec,
             },
             created,
@@ -143,6 +165,8 @@ impl Versions {
             secret_versions: BTreeMap::new(),
             secret_nonces: BTreeMap::new(),
             secrets_changed_in: None,
+            changes: ChangeLog::default(),
+            receipts: BTreeMap::new(),
             history: Vec::new(),
         }
     }
@@ -154,6 +178,7 @@ impl Versions {
             Change::Revert(reason) => Some(reason.clone()),
             _ => None,
         };
+        let restored = self.restored(&change);
         let mut spec = match change {
             Change::Spec(spec) => *spec,
             Change::Scale(instances) => ServiceSpec {
@@ -161,26 +186,21 @@ impl Versions {
                 ..self.current.spec.clone()
             },
             Change::Restart => self.current.spec.clone(),
-            Change::Rollback(requested) => self.rollback_target(requested)?.spec.clone(),
+            Change::Rollback(_) => self.rolled_back_spec(restored?),
             Change::Revert(_) => {
-                let stable = self.revert_target();
-                let stable = stable.filter(|stable| stable.instance_version != self.current.instance_version)?;
-                // A rollback keeps the current instance count, if both versions have one.
-                let is_per_agent = self.current.spec.per_agent || stable.spec.per_agent;
-                let counted = if is_per_agent { stable } else { &self.current };
-                ServiceSpec {
-                    instances: counted.spec.instances,
-                    ..stable.spec.clone()
-                }
+                self.reverted_spec(restored.filter(|past| past.instance_version != self.current.instance_version)?)
             }
         };
         spec.keep_autoscaled_count(Some(&self.current.spec));
         let autoscaled = self.autoscaled.clone().filter(|_| spec.autoscale.is_some());
-        let mut all = std::iter::once(&self.current).chain(self.history.iter().rev());
-        // A failed restart has the same specification as the version that it is reverted to.
-        let reverted = rollback_reason.as_ref().and(self.revert_target());
-        let equivalent =
-            reverted.or_else(|| all.find(|equivalent| !is_restart && equivalent.spec.same_instance(&spec)));
+        let equivalent = match restored {
+            // A failed restart has the same specification as the version that it is reverted to.
+            Some(restored) if rollback_reason.is_some() => Some(restored),
+            _ if is_restart => None,
+            _ => self.with_same_instances(&spec, restored),
+        };
+        let pinned = equivalent.into_iter().chain(restored);
+        let digests = pinned.flat_map(|past| past.digests.clone()).collect();
         let instance_version = equivalent.map_or(version, |equivalent| equivalent.instance_version);
         let done = equivalent.map_or(Some(false), |equivalent| equivalent.done);
         let mut history = self.history.clone();
@@ -193,6 +213,7 @@ impl Versions {
                 author: None,
                 rollback_reason,
                 done,
+                digests,
                 spec,
             },
             autoscaled,
@@ -208,9 +229,28 @@ impl Versions {
         Some(changed)
     }
 
+    /// Finds the latest version whose instances can stand for those of `spec`.
+    fn with_same_instances(&self, spec: &ServiceSpec, restored: Option<&Version>) -> Option<&Version> {
+        let in_use = [Some(&self.current), self.revert_target()];
+        let has_same_images = |past: &Version| match restored {
+            Some(restored) => past.instance_version == restored.instance_version || past.digests == restored.digests,
+            // A release that is submitted again gets the images that its tags name now.
+            None => {
+                past.digests.is_empty()
+                    || in_use
+                        .iter()
+                        .flatten()
+                        .any(|used| used.instance_version == past.instance_version)
+            }
+        };
+        let mut all = std::iter::once(&self.current).chain(self.history.iter().rev());
+        all.find(|past| past.spec.same_instance(spec) && has_same_images(past))
+    }
+
     /// The targets of an automatic and of a manual rollback. No number of restarts or scalings removes them.
-    fn protected(&self) -> [Option<u64>; 2] {
-        [self.stable, self.target(&Change::Rollback(None))]
+    fn protected(&self) -> [Option<u64>; 3] {
+        let reverted = self.stable.and(self.revert_target()).map(|past| past.version);
+        [self.stable, reverted, self.target(&Change::Rollback(None))]
     }
 
     /// Returns true if the current version adds nothing to that of `before`. A version that follows an automatic rollback
@@ -276,19 +316,29 @@ impl Versions {
         stable.is_some_and(|stable| stable.instance_version == self.current.instance_version)
     }
 
-    /// The target of an automatic rollback: the last stable version, or else the previous one.
+    /// The target of an automatic rollback: the last version with the stable instances, or else the previous one.
     pub(crate) fn revert_target(&self) -> Option<&Version> {
         match self.stable {
-            Some(stable) => self.find_version(stable),
+            Some(stable) => {
+                let instances = self.find_version(stable)?.instance_version;
+                self.history
+                    .iter()
+                    .chain([&self.current])
+                    .rfind(|past| past.instance_version == instances)
+            }
             None => self.latest_successful(|past| past.instance_version != self.current.instance_version),
         }
     }
 
     /// The version that a change rolls back to, if any.
     pub fn target(&self, change: &Change) -> Option<u64> {
+        self.restored(change).map(|past| past.version)
+    }
+
+    pub(crate) fn restored(&self, change: &Change) -> Option<&Version> {
         match change {
-            Change::Rollback(requested) => self.rollback_target(*requested).map(|past| past.version),
-            Change::Revert(_) => self.revert_target().map(|past| past.version),
+            Change::Rollback(requested) => self.rollback_target(*requested),
+            Change::Revert(_) => self.revert_target(),
             Change::Spec(_) | Change::Scale(_) | Change::Restart => None,
         }
     }
@@ -300,11 +350,13 @@ impl Versions {
             .find(|past| past.version == version)
     }
 
-    /// The default target has another specification, because a restart is not a release.
+    /// The default target has another specification or image, because a restart alone is not a release.
     fn rollback_target(&self, requested: Option<u64>) -> Option<&Version> {
         match requested {
             Some(version) => self.find_version(version),
-            None => self.latest_successful(|past| !past.spec.same_instance(&self.current.spec)),
+            None => self.latest_successful(|past| {
+                !past.spec.same_instance(&self.current.spec) || past.has_other_digests(&self.current)
+            }),
         }
     }
 

@@ -4,6 +4,7 @@ mod changes;
 mod history;
 mod spec;
 mod status;
+mod verdict;
 
 use serde::{Deserialize, Serialize};
 

@@ -14,6 +14,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::until;
 
+mod action_locks;
 mod chaos;
 mod clients;
 mod deployments;
@@ -163,7 +164,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
         (
             &["run", &bad, "--wait", "60"],
             1,
-            &["version 3 was reverted: 0 of 2 instances of version 3 are ready"],
+            &["version 3 was rolled back: 0 of 2 instances of version 3 are ready"],
         ),
         (&["show", "web"], 0, &["reverted because 0 of 2", "running"]),
         (&["scale", "web", "3", "--wait", "60"], 0, &["3 of 3 ready"]),

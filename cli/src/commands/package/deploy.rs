@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::privileges::confine;
 use super::{is_path, load, with_hint};
 use crate::commands::service::manifests::Manifests;
-use crate::commands::service::run::{self, Rollout};
+use crate::commands::service::rollout::{self, Rollout};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::flags::{ExitCodeArgs, Verdict};
@@ -70,7 +70,7 @@ struct DeployArgs {
     /// The format of a dry run.
     #[arg(skip)]
     format: Format,
-    /// True for `package plan`, which reports a missing secret in its verdict instead of failing.
+    /// True for `package plan`, which reports a refusal in its verdict instead of failing.
     #[arg(skip)]
     is_plan: bool,
 }
@@ -198,9 +198,6 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
     let is_allowed = args.deploy.allow_new_privileges;
     confine(scheduler, &existing, &mut deployment.specs, is_allowed, requested).await?;
     let plan = deployment.plan(&client, Some(&existing)).await?;
-    if !args.deploy.is_plan {
-        plan.check_new_secrets()?;
-    }
     apply(&plan, &client, scheduler, &args.deploy).await
 }
 
@@ -260,13 +257,17 @@ async fn apply(
     args: &DeployArgs,
 ) -> Result<Verdict, Failure> {
     let (name, role) = (plan.name(), plan.role());
+    if !args.is_plan {
+        plan.check_admitted()?;
+    }
     plan.print(args.format)?;
     if args.dry_run {
+        plan.print_obstacles();
         return Ok(plan.verdict());
     }
     let rollouts = plan.submit(client).await?;
     let show = format!("`proffer package show {name}`");
-    let ready = run::wait(client, rollouts, args.wait).await;
+    let ready = rollout::wait(client, rollouts, args.wait).await;
     ready.map_err(|failure| with_hint(failure, &format!("`{name}` stays installed; {show} shows its state")))?;
     let connect = match args.wait {
         Some(_) => Installation::get(client, scheduler, name, role)
@@ -302,6 +303,7 @@ pub(super) async fn set_options(
     )
     .await?;
     let plan = deployment.plan(client, Some(existing)).await?;
+    plan.check_admitted()?;
     plan.print(Format::Table)?;
     plan.submit(client).await
 }

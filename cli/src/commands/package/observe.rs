@@ -2,7 +2,7 @@
 
 use super::installation::{Installation, InstallationArgs};
 use crate::commands::logs::LogOptions;
-use crate::commands::service::run::{self, Rollout};
+use crate::commands::service::rollout::{self, Rollout};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::flags::WithinArgs;
 use crate::commands::workload::instances::{IndexArgs, InstanceSelector, SidecarArgs};
@@ -73,5 +73,5 @@ pub(super) async fn wait(scheduler: &SchedulerArgs, args: &WaitArgs) -> Result<(
     installation.check_complete().map_err(Failure::failed)?;
     let removals = installation.removed_services().map(|(id, _)| Rollout::removal(id));
     let rollouts = installation.services().map(|(id, _)| Rollout::latest(id));
-    run::wait(&client, rollouts.chain(removals).collect(), Some(args.within.within)).await
+    rollout::wait(&client, rollouts.chain(removals).collect(), Some(args.within.within)).await
 }

@@ -1,14 +1,12 @@
 //! The changes to services that an install or an upgrade makes.
 
 use proffer_control_api::services::{Preview, ServiceStatus};
-use proffer_services::ServiceSpec;
 use serde_json::json;
 
 use super::installation::Installation;
 use super::{remove, with_hint};
 use crate::commands::service::manifests::{Manifests, merge_failures};
-use crate::commands::service::plan::UnusableSecret;
-use crate::commands::service::run::Rollout;
+use crate::commands::service::rollout::Rollout;
 use crate::commands::service::{apply, plan};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::flags::Verdict;
@@ -19,7 +17,6 @@ pub(super) struct Plan<'a> {
     name: String,
     manifests: Manifests,
     previews: Vec<Preview>,
-    secrets: Vec<UnusableSecret>,
     existing: Option<&'a Installation>,
 }
 
@@ -35,10 +32,8 @@ impl<'a> Plan<'a> {
         for preview in &mut previews {
             (preview.differences).retain(|difference| !difference.field.starts_with("annotations"));
         }
-        let secrets = plan::unusable_secrets(&client.scheduler().cluster, &manifests, &previews).await;
         let plan = Self {
             name,
-            secrets,
             manifests,
             previews,
             existing,
@@ -89,21 +84,19 @@ impl<'a> Plan<'a> {
 
     pub(super) fn verdict(&self) -> Verdict {
         let removals = self.obsolete().map(|_| Verdict::Changed);
-        removals.fold(plan::joint_verdict(&self.previews, &self.secrets), Verdict::max)
+        removals.fold(plan::joint_verdict(&self.previews), Verdict::max)
     }
 
-    /// Rejects a new secret that would fail the launches after the running instances have stopped.
-    pub(super) fn check_new_secrets(&self) -> Result<(), Failure> {
-        let current = self.existing.map(|existing| existing.specs(None)).unwrap_or_default();
-        let is_new = |name: &str| current.iter().flat_map(ServiceSpec::secrets).all(|used| used != name);
-        match self.secrets.iter().find(|secret| is_new(&secret.name)) {
-            Some(secret) => Err(Failure::rejected(format!("{}; nothing was changed", secret.problem))),
-            None => Ok(()),
-        }
+    /// Fails if the scheduler would refuse any service, so that none changes.
+    pub(super) fn check_admitted(&self) -> Result<(), Failure> {
+        plan::check_admitted(&self.manifests, &self.previews)
+    }
+
+    pub(super) fn print_obstacles(&self) {
+        plan::print_obstacles(&self.manifests, &self.previews);
     }
 
     pub(super) fn print(&self, format: Format) -> Result<(), Failure> {
-        plan::warn_of(&self.secrets);
         if format != Format::Table {
             let services = apply::plan_documents(&self.manifests, &self.previews);
             let removes = Vec::from_iter(self.obsolete().map(|(id, _)| id));
@@ -126,7 +119,10 @@ impl<'a> Plan<'a> {
     /// Submits the services, and removes the obsolete ones.
     pub(super) async fn submit(&self, client: &SchedulerClient) -> Result<Vec<Rollout>, Failure> {
         let services = &self.manifests.services;
-        let rollouts = apply::submit_each(client, services, Format::Table, |id| Some(self.version_of(id))).await;
+        let rollouts = apply::submit_each(client, services, services, Format::Table, |id| {
+            Some(self.version_of(id))
+        })
+        .await;
         let repeat = format!("`{}` may be incomplete; repeat the command to finish it", self.name);
         let mut rollouts = rollouts.map_err(|failure| with_hint(failure, &repeat))?;
         for (id, service) in self.obsolete() {

@@ -2,12 +2,11 @@
 
 use proffer_control_api::services::{ServiceStatus, StoredSpec};
 use proffer_proto::permissions::shell_word;
-use tokio::time::Instant;
 
-use super::installation::{Installation, InstallationArgs};
+use super::installation::InstallationArgs;
 use super::{schedules, with_hint};
 use crate::commands::service::path;
-use crate::commands::service::run::sleep_between_polls;
+use crate::commands::service::rollout::{self, Rollout};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::flags::RemovalArgs;
@@ -69,23 +68,13 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
         let (action, job) = (schedule.action, schedule.job);
         eprintln!("the schedule of `{action}` remains, and its runs will fail; `proffer job cancel {job}` deletes it");
     }
-    let Some(timeout) = args.removal.wait else {
-        return Ok(());
-    };
-    let started = Instant::now();
-    let is_same = |other: &Installation| other.name == *name && other.role() == installation.role();
-    while let Some(left) = Installation::all(&client).await?.into_iter().find(is_same) {
-        let ids: Vec<&str> = left.removed_services().map(|(id, _)| id.as_str()).collect();
-        if ids.is_empty() {
-            break;
-        }
-        if started.elapsed().as_secs() >= timeout {
-            let text = format!("instances of {} have not stopped after {timeout} s", ids.join(", "));
-            return Err(Failure::failed(text));
-        }
-        sleep_between_polls(started).await;
-    }
-    Ok(())
+    let services = installation.services().chain(installation.removed_services());
+    rollout::wait(
+        &client,
+        services.map(|(id, _)| Rollout::removal(id)).collect(),
+        args.removal.wait,
+    )
+    .await
 }
 
 /// Deletes a service. The scheduler applies `persistence.scale_down` to its volumes, so this sets that field first.

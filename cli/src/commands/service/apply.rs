@@ -7,7 +7,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::manifests::{Manifests, Service, merge_failures};
-use super::run::{Change, Rollout, wait};
+use super::rollout::{Rollout, wait};
+use super::run::Change;
 use super::{ChangeArgs, RoleArgs, path, plan};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
@@ -17,6 +18,9 @@ use crate::output::{self, Format};
 
 /// How long `run` without `--wait` waits for services that others depend on.
 const STAGE_TIMEOUT_SECONDS: u64 = 600;
+
+/// The number of other services that a request names, which keeps its URL short. The referenced ones come first.
+const COMPANIONS_MAX: usize = 24;
 
 /// The services to apply.
 #[derive(Debug, clap::Args)]
@@ -55,7 +59,9 @@ pub(super) async fn run(
     }
     let client = SchedulerClient::find(scheduler).await?;
     if let [service] = services {
-        let rollout = put(service, change.if_version)?.submit(&client, format).await?;
+        let rollout = put(service, services, change.if_version)?
+            .submit(&client, format)
+            .await?;
         return wait(&client, vec![rollout], change.wait).await;
     }
     let plans = dry_run(&client, &manifests).await?;
@@ -64,11 +70,12 @@ pub(super) async fn run(
         let conflict = |(service, _): (&Service, _)| service.describe(Failure::rejected("already exists"));
         merge_failures(existing.map(conflict).collect())?;
     }
+    plan::check_admitted(&manifests, &plans)?;
     let mut remaining = services;
     for stage in services.chunk_by(|left, right| left.stage == right.stage) {
         remaining = &remaining[stage.len()..];
         let timeout = change.wait.or((!remaining.is_empty()).then_some(STAGE_TIMEOUT_SECONDS));
-        let deployed = match submit_each(&client, stage, format, |_| change.if_version).await {
+        let deployed = match submit_each(&client, stage, services, format, |_| change.if_version).await {
             Ok(rollouts) => wait(&client, rollouts, timeout).await,
             Err(failure) => Err(failure),
         };
@@ -85,16 +92,20 @@ fn with_skipped(failure: Failure, skipped: &[Service]) -> Result<(), Failure> {
     merge_failures([failure].into_iter().chain(skipped).collect())
 }
 
-/// Submits the services in order, each only if it has the version that `if_version` returns for its id.
+/// Submits some of `all` services in order, each only if it has the version that `if_version` returns for its id.
 pub(crate) async fn submit_each(
     client: &SchedulerClient,
     services: &[Service],
+    all: &[Service],
     format: Format,
     if_version: impl Fn(&str) -> Option<u64>,
 ) -> Result<Vec<Rollout>, Failure> {
     let mut rollouts = Vec::new();
     for (index, service) in services.iter().enumerate() {
-        match put(service, if_version(&service.spec.id))?.submit(client, format).await {
+        match put(service, all, if_version(&service.spec.id))?
+            .submit(client, format)
+            .await
+        {
             Ok(rollout) => rollouts.push(rollout),
             Err(failure) => with_skipped(service.describe(failure), &services[index + 1..])?,
         }
@@ -114,9 +125,8 @@ pub(super) async fn plan(scheduler: &SchedulerArgs, args: &ManifestArgs, format:
         (_, Some(_)) => output::document(format, &json!(plans[0]))?,
         (_, None) => output::document(format, &plan_documents(&manifests, &plans))?,
     }
-    let secrets = plan::unusable_secrets(&scheduler.cluster, &manifests, &plans).await;
-    plan::warn_of(&secrets);
-    Ok(plan::joint_verdict(&plans, &secrets))
+    plan::print_obstacles(&manifests, &plans);
+    Ok(plan::joint_verdict(&plans))
 }
 
 /// The plans with the ids of their services.
@@ -142,9 +152,18 @@ pub(crate) fn plan_documents(manifests: &Manifests, plans: &[Preview]) -> Vec<Va
 pub(crate) async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> Result<Vec<Preview>, Failure> {
     let (mut plans, mut rejections) = (Vec::new(), Vec::new());
     for service in &manifests.services {
-        let path = format!("{}/plan", path(&service.spec.id));
-        match client.call("POST", &path, Some(body(service)?)).await {
-            Ok(plan) => plans.push(plan),
+        let path = format!(
+            "{}/plan{}",
+            path(&service.spec.id),
+            companions(service, &manifests.services)
+        );
+        match client.call::<Preview>("POST", &path, Some(body(service)?)).await {
+            Ok(mut plan) => {
+                if plan.blocked.is_none() {
+                    plan::complete_old_plan(&client.scheduler().cluster, &service.spec, &mut plan).await;
+                }
+                plans.push(plan);
+            }
             Err(failure) if failure.kind == FailureKind::Rejected && manifests.services.len() > 1 => {
                 rejections.push(service.describe(failure));
             }
@@ -154,11 +173,36 @@ pub(crate) async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> 
     merge_failures(rejections).map(|()| plans)
 }
 
-fn put(service: &Service, if_version: Option<u64>) -> Result<Change<'_>, Failure> {
+/// The query that names the services whose submitted versions agree with this one on the ports that they refer to. The
+/// scheduler knows only their stored versions.
+fn companions(service: &Service, all: &[Service]) -> String {
+    let agrees = |user: &Service, target: &Service| {
+        let references = user.spec.references().services;
+        let mut named = references.iter().filter(|named| named.service == target.spec.id);
+        named.all(|named| target.spec.ports.iter().any(|port| port.name == named.port))
+    };
+    let others = all
+        .iter()
+        .filter(|other| other.spec.id != service.spec.id && agrees(service, other) && agrees(other, service));
+    let mut others: Vec<&Service> = others.collect();
+    let targets = service.spec.references().services;
+    others.sort_by_key(|other| targets.iter().all(|named| named.service != other.spec.id));
+    let ids: Vec<&str> = others
+        .iter()
+        .map(|other| other.spec.id.as_str())
+        .take(COMPANIONS_MAX)
+        .collect();
+    if ids.is_empty() {
+        return String::new();
+    }
+    format!("?with={}", ids.join(","))
+}
+
+fn put<'a>(service: &'a Service, all: &[Service], if_version: Option<u64>) -> Result<Change<'a>, Failure> {
     Ok(Change {
         id: &service.spec.id,
         method: "PUT",
-        path_suffix: "",
+        path_suffix: companions(service, all),
         body: Some(body(service)?),
         if_version,
     })

@@ -1,16 +1,16 @@
 //! `proffer service restart ID.N` and `proffer service replace ID.N`.
 
-use std::time::Duration;
-
-use proffer_control_api::services::{self, Instance, InstanceAccepted, ServiceStatus};
+use proffer_control_api::changes::{ChangeState, Verdict};
+use proffer_control_api::services::{self, Instance, InstanceAccepted, ServiceStatus, State, UpdateState};
 use proffer_pages::text::plain;
-use tokio::time::Instant;
 
-use super::listing::appended_reasons;
-use super::run::{loopback_only, print_evidence, sleep_between_polls};
+use super::rollout::{print_evidence, progress, watch};
+use super::run::warn;
 use super::{ChangeArgs, path, status};
 use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::decode;
 use crate::commands::workload::instances::InstanceSelector;
+use crate::commands::workload::wait::Wait;
 use crate::exit::Failure;
 use crate::output;
 
@@ -37,7 +37,7 @@ pub(crate) struct ReplaceArgs {
 
 pub(super) async fn restart(client: &SchedulerClient, id: &str, index: u32, args: &ChangeArgs) -> Result<(), Failure> {
     let route = format!("{}/restart{}", instance_path(id, index), query(&[], args));
-    let accepted = client.call("POST", &route, None).await?;
+    let accepted = decode(client.change("POST", &route, None).await?)?;
     output::text(&format!("{id}.{index}: restart requested\n"))?;
     wait(client, id, Some(index), &accepted, args.wait).await
 }
@@ -60,10 +60,10 @@ pub(super) async fn replace(client: &SchedulerClient, args: &ReplaceArgs) -> Res
         name(id, *index),
     );
     if args.cancel {
-        client.request("DELETE", &route, None).await?;
+        client.change("DELETE", &route, None).await?;
         return Ok(output::text(&format!("{name}: replacement cancelled\n"))?);
     }
-    let accepted = client.call("POST", &route, None).await?;
+    let accepted = decode(client.change("POST", &route, None).await?)?;
     output::text(&format!("{name}: replacement requested\n"))?;
     let service = status(client, id).await?;
     if let Some(reason) = selected(&service, *index).find_map(|instance| instance.held.as_ref()) {
@@ -111,32 +111,44 @@ pub(super) async fn wait(
     old: &InstanceAccepted,
     seconds: Option<u64>,
 ) -> Result<(), Failure> {
+    warn(id, &old.warnings);
     let Some(seconds) = seconds else { return Ok(()) };
-    let (started, name) = (Instant::now(), name(id, index));
-    loop {
-        let service = status(client, id).await?;
-        if index.is_some() && selected(&service, index).next().is_none() {
-            return Err(Failure::failed(format!("{name} was removed by a scale-down")));
-        }
-        if selected(&service, index).all(|instance| has_completed(instance, old)) {
-            if let Some(reason) = selected(&service, index).find_map(|instance| loopback_only(&service, instance)) {
-                return Err(Failure::failed(reason));
-            }
-            return Ok(output::text(&format!("{name}: ready\n"))?);
-        }
-        if started.elapsed() >= Duration::from_secs(seconds) {
-            let why = appended_reasons(&service);
-            if let Some(unready) = selected(&service, index).find(|instance| !instance.ready) {
-                let is_own = |failure: &services::Failure| unready.failures > 0 && failure.index == unready.index;
-                print_evidence(client, &service, is_own, unready.task_id.as_deref()).await;
-            }
-            return Err(Failure::failed(format!(
-                "{name}: timed out after {seconds} s waiting for the new task to be ready; the request stays in \
-                 effect{why}"
-            )));
-        }
-        sleep_between_polls(started).await;
+    let mut last_status = ServiceStatus::default();
+    let watched = watch(Wait::new(client, seconds), id, |service, document| {
+        last_status = service.clone();
+        progress(id, old.change.as_ref(), service, document, || {
+            judge(service, index, old)
+        })
+    });
+    let Err(failure) = watched.await else {
+        return Ok(output::text(&format!("{}: ready\n", name(id, index)))?);
+    };
+    if let Some(unready) = selected(&last_status, index).find(|instance| !instance.ready) {
+        let is_own = |failure: &services::Failure| unready.failures > 0 && failure.index == unready.index;
+        print_evidence(client, &last_status, is_own, unready.task_id.as_deref()).await;
     }
+    Err(failure)
+}
+
+/// The verdict on a move, or on a request to a scheduler before 0.1.4. Neither has a stored change.
+fn judge(service: &ServiceStatus, index: Option<u32>, old: &InstanceAccepted) -> Verdict {
+    let id = &service.spec.id;
+    let indices = index
+        .into_iter()
+        .chain(selected(service, index).map(|instance| instance.index));
+    let mut verdicts = indices.map(|index| service.judge_instance(id, index, |instance| !has_completed(instance, old)));
+    if let Some(verdict) = verdicts.find(|verdict| verdict.state != ChangeState::Done) {
+        return verdict;
+    }
+
+    // The other members restart with the new member list, unless one of them must be repaired first.
+    let is_down = |other: &Instance| {
+        other.silent || other.held.is_some() || other.crash_looping || other.state == State::Unreachable
+    };
+    if service.update.state == UpdateState::Rolling && !service.instances.iter().any(is_down) {
+        return service.judge(id);
+    }
+    Verdict::new(ChangeState::Done, "")
 }
 
 /// Returns true if the instance is ready with a new task, and after a replacement also with new volumes.

@@ -194,10 +194,16 @@ pub(super) fn instances(output: &OutputArgs, service: &ServiceStatus) -> Result<
         // Older schedulers do not report the role.
         let role = (!service.role.is_empty()).then(|| format!("role {}", service.role));
         let notes = [
-            [Some(line), outage(service), role, outdated_secrets(service)]
-                .into_iter()
-                .flatten()
-                .collect(),
+            [
+                Some(line),
+                outage(service),
+                role,
+                latest_verdict(service),
+                outdated_secrets(service),
+            ]
+            .into_iter()
+            .flatten()
+            .collect(),
             super::scaling::notes(service),
             wait_reasons(service),
             service.ignored_labels.clone(),
@@ -221,13 +227,16 @@ pub(super) fn instances(output: &OutputArgs, service: &ServiceStatus) -> Result<
 }
 
 pub(crate) fn outdated_secrets(service: &ServiceStatus) -> Option<String> {
-    let id = &service.spec.id;
-    service.outdated_secrets.then(|| {
-        format!(
-            "instances run with an earlier value of a secret, because the restart for its change was reverted; correct \
-             the secret, or repeat the restart with `proffer service restart {id}`"
-        )
-    })
+    service.secrets_problem(&service.spec.id)
+}
+
+fn latest_verdict(service: &ServiceStatus) -> Option<String> {
+    let change = service.verdicts.changes.iter().rfind(|change| !change.automatic)?;
+    let verdict = &change.verdict;
+    Some(format!(
+        "last change (version {}): {}: {}",
+        change.version, verdict.state, verdict.reason
+    ))
 }
 
 /// Describes the latest exits that the scheduler did not request.

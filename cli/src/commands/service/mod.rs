@@ -14,7 +14,8 @@ mod moves;
 pub(super) mod plan;
 mod removal;
 mod render;
-pub(super) mod run;
+pub(crate) mod rollout;
+mod run;
 mod scaling;
 mod update;
 mod versions;
@@ -285,9 +286,11 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             within,
         } => {
             let client = SchedulerClient::find(&scheduler).await?;
-            let rollout =
-                for_version.map_or_else(|| run::Rollout::latest(&id), |version| run::Rollout::new(&id, version));
-            run::wait(&client, vec![rollout], Some(within.within)).await
+            let rollout = for_version.map_or_else(
+                || rollout::Rollout::latest(&id),
+                |version| rollout::Rollout::new(&id, version),
+            );
+            rollout::wait(&client, vec![rollout], Some(within.within)).await
         }
         ServiceCommand::Run {
             scheduler,
@@ -370,7 +373,7 @@ async fn roll_back(client: &SchedulerClient, id: &str, to: Option<u64>, args: &C
     let change = run::Change {
         id,
         method: "POST",
-        path_suffix: "/rollback",
+        path_suffix: "/rollback".to_owned(),
         body: to.map(|version| json!({ "version": version })),
         if_version: args.if_version,
     };
@@ -380,7 +383,7 @@ async fn roll_back(client: &SchedulerClient, id: &str, to: Option<u64>, args: &C
             "{id}: warning: that version has {after} instances; `proffer service scale {id} {before}` returns to {before}"
         );
     }
-    run::wait(client, vec![rollout], args.wait).await
+    rollout::wait(client, vec![rollout], args.wait).await
 }
 
 /// The path of a service in the scheduler's API.

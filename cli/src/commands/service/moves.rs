@@ -1,21 +1,18 @@
 //! `proffer service move ID.N`. The scheduler prepares the target and stops the instance. This command then copies the
 //! volumes, and commits the move.
 
-use std::time::Duration;
-
-use proffer_control_api::services::{InstanceAccepted, MoveStage, MoveStatus, VolumeLocation};
+use proffer_control_api::services::{InstanceAccepted, MoveStage, MoveStatus, ServiceStatus, VolumeLocation};
 use proffer_pages::text::plain;
-use tokio::time::Instant;
 
 use super::instance::{instance_path, missing_index, selected, wait};
-use super::run::sleep_between_polls;
-use super::status;
+use super::path;
 use crate::commands::volumes::{VolumeRef, copy};
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::InstanceSelector;
-use crate::commands::workload::{SchedulerArgs, percent_encoded};
+use crate::commands::workload::wait::{Progress, Wait};
+use crate::commands::workload::{SchedulerArgs, percent_encoded, unexpected};
 use crate::commands::{OrFail, agents};
-use crate::exit::Failure;
+use crate::exit::{Failure, FailureKind};
 use crate::output;
 
 /// The default time to wait for the target's volumes and for the instance to stop.
@@ -52,10 +49,10 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
     };
     let agent_id = agents::find(&cluster.operator().get_agents().await.or_fail(cluster)?, to)?.value;
     client
-        .request("POST", &format!("{route}?to={}", percent_encoded(&agent_id)), None)
+        .change("POST", &format!("{route}?to={}", percent_encoded(&agent_id)), None)
         .await?;
     let transfer = async {
-        let timeout = Duration::from_secs(args.wait.unwrap_or(STOP_TIMEOUT_SECONDS));
+        let timeout = args.wait.unwrap_or(STOP_TIMEOUT_SECONDS);
         let (role, from, moving) = match await_stop(&client, id, index, &agent_id, timeout).await? {
             Stop::Stopped { role, from, moving } => (role, from, moving),
             Stop::Needless => return Ok(Ok("is already on")),
@@ -73,7 +70,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &MoveArgs) -> Result<()
             ))?;
         }
         let commit = format!("{route}/commit?id={}", moving.id);
-        client.request("POST", &commit, None).await.map(|_| Ok("moved to"))
+        client.change("POST", &commit, None).await.map(|_| Ok("moved to"))
     };
     let outcome = transfer.await.map_err(|failure: Failure| {
         let remedy = format!(
@@ -111,40 +108,42 @@ async fn await_stop(
     id: &str,
     index: u32,
     agent_id: &str,
-    timeout: Duration,
+    seconds: u64,
 ) -> Result<Stop, Failure> {
-    let (started, mut last_reason) = (Instant::now(), String::new());
-    loop {
-        let service = status(client, id).await?;
+    let mut last_reason = String::new();
+    let mut obstacle = None;
+    let check = |document| {
+        obstacle = None;
+        let service = ServiceStatus::from_value(document).map_err(unexpected)?;
         let instance = selected(&service, Some(index)).next().cloned().unwrap_or_default();
         let from = instance.volumes.unwrap_or_default();
         if from.agent_id == agent_id {
-            return Ok(Stop::Needless);
+            return Ok(Progress::Done(Stop::Needless));
         }
         let Some(moving) = instance.moving.filter(|moving| moving.to.agent_id == agent_id) else {
             return Err(Failure::failed("the move was cancelled, or the instance was removed"));
         };
         if moving.stage == MoveStage::Copying {
             let (role, moving) = (service.role, Box::new(moving));
-            return Ok(Stop::Stopped { role, from, moving });
+            return Ok(Progress::Done(Stop::Stopped { role, from, moving }));
         }
         let reason = plain(instance.pending_reason.as_deref().unwrap_or("it is stopping"));
-        if started.elapsed() >= timeout {
-            // That stage's own reason advises a cancellation, which follows anyway.
-            let reason = match moving.stage == MoveStage::Reserving {
-                true => "the target has not offered enough resources",
-                false => &reason,
-            };
-            return Ok(Stop::TimedOut(format!(
-                "timed out after {} s: {reason}",
-                timeout.as_secs()
-            )));
-        }
         if reason != last_reason {
             output::text(&format!("{id}.{index}: {reason}\n"))?;
-            last_reason = reason;
+            last_reason.clone_from(&reason);
         }
-        sleep_between_polls(started).await;
+        obstacle = Some(match moving.stage {
+            // That stage's own reason advises a cancellation, which follows a timeout anyway.
+            MoveStage::Reserving => "the target has not offered enough resources".to_owned(),
+            _ => reason.clone(),
+        });
+        Ok(Progress::Pending(reason))
+    };
+    match (Wait::new(client, seconds).until(id, &path(id), check).await, obstacle) {
+        (Err(failure), Some(obstacle)) if failure.kind == FailureKind::Failed => {
+            Ok(Stop::TimedOut(format!("timed out after {seconds} s: {obstacle}")))
+        }
+        (result, _) => result,
     }
 }
 

@@ -1,80 +1,67 @@
 //! The text and the verdict of `proffer service plan`.
 
-use std::collections::BTreeSet;
-
 use proffer_control_api::services::{PlannedStart, Preemption, Preview, QuotaUse};
-use proffer_proto::permissions::ALL;
-use proffer_proto::{roles, secrets};
-use proffer_services::diff;
+use proffer_proto::secrets;
+use proffer_services::{ServiceSpec, diff};
 
 use super::history::diff_lines;
-use super::manifests::{Manifests, Service};
+use super::manifests::{Manifests, merge_failures};
+use super::run::warn;
 use crate::commands::ClusterArgs;
 use crate::commands::secret::is_missing;
 use crate::commands::workload::flags::Verdict;
 use crate::exit::Failure;
 use crate::output;
 
-/// Describes a secret that would fail the launches.
-async fn check_secret(cluster: &ClusterArgs, role: &str, name: &str) -> Result<(), String> {
-    match secrets::role_of(name) {
-        Some(owner) if owner != ALL && !roles::is_within(role, owner) => {
-            Err(format!("the role {role} may not use the secret `{name}`"))
+/// Adds the check of secrets to the plan of a scheduler before 0.1.4.
+pub(super) async fn complete_old_plan(cluster: &ClusterArgs, spec: &ServiceSpec, plan: &mut Preview) {
+    for name in spec.secrets() {
+        let owner = secrets::role_of(name).unwrap_or_default();
+        if !proffer_proto::permissions::covers(owner, &plan.role) {
+            plan.warnings
+                .push(format!("the role {} may not use the secret `{name}`", plan.role));
+        } else if owner == plan.role && is_missing(cluster, name).await {
+            plan.warnings.push(format!(
+                "there is no secret `{name}`; store it with `proffer secret put {name}`"
+            ));
         }
-        // The caller may be unable to list the secrets of a parent role.
-        Some(owner) if owner == role && is_missing(cluster, name).await => Err(format!(
-            "there is no secret `{name}`; store it with `proffer secret put {name}`"
-        )),
-        _ => Ok(()),
+    }
+    plan.blocked = Some(plan.lacks_room() || !plan.warnings.is_empty());
+    if plan.replaced > 0 {
+        plan.refusal = plan.warnings.pop();
     }
 }
 
-/// A secret that would fail the launches of a service.
-pub(crate) struct UnusableSecret {
-    service: String,
-    pub(crate) name: String,
-    pub(crate) problem: String,
+/// Fails if the scheduler would refuse any of the services.
+pub(crate) fn check_admitted(manifests: &Manifests, plans: &[Preview]) -> Result<(), Failure> {
+    let refusals = manifests.services.iter().zip(plans).filter_map(|(service, plan)| {
+        Some(service.describe(Failure::rejected(format!(
+            "{}; nothing was changed",
+            plan.refusal.as_ref()?
+        ))))
+    });
+    merge_failures(refusals.collect())
 }
 
-pub(crate) async fn unusable_secrets(
-    cluster: &ClusterArgs,
-    manifests: &Manifests,
-    plans: &[Preview],
-) -> Vec<UnusableSecret> {
-    let mut unusable = Vec::new();
-    for (Service { spec, .. }, plan) in manifests.services.iter().zip(plans) {
-        for name in BTreeSet::from_iter(spec.secrets()) {
-            if let Err(problem) = check_secret(cluster, &plan.role, name).await {
-                let (service, name) = (spec.id.clone(), name.to_owned());
-                unusable.push(UnusableSecret { service, name, problem });
-            }
-        }
-    }
-    unusable
-}
-
-pub(crate) fn warn_of(secrets: &[UnusableSecret]) {
-    for secret in secrets {
-        eprintln!("{}: warning: {}", secret.service, secret.problem);
+/// Prints the warnings and the refusals of a dry run.
+pub(crate) fn print_obstacles(manifests: &Manifests, plans: &[Preview]) {
+    for (service, plan) in manifests.services.iter().zip(plans) {
+        let refusal = plan
+            .refusal
+            .as_ref()
+            .map(|refusal| format!("the change would be refused: {refusal}"));
+        warn(&service.spec.id, plan.warnings.iter().chain(&refusal));
     }
 }
 
 /// The verdict on the plans of several services.
-pub(crate) fn joint_verdict(plans: &[Preview], secrets: &[UnusableSecret]) -> Verdict {
-    let blocked = secrets.iter().map(|_| Verdict::Blocked);
-    plans
-        .iter()
-        .map(verdict)
-        .chain(blocked)
-        .fold(Verdict::Unchanged, Verdict::max)
-}
-
-pub(crate) fn verdict(plan: &Preview) -> Verdict {
-    match plan.unchanged {
-        true => Verdict::Unchanged,
-        false if plan.unplaceable > 0 || plan.quota.iter().any(|quota| quota.beyond_limit) => Verdict::Blocked,
-        false => Verdict::Changed,
-    }
+pub(crate) fn joint_verdict(plans: &[Preview]) -> Verdict {
+    let verdict = |plan: &Preview| match plan.blocked {
+        Some(true) => Verdict::Blocked,
+        _ if plan.unchanged => Verdict::Unchanged,
+        _ => Verdict::Changed,
+    };
+    plans.iter().map(verdict).fold(Verdict::Unchanged, Verdict::max)
 }
 
 pub(crate) fn print(id: &str, plan: &Preview) -> Result<(), Failure> {

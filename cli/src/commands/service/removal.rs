@@ -2,7 +2,7 @@
 
 use proffer_proto::permissions::shell_word;
 
-use super::run::{Rollout, wait};
+use super::rollout::{Rollout, wait};
 use super::{path, status};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;

@@ -53,6 +53,15 @@ impl<'a> Wait<'a> {
         }
     }
 
+    /// Adds a delay that the workload's specification asks for to the timeout.
+    #[cfg(feature = "services")]
+    pub(crate) fn extended(self, delay: Duration) -> Self {
+        Self {
+            timeout: self.timeout.saturating_add(delay),
+            ..self
+        }
+    }
+
     /// Polls the status at `path` until `check` is done or fails. It outlasts elections and takeovers. A workload that
     /// does not exist gives [`FailureKind::NotFound`].
     pub(crate) async fn until<T>(

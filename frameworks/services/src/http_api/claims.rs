@@ -7,10 +7,10 @@ use proffer_control_api::services::{ClaimsChanged, Linked};
 use proffer_sdk::http_api::rejected;
 use serde::Deserialize;
 
-use super::{Authorized, failure_response, not_found};
+use super::{Authorized, failure_response};
+use crate::Remote;
 use crate::claims::Claim;
 use crate::scheduler::ClaimChange;
-use crate::{ChangeError, Remote, RequestError};
 
 /// The kind and the value of a claim.
 type ClaimPath = Path<(String, String)>;
@@ -50,16 +50,15 @@ async fn change(remote: &Remote, Path((kind, value)): ClaimPath, change: ClaimCh
     match Claim::parse(&kind, &value) {
         Ok(claim) => match remote.change_claim(claim, change).await {
             Ok(affected) => Json(ClaimsChanged { affected }).into_response(),
-            Err(error) => failure_response(error),
+            Err(error) => error.into_response(),
         },
         Err(rejection) => rejected(&rejection),
     }
 }
 
 pub(super) async fn link(Authorized(remote): Authorized, Path((id, target)): Path<(String, String)>) -> Response {
-    match remote.link(id, target).await {
+    match remote.link(id.clone(), target).await {
         Ok(role) => Json(Linked { role }).into_response(),
-        Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
-        Err(error) => failure_response(error),
+        Err(error) => failure_response(&remote, &id, error),
     }
 }

@@ -9,7 +9,7 @@ use proffer_sdk::http_api::field_error_response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Authorized, failure_response, not_found};
+use super::{Authorized, not_found};
 use crate::diff::FieldDiff;
 use crate::spec::ServiceSpec;
 use crate::versions::{Version, Versions};
@@ -145,7 +145,7 @@ async fn respond(remote: &Remote, id: &str, read: impl FnOnce(&Versions) -> Resu
     let versions = match remote.versions(id).await {
         Ok(Some(versions)) => versions,
         Ok(None) => return not_found(id, &remote.catalogue()),
-        Err(error) => return failure_response(error),
+        Err(error) => return error.into_response(),
     };
     match read(&versions) {
         Ok(body) => Json(body).into_response(),

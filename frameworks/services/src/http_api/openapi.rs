@@ -47,17 +47,23 @@ fn the_description_is_current() {
         .returns::<BTreeMap<String, ServiceStatus>>(200);
     api.route("GET /v1/services/{id}", "get_service", "Shows a service").returns::<ServiceStatus>(200);
     api.route("PUT /v1/services/{id}", "put_service", "Creates or changes a service")
-        .optional::<u64>("version").body::<Spec>().returns::<Accepted>(200).returns::<Accepted>(201);
+        .optional::<u64>("version").optional::<String>("request_id")
+        .optional::<String>("with").body::<Spec>().returns::<Accepted>(200).returns::<Accepted>(201);
     api.route("DELETE /v1/services/{id}", "remove_service", "Deletes a service").returns_nothing(202);
-    api.route("POST /v1/services/{id}/plan", "plan_service", "Previews a change").body::<Spec>().returns::<Preview>(200);
+    api.route("POST /v1/services/{id}/plan", "plan_service", "Previews a change")
+        .optional::<String>("with").body::<Spec>().returns::<Preview>(200);
     api.route("POST /v1/services/{id}/scale", "scale_service", "Changes the number of instances")
-        .optional::<u64>("version").body::<Scale>().returns::<Accepted>(200);
+        .optional::<u64>("version").optional::<String>("request_id")
+        .body::<Scale>().returns::<Accepted>(200);
     api.route("POST /v1/services/{id}/restart", "restart_service", "Restarts all instances")
-        .optional::<u64>("version").returns::<Accepted>(200);
+        .optional::<u64>("version").optional::<String>("request_id")
+        .returns::<Accepted>(200);
     api.route("POST /v1/services/{id}/rollback", "roll_back_service", "Restores an earlier version")
-        .optional::<u64>("version").body::<Rollback>().returns::<Accepted>(200);
+        .optional::<u64>("version").optional::<String>("request_id")
+        .body::<Rollback>().returns::<Accepted>(200);
     api.route("POST /v1/services/{id}/replace", "replace_all_instances", "Replaces all instances at once")
-        .optional::<u64>("version").optional::<bool>("destroy_volumes").returns::<InstanceAccepted>(202);
+        .optional::<u64>("version").optional::<String>("request_id")
+        .optional::<bool>("destroy_volumes").returns::<InstanceAccepted>(202);
     api.route("GET /v1/services/{id}/versions", "list_versions", "Lists the versions")
         .optional::<u64>("describe").returns::<History>(200);
     api.route("GET /v1/services/{id}/spec", "get_service_spec", "Shows the specification of a version")
@@ -67,12 +73,14 @@ fn the_description_is_current() {
     api.route("GET /v1/services/{id}/generated", "get_generated_values", "Shows the generated values")
         .returns::<BTreeMap<String, String>>(200);
     api.route("POST /v1/services/{id}/instances/{index}/restart", "restart_instance", "Restarts an instance")
-        .optional::<u64>("version").returns::<InstanceAccepted>(202);
+        .optional::<u64>("version").optional::<String>("request_id")
+        .returns::<InstanceAccepted>(202);
     api.route("POST /v1/services/{id}/instances/{index}/replace", "replace_instance", "Replaces an instance")
-        .optional::<u64>("version").optional::<bool>("destroy_volumes").optional::<bool>("force")
+        .optional::<u64>("version").optional::<String>("request_id")
+        .optional::<bool>("destroy_volumes").optional::<bool>("force")
         .returns::<InstanceAccepted>(202);
     api.route("DELETE /v1/services/{id}/instances/{index}/replace", "cancel_replacement", "Cancels a replacement")
-        .returns::<InstanceAccepted>(202);
+        .optional::<String>("request_id").returns::<InstanceAccepted>(202);
     api.route("POST /v1/services/{id}/instances/{index}/move", "begin_move", "Begins a move to an agent")
         .required::<String>("to").returns_nothing(202);
     api.route("DELETE /v1/services/{id}/instances/{index}/move", "cancel_move", "Cancels a move")
@@ -82,7 +90,7 @@ fn the_description_is_current() {
     api.route("PUT /v1/services/{id}/links/{target}", "link_service", "Lets it resolve a service of another role")
         .returns::<Linked>(200);
     api.route("PUT /v1/services/{id}/locks/{holder}", "take_lock", "Takes or renews the lock of a package's action")
-        .required::<String>("action").optional::<bool>("exclusive").returns_nothing(204);
+        .required::<String>("action").optional::<bool>("exclusive").optional::<bool>("renew").returns_nothing(204);
     api.route("DELETE /v1/services/{id}/locks/{holder}", "release_lock", "Releases a lock").returns_nothing(204);
     api.route("GET /v1/claims", "list_claims", "Lists grants and claims").returns::<Vec<ListedClaim>>(200);
     api.route("DELETE /v1/claims/{kind}/{value}", "release_claim", "Releases a claim").returns::<ClaimsChanged>(200);

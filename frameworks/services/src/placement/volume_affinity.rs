@@ -8,7 +8,7 @@
 use proffer_proto::lifecycle::GROWS_VOLUME_LABEL;
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::{Offer, OfferId, Resource};
-use proffer_sdk::offers::{Placement, TaskShape};
+use proffer_sdk::offers::{Placement, TaskShape, WantedPort};
 use proffer_sdk::operations;
 
 use crate::agent_metadata::PortAssignment;
@@ -135,7 +135,39 @@ pub fn add_ports(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet)
     })
 }
 
-/// Grows the volumes of a running instance, by reserving disk with [`GROWS_VOLUME_LABEL`]. The new size is recorded
+/// Adds the scalars and the fixed ports of `needed` to a reservation. Returns `None` unless they are offered, together
+/// with `volumes_mib` of disk.
+pub(crate) fn reserve_room(
+    agent: AgentOffers<'_>,
+    spec: &ServiceSpec,
+    needed: &TaskShape,
+    volumes_mib: f64,
+    holder: &VolumeSet,
+) -> Option<VolumeChange> {
+    let mut builder = ReservationBuilder::new(agent, holder);
+    if volumes_mib > 0.0 {
+        builder.take_volume_disk(volumes_mib)?;
+    }
+    for (name, amount) in &needed.scalars {
+        builder.take_scalar(name, *amount)?;
+    }
+    let ports = spec
+        .ports
+        .iter()
+        .filter(|port| needed.ports.contains(&WantedPort::Fixed(port.port)));
+    builder.take_ports(&ports.collect::<Vec<_>>())?;
+    Some(VolumeChange {
+        volume_set: holder.clone(),
+        // The role `*` cannot reserve.
+        operations: builder
+            .reserve_operation()
+            .filter(|_| agent.role != "*")
+            .into_iter()
+            .collect(),
+    })
+}
+
+/// Grows the volumes of a running or parked instance, by reserving disk with [`GROWS_VOLUME_LABEL`]. The new size is recorded
 /// only when an offer shows that reservation.
 pub fn grow_in_use(agent: AgentOffers<'_>, spec: &ServiceSpec, stored: &VolumeSet) -> Option<VolumeChange> {
     let mut volume_set = stored.clone();

@@ -12,6 +12,7 @@ mod quorum;
 mod rolling_update;
 mod serial_start;
 mod start_holds;
+mod successor_room;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -68,6 +69,7 @@ pub struct Service {
     highest_started: Option<u32>,
     dependencies: member_list::Dependencies,
     start_holds: start_holds::StartHolds,
+    room: successor_room::SuccessorRoom,
     /// When the next empty member counts as joined, if it stays ready.
     next_join_at: Option<Millis>,
 }
@@ -109,6 +111,7 @@ impl Service {
             highest_started: None,
             dependencies: member_list::Dependencies::of(&desired.spec),
             start_holds: start_holds::StartHolds::default(),
+            room: successor_room::SuccessorRoom::new(desired.needs_room),
             next_join_at: None,
         }
     }
@@ -268,7 +271,7 @@ impl Service {
     pub(super) fn request_offers(&mut self, now: Millis) -> bool {
         let later = self.counters.unrequested.split_off(&(now + 1, 0));
         let requested = std::mem::replace(&mut self.counters.unrequested, later);
-        !requested.is_empty()
+        self.request_room() || !requested.is_empty()
     }
 
     /// Applies a new specification.
@@ -287,6 +290,7 @@ impl Service {
             self.rollout.rollback = None;
         }
         self.rollout.min_ready = min_ready;
+        self.room = successor_room::SuccessorRoom::new(desired.needs_room);
         self.spec = desired.spec;
         self.update_references();
         self.dependencies.follows_addresses &= !updated;

@@ -45,6 +45,7 @@ fn desired(spec: ServiceSpec, version: u64) -> Input {
         rollback_reason: None,
         base: 0,
         is_stable: true,
+        needs_room: false,
     }))
 }
 

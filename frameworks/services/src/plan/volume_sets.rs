@@ -188,7 +188,7 @@ impl PersistentVolume {
 
     /// The size in a specification, if that is larger.
     pub fn wanted_size(&self, spec: &ServiceSpec) -> Option<f64> {
-        let (_, size) = spec.persistent_volumes().find(|(volume, _)| volume.path == self.path)?;
+        let size = spec.volume_size(&self.path)?;
         (size - self.size >= GROWTH_MIB_MIN).then_some(size)
     }
 }
@@ -235,7 +235,7 @@ impl VolumeSets {
         self.obsolete.values()
     }
 
-    /// The sets of running instances with a volume that is smaller than specified, and those whose move has no target
+    /// The sets of running or parked instances with a volume that is smaller than specified, and those whose move has no target
     /// volumes yet.
     pub fn changing(&self) -> impl Iterator<Item = &VolumeSet> {
         self.changing.iter().filter_map(|instance| self.of(instance))
@@ -282,7 +282,8 @@ impl VolumeSets {
                     return slot.is_some() && !target.exists;
                 }
                 // An outdated instance grows its volumes when it restarts, unless the update is reverted.
-                let stays = slot.is_some_and(|slot| slot.version() == Some(service.instance_version) && !slot.killing);
+                let stays = !service.removed
+                    && slot.is_none_or(|slot| slot.version() == Some(service.instance_version) && !slot.killing);
                 let mut volumes = volume_set.volumes.iter();
                 stays && volume_set.exists && volumes.any(|volume| volume.wanted_size(&service.spec).is_some())
             })

@@ -1,310 +1,312 @@
-//! Authorization of changes to services. It runs in the event loop, so a service cannot change between the check and
-//! the write.
+//! Admission: the one check of a change, for dry runs and for every source of change.
 //!
-//! The masters see only the scheduler's credential, not the caller's. So the scheduler itself checks that the caller
-//! may use the service's role and Unix user, after it has filled in their defaults.
+//! An obstacle to the start of instances refuses a change that would stop running ones. Otherwise it is a warning, so
+//! that a service can be submitted before its secrets, its agents or its dependencies exist.
 
 use proffer_proto::Rejection;
-use proffer_proto::access::Right;
-use proffer_proto::permissions::ROOT;
-use proffer_sdk::{Caller, Context};
+use proffer_sdk::Context;
+use proffer_task_spec::bounds::Bounds;
+use proffer_task_spec::resources::Limits;
+use proffer_task_spec::task_resources::TaskResources;
 
-use super::{ChangeError, Message, Services};
-use crate::spec::{AffinityTo, ServiceSpec, marathon};
-use crate::versions::{Change, Version, Versions};
+use super::change::changed_versions;
+use super::errors::{Transient, conflict, unknown_service};
+use super::secret_changes::{SecretVersion, record_secret_versions};
+use super::{Message, Request, RequestError, Services};
+use crate::fit::{Misfit, Proposal};
+use crate::placeholders::ServicePort;
+use crate::spec::{INSTANCES_MAX, ServiceSpec};
+use crate::versions::{Change, Versions};
+
+/// The result of a change, before its authorization is complete.
+pub(super) struct Draft {
+    /// The version to which it applies; 0 for a new service.
+    pub(super) version: u64,
+    pub(super) needs_masters: bool,
+    pub(super) proposal: Proposal,
+}
+
+/// The masters' answers about a [`Draft`]. An automatic rollback has none, because it must go ahead.
+#[derive(Default)]
+pub(crate) struct Facts {
+    pub(super) version: Option<u64>,
+    pub(super) secret_versions: Vec<SecretVersion>,
+    pub(super) unusable_secrets: Vec<Rejection>,
+    pub(super) misfit: Option<Misfit>,
+    /// True if the masters did not respond.
+    pub(super) is_incomplete: bool,
+}
+
+/// An authorized change, and the result of its admission.
+pub(crate) struct Review {
+    pub(crate) before: Option<Versions>,
+    pub(crate) after: Versions,
+    pub(crate) refusal: Option<Rejection>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) lacks_secrets: bool,
+}
+
+impl Review {
+    fn object(&mut self, obstacle: Rejection, is_harmful: bool) {
+        if is_harmful && self.refusal.is_none() {
+            self.refusal = Some(obstacle);
+        } else {
+            self.warnings.push(obstacle.to_string());
+        }
+    }
+}
 
 impl Services {
-    /// The role that owns a service id. That is the role of the service, even while it is being removed, or else the
-    /// role of the persistent volumes that it left behind.
-    pub(super) fn owner(&self, id: &str) -> Option<&str> {
-        let default = self.roles.own();
-        let service = self
-            .plan
-            .services()
-            .get(id)
-            .map(|service| service.spec.role_or(default));
-        service.or_else(|| {
-            self.plan
-                .volume_sets()
-                .of_service(id)
-                .next()
-                .map(|volume_set| volume_set.role_or(default))
+    pub(super) fn draft(&self, request: Request) -> Result<Draft, RequestError> {
+        let Request { id, change, caller, .. } = request;
+        let current = self.versions.get(&id).map(|stored| &stored.current);
+        let spec = if let Change::Spec(mut spec) = change {
+            self.fill_in_role(&caller, &mut spec)?;
+            spec.keep_autoscaled_count(current.map(|current| &current.spec));
+            *spec
+        } else {
+            self.require_run(&caller, &id)?;
+            let stored = &self.versions[&id];
+            // A rollback without a target is rejected later, unless it repeats an accepted request.
+            let after = stored.with_change(change, u64::MAX, 0);
+            after.map_or_else(|| stored.current.spec.clone(), |after| after.current.spec)
+        };
+
+        let service = self.plan.services().get(&id).filter(|service| !service.removed);
+        let occupied = service
+            .map(|service| self.member_agents(service, &[]))
+            .unwrap_or_default();
+        Ok(Draft {
+            version: current.map_or(0, |current| current.version),
+            needs_masters: self.catalogue.borrow().connected || !occupied.is_empty(),
+            proposal: Proposal {
+                role: spec.role_or(self.roles.own()).to_owned(),
+                current: current.map(|current| current.spec.clone()),
+                occupied,
+                spec,
+            },
         })
     }
 
-    /// Checks that the caller may change or remove an existing service. A service that the caller may not list is
-    /// reported as unknown.
-    pub(super) fn require_run(&self, caller: &Caller, id: &str) -> Result<(), ChangeError> {
-        let role = self
-            .owner(id)
-            .filter(|role| self.versions.contains_key(id) && caller.lists_in(role));
-        let role = role.ok_or_else(|| ChangeError::Unknown(id.to_owned()))?;
-        caller.record_change(id, role);
-        Ok(caller.require(Right::Run, role)?)
-    }
-
-    /// Authorizes a change as [`Self::authorize`] does, and checks that its instances can start.
+    /// Like [`Self::review`], and fails if the change is refused.
     pub(super) async fn admit(
         &mut self,
         context: &mut Context<Message>,
-        caller: &Caller,
-        id: &str,
-        change: Change,
-    ) -> Result<(Change, Option<Versions>), ChangeError> {
-        let (change, stored) = self.authorize(context, caller, id, change).await?;
-        self.check_bounds(context, &change, stored.as_ref()).await?;
-        Ok((change, stored))
+        request: &Request,
+        facts: Facts,
+    ) -> Result<Review, RequestError> {
+        let review = self.review(context, request, facts).await?;
+        match review.refusal {
+            Some(refusal) => Err(refusal.into()),
+            None => Ok(review),
+        }
     }
 
-    /// Authorizes a change. Returns the change with its defaults filled in, and the service's stored versions, if it
-    /// exists.
-    pub(super) async fn authorize(
+    /// Authorizes and checks a change, and stores nothing.
+    pub(crate) async fn review(
         &mut self,
         context: &mut Context<Message>,
-        caller: &Caller,
-        id: &str,
-        mut change: Change,
-    ) -> Result<(Change, Option<Versions>), ChangeError> {
-        let mut stored = self.versions.get(id).cloned();
-        if let Change::Spec(spec) = &mut change {
-            self.fill_in_role(caller, spec)?;
-            spec.keep_autoscaled_count(stored.as_ref().map(|stored| &stored.current.spec));
-            self.check_role(caller, spec)?;
-            self.fill_in_user(context, caller, spec).await?;
-            self.check_affinities(caller, spec)?;
-            self.generated_values(id).check(&spec.generated)?;
-            spec.check_expansion()?;
-            if let Some(stored) = &mut stored {
-                marathon::same_application(&stored.current.spec, spec)?;
-                check_image_user(caller, stored, spec)?;
-                if spec.role.is_some() {
-                    stored.pin_role(self.roles.own());
-                }
-            }
-            self.check_shares(context, caller, spec)?;
-            self.check_claims(caller, spec)?;
-            self.check_credential(spec).await?;
-            return Ok((change, stored));
+        request: &Request,
+        facts: Facts,
+    ) -> Result<Review, RequestError> {
+        let Request { id, caller, .. } = request;
+        let (change, before) = self.authorize(context, caller, id, request.change.clone()).await?;
+        let found = before.as_ref().map_or(0, |before| before.current.version);
+        check_expected_version(request, found)?;
+        if facts.version.is_some_and(|version| version != found) {
+            return Err(Transient::Overtaken.into());
         }
-        self.require_run(caller, id)?;
-        if let (Change::Scale(_), Some(stored)) = (&change, &stored) {
-            stored.current.spec.check_fixed_count()?;
-        }
-        // If the version to roll back to does not exist, a later step fails with a list of the available versions.
-        if let Some(current) = &stored
-            && let Some(after) = current.with_change(change.clone(), u64::MAX, 0)
-        {
-            let spec = &after.current.spec;
-            self.check_role(caller, spec)?;
-            if let Some(user) = self.host_user(context, caller, spec).await? {
-                caller.run_as(spec.role_or(self.roles.own()), Some(&user), Some(&user))?;
-            }
-            self.check_rollback(caller, current, &change)?;
-            // An automatic rollback must go ahead. A claim that it loses is shown to the owner.
-            if matches!(change, Change::Scale(instances) if instances > current.current.spec.instances)
-                || matches!(change, Change::Rollback(_))
-            {
-                self.check_shares(context, caller, spec)?;
-                self.check_claims(caller, spec)?;
-            }
-            if spec.instances > current.current.spec.instances {
-                spec.check_expansion()?;
-            }
-            // Scaling down launches nothing.
-            if !matches!(change, Change::Scale(instances) if instances <= current.current.spec.instances) {
-                self.check_credential(spec).await?;
-            }
-        }
-        Ok((change, stored))
-    }
 
-    /// Fills in the service's role. The scheduler's own role is stored only if the user named it, so that older
-    /// schedulers can read the service.
-    fn fill_in_role(&self, caller: &Caller, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
-        let default = self.roles.own();
-        let owner = self.owner(&spec.id);
-        let visible = owner.filter(|role| caller.lists_in(role));
-        let role = spec
-            .role
-            .as_deref()
-            .or(visible)
-            .unwrap_or_else(|| caller.default_role(default));
-        caller.record_change(&spec.id, role);
-        caller.require(Right::Run, role)?;
-        if owner != visible {
-            return Err(ChangeError::Taken(spec.id.clone()));
-        }
-        let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
-        if role != default || current.is_some_and(|current| current.role.is_some()) {
-            spec.role = Some(role.to_owned());
-        }
-        Ok(())
-    }
-
-    /// Moving a service to another role needs `run` for both roles, and is impossible with persistent volumes.
-    fn check_role(&self, caller: &Caller, spec: &ServiceSpec) -> Result<(), ChangeError> {
-        let default = self.roles.own();
-        let role = spec.role_or(default);
-        caller.require(Right::Run, role)?;
-        if let Some(owner) = self.owner(&spec.id).filter(|owner| *owner != role) {
-            caller.require(Right::Run, owner)?;
-            let mut volume_sets = self.plan.volume_sets().of_service(&spec.id);
-            if let Some(volume_set) = volume_sets.find(|volume_set| volume_set.role_or(default) != role) {
-                let reserved = volume_set.role_or(default);
-                let problem = format!(
-                    "is {role:?}, but the persistent volumes of `{}` are reserved for {reserved:?}",
-                    spec.id
-                );
-                let accepted = format!("{reserved:?}, or another `id`");
-                return Err(Rejection::new("role", problem, accepted).into());
-            }
-        }
-        self.check_installation_name(spec)?;
-        if role == "*" && !spec.is_stateful() && spec.references().members {
-            let problem = "is `*`, which cannot reserve the ports that `{{members}}` lists";
-            let accepted = "a named role, or a scheduler started with `--role NAME`";
-            return Err(Rejection::new("role", problem, accepted).into());
-        }
-        let persistent = spec.volumes.iter().position(|volume| volume.persistent_mib().is_some());
-        if let Some(index) = persistent.filter(|_| role == "*") {
-            let field = format!("volumes[{index}].persistent");
-            let accepted = "a service with a `role`, or a scheduler started with `--role NAME`";
-            return Err(Rejection::new(field, "needs a role that can reserve disk, which `*` cannot", accepted).into());
-        }
-        Ok(())
-    }
-
-    /// Checks the user of the commands without an image. If the specification names no user and the caller may not use
-    /// the framework's user, the commands get the caller's default user. A service that has a user never falls back to
-    /// the framework's, or an administrator who runs a team's file would change it. Images keep their own users.
-    async fn fill_in_user(
-        &mut self,
-        context: &mut Context<Message>,
-        caller: &Caller,
-        spec: &mut ServiceSpec,
-    ) -> Result<(), ChangeError> {
-        let Some(user) = self.host_user(context, caller, spec).await? else {
-            return Ok(());
+        let version = self.version_counters.next(id);
+        let mut after = match (&before, change) {
+            (None, Change::Spec(spec)) => Versions::first(*spec, version, self.next_sequence(), self.clock.now()),
+            (None, _) => return Err(unknown_service(id)),
+            (Some(before), change) => changed_versions(before, change, version, self.clock.now())?,
         };
-        let requested_user = spec.user_of(None);
-        let granted = caller.run_as(spec.role_or(self.roles.own()), requested_user, Some(&user))?;
-        if requested_user.is_none() {
-            let role = spec.role_or(self.roles.own());
-            let current = self.versions.get(&spec.id).map(|stored| &stored.current.spec);
-            let current = current.filter(|current| current.role_or(self.roles.own()) == role);
-            let kept = current.and_then(host_user_of).flatten();
-            let kept = kept
-                .filter(|kept| caller.run_as(role, Some(*kept), Some(*kept)).is_ok())
-                .map(str::to_owned);
-            let has_image = spec.images().any(|image| image.is_some());
-            let field = if has_image { &mut spec.host_user } else { &mut spec.user };
-            *field = granted.user.or(kept);
+        if needs_validation(&request.change, before.as_ref()) {
+            after.current.spec.validate()?;
+        }
+        if matches!(request.change, Change::Spec(_)) {
+            self.link_new_references(caller, before.as_ref(), &mut after);
+        }
+        record_secret_versions(
+            &mut after,
+            &facts.secret_versions,
+            matches!(request.change, Change::Scale(_)),
+        );
+
+        let lacks_secrets = !facts.unusable_secrets.is_empty();
+        let mut review = Review {
+            before,
+            after,
+            refusal: None,
+            warnings: Vec::new(),
+            lacks_secrets,
+        };
+        if !matches!(request.change, Change::Revert(_)) {
+            self.find_obstacles(request, facts, &mut review)?;
+        }
+        Ok(review)
+    }
+
+    fn find_obstacles(&self, request: &Request, facts: Facts, review: &mut Review) -> Result<(), RequestError> {
+        let before = review.before.as_ref().map(|before| &before.current);
+        let after = &review.after.current;
+        let spec = &after.spec;
+        let old_count = before.map_or(0, |before| before.spec.instances);
+        let replaces = before.is_none_or(|before| before.instance_version != after.instance_version);
+        let has_instances = spec.instances > 0 || spec.per_agent;
+        if has_instances && (replaces || spec.instances > old_count) {
+            self.check_bounds(spec)?;
+        }
+
+        // Members restart when their list changes.
+        let restarts = replaces || spec.instances != old_count && spec.references().members;
+        let runs = self
+            .plan
+            .services()
+            .get(&spec.id)
+            .is_some_and(|service| service.alive() > 0);
+        let stops_instances = runs && restarts && has_instances;
+        if stops_instances && facts.is_incomplete {
+            return Err(Transient::NoMaster.into());
+        }
+
+        let mut obstacles = facts.unusable_secrets;
+        obstacles.extend(self.unknown_reference(&review.after, &request.companions));
+        if let Some(before) = before {
+            obstacles.extend(self.removed_port(&before.spec, spec, &request.companions));
+            obstacles.extend(self.renamed_volume(&before.spec, spec));
+        }
+        for obstacle in obstacles {
+            review.object(obstacle, stops_instances);
+        }
+        match facts.misfit {
+            Some(Misfit::Successors(obstacle)) => review.object(obstacle, stops_instances && replaces),
+            Some(Misfit::Volumes(obstacle)) => review.object(obstacle, true),
+            Some(Misfit::Additions(obstacle)) => review.object(obstacle, false),
+            None => {}
         }
         Ok(())
     }
 
-    /// The user that commands without an image would run as; `None` if there is nothing to check.
-    async fn host_user(
-        &mut self,
-        context: &mut Context<Message>,
-        caller: &Caller,
-        spec: &ServiceSpec,
-    ) -> Result<Option<String>, ChangeError> {
-        if spec.images().all(|image| image.is_some()) {
-            return Ok(None);
-        }
-        match spec.user_of(None) {
-            Some(user) => Ok(Some(user.to_owned())),
-            // The administrator, and any caller if authentication is not required, may use every user. So skip the
-            // request to the masters.
-            None if caller.name().is_none() => Ok(Some(ROOT.to_owned())),
-            None => self
-                .roles
-                .user(context)
-                .await
-                .map(Some)
-                .map_err(|_| ChangeError::NoMaster),
-        }
-    }
-
-    /// An affinity counts only instances of the same role, because it would reveal where others run.
-    fn check_affinities(&self, caller: &Caller, spec: &ServiceSpec) -> Result<(), Rejection> {
-        let role = spec.role_or(self.roles.own());
-        for (index, affinity) in spec.affinity.iter().enumerate() {
-            if let AffinityTo::Service { service } = &affinity.to
-                && *service != spec.id
-                && let Some(other) = self
-                    .owner(service)
-                    .filter(|other| *other != role && caller.lists_in(other))
-            {
-                let problem = format!("is {service:?}, which has the role {other}");
-                let accepted = format!("a service of the role {role}");
-                return Err(Rejection::new(format!("affinity[{index}].service"), problem, accepted));
-            }
-        }
-        Ok(())
-    }
-
-    /// A rollback restores the role and the user that an earlier author had. The team may have lost them since.
-    fn check_rollback(&self, caller: &Caller, stored: &Versions, change: &Change) -> Result<(), Rejection> {
-        let number = stored.target(change).filter(|_| matches!(change, Change::Rollback(_)));
-        let Some(target) = stored.history.iter().find(|past| Some(past.version) == number) else {
-            return Ok(());
+    /// Finds a placeholder whose service or port does not exist.
+    fn unknown_reference(&self, after: &Versions, companions: &[String]) -> Option<Rejection> {
+        let spec = &after.current.spec;
+        let exists = |ServicePort { service, port }: &ServicePort| {
+            let target = if *service == spec.id {
+                Some(after)
+            } else {
+                self.versions.get(service)
+            };
+            target.is_some_and(|target| {
+                let role = target.current.spec.role_or(self.roles.own());
+                let is_linked = after.visible_services.get(service).is_some_and(|linked| linked == role);
+                (is_linked || role == spec.role_or(self.roles.own())) && has_port(&target.current.spec, port)
+            })
         };
-        let (default, current, spec) = (self.roles.own(), &stored.current.spec, &target.spec);
-        let user = host_user_of(spec);
-        let problem = match () {
-            () if !may_lend(caller, target) => return Ok(()),
-            () if spec.role_or(default) != current.role_or(default) => "role",
-            () if user.is_some() && user != host_user_of(current) => "Unix user",
-            () => return Ok(()),
-        };
-        let (id, number) = (&spec.id, target.version);
-        Err(Rejection::new(
-            "version",
-            format!("is {number}, which is by another author and has another {problem}"),
-            format!(
-                "its specification, once you have read it: `proffer service inspect {id} {number} | proffer service run -`"
-            ),
+        let mut references = spec.references().services.into_iter();
+        let ServicePort { service, port } =
+            references.find(|named| !companions.contains(&named.service) && !exists(named))?;
+        Some(Rejection::new(
+            format!("{{{{service.{service}.{port}}}}}"),
+            "names no port of a service that is visible to this one",
+            "an existing port; run that service first. If it has another role, you must be allowed to list it",
         ))
     }
 
-    /// Rejects a role or user that the scheduler's own credential lacks.
-    async fn check_credential(&mut self, spec: &ServiceSpec) -> Result<(), ChangeError> {
-        let role = spec.role_or(self.roles.own()).to_owned();
-        let has_command = spec.images().any(|image| image.is_none());
-        let user = spec.user_of(None).filter(|_| has_command);
-        let authorized = self.roles.authorize(&role, user).await;
-        authorized.map_err(|forbidden| ChangeError::Forbidden(proffer_sdk::Roles::describe(&forbidden)))
+    /// Finds a port that the change removes, and without which another service of the role could not restart.
+    fn removed_port(&self, old: &ServiceSpec, new: &ServiceSpec, companions: &[String]) -> Option<Rejection> {
+        let mut removed = old.ports.iter().filter(|port| !has_port(new, &port.name));
+        removed.find_map(|port| {
+            let (user, _) = self.plan.services().iter().find(|(id, other)| {
+                let mut references = other.references().services.iter();
+                references.any(|named| named.service == old.id && named.port == port.name)
+                    && other.alive() > 0
+                    && self.role_of(other) == old.role_or(self.roles.own())
+                    && **id != old.id
+                    && !companions.contains(id)
+            })?;
+            let problem = format!("lacks `{}`, which the service `{user}` refers to", port.name);
+            Some(Rejection::new(
+                "ports",
+                problem,
+                "that port too, or both services in one file",
+            ))
+        })
+    }
+
+    /// Finds a changed path of a volume. The instances would become ready with an empty one.
+    fn renamed_volume(&self, old: &ServiceSpec, new: &ServiceSpec) -> Option<Rejection> {
+        let existing = &self
+            .plan
+            .volume_sets()
+            .of_service(&old.id)
+            .find(|set| set.has_data())?
+            .volumes;
+        let exists = |path: &str| existing.iter().any(|volume| volume.path == path);
+        let (added, _) = new.persistent_volumes().find(|(volume, _)| !exists(&volume.path))?;
+        let (removed, _) = old
+            .persistent_volumes()
+            .find(|(volume, _)| new.volume_size(&volume.path).is_none())?;
+        let problem = format!(
+            "has an empty volume at `{}` in place of the data at `{}`",
+            added.path, removed.path
+        );
+        Some(Rejection::new(
+            "volumes",
+            problem,
+            "both volumes; a later change can remove the old one",
+        ))
+    }
+
+    /// Rejects instances that the masters would not launch, because of their role's task bounds.
+    pub(super) fn check_bounds(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let bounds = Bounds((*self.admission.bounds()).clone());
+        let role = spec.role_or(self.roles.own());
+        let task = |cpus, mem, disk, limits| TaskResources {
+            cpus,
+            mem,
+            disk,
+            limits,
+            ..TaskResources::default()
+        };
+        bounds.check(role, &task(spec.cpus, spec.mem, spec.disk, spec.limits))?;
+        for (index, sidecar) in spec.sidecars.iter().enumerate() {
+            let checked = bounds.check(role, &task(sidecar.cpus, sidecar.mem, sidecar.disk, Limits::default()));
+            checked.map_err(|rejection| rejection.at(index).within("sidecars"))?;
+        }
+        let shared_disk = spec.shared_disk.filter(|_| !spec.sidecars.is_empty());
+        bounds.check_disk(role, "shared_disk", shared_disk)
     }
 }
 
-/// Returns true if the caller may have permissions that the author of a version lacks: it is someone else, and is not
-/// confined to one role.
-fn may_lend(caller: &Caller, version: &Version) -> bool {
-    version.author.is_some() && version.author.as_deref() != caller.name() && caller.default_role("").is_empty()
+pub(super) fn check_expected_version(request: &Request, found: u64) -> Result<(), RequestError> {
+    let Some(expected) = request.expected.filter(|expected| *expected != found) else {
+        return Ok(());
+    };
+    let id = &request.id;
+    Err(conflict(
+        "version",
+        format!("`{id}` is at version {found}, not {expected}: it was changed concurrently"),
+    ))
 }
 
-/// The user of an image needs no grant, so it must not become a user of the host through another caller's change.
-fn check_image_user(caller: &Caller, stored: &Versions, spec: &ServiceSpec) -> Result<(), Rejection> {
-    let current = &stored.current.spec;
-    let is_new_on_host = host_user_of(current).is_none() && host_user_of(spec).is_some();
-    let mut versions = stored.history.iter().chain([&stored.current]);
-    let inherited = spec
-        .user
-        .as_ref()
-        .filter(|_| spec.user == current.user && spec.host_user.is_none());
-    match inherited.filter(|_| is_new_on_host && versions.any(|version| may_lend(caller, version))) {
-        Some(user) => Err(Rejection::new(
-            "user",
-            format!("is {user:?}, which another author chose for an image, and would now apply on the host"),
-            "a `host_user` for the commands without an image",
-        )),
-        None => Ok(()),
+fn has_port(spec: &ServiceSpec, name: &str) -> bool {
+    spec.ports.iter().any(|port| port.name == name)
+}
+
+/// Returns true if the specification that results from a change must be validated. A stored specification is not
+/// rejected by a newer release's stricter rules, unless they concern the change itself.
+fn needs_validation(change: &Change, stored: Option<&Versions>) -> bool {
+    match change {
+        Change::Spec(_) => true,
+        Change::Scale(instances) if *instances > INSTANCES_MAX => true,
+        Change::Scale(_) => stored.is_some_and(|stored| stored.current.spec.validate().is_ok()),
+        // The volumes that a rollback keeps may not suit the restored version.
+        Change::Rollback(_) => stored
+            .and_then(|stored| stored.restored(change))
+            .is_some_and(|past| past.spec.validate().is_ok()),
+        Change::Restart | Change::Revert(_) => false,
     }
-}
-
-/// The user that a specification names for its commands without an image; `None` if it has no such command.
-fn host_user_of(spec: &ServiceSpec) -> Option<Option<&str>> {
-    spec.images().any(|image| image.is_none()).then(|| spec.user_of(None))
 }

@@ -12,6 +12,7 @@ use super::{Message, Services};
 use crate::autoscaler::{AutoscaleStatus, Autoscaler, Decision, Observation, Sample};
 use crate::catalogue::ServiceStatus;
 use crate::plan::{Input, Millis, Service, Slot};
+use crate::versions::Subject;
 
 /// The autoscaler of each service and the result of its latest round, by service id.
 pub(super) type Autoscalers = HashMap<String, (Autoscaler, AutoscaleStatus)>;
@@ -64,7 +65,15 @@ impl Services {
             target,
             ..
         } = decision;
+        if to > from
+            && let Err(rejection) = self.check_bounds(&versions.current.spec)
+        {
+            let (_, status) = self.autoscalers.entry(id.to_owned()).or_default();
+            status.reason = format!("it does not scale to {to} instances, because {rejection}");
+            return;
+        }
         versions.current.spec.instances = to;
+        versions.record_change(None, self.clock.now(), Subject::Version, &());
         versions.autoscaled = Some(decision);
         let result = self.store.save_service(&versions).await;
         let (_, status) = self.autoscalers.entry(id.to_owned()).or_default();
@@ -85,6 +94,7 @@ impl Services {
         let message = format!("from {from} to {to} instances at a load of {value:.2}, with a target of {target}");
         context.report("scaled", id, &message);
         self.versions.insert(id.to_owned(), versions);
+        self.undecided.insert(id.to_owned());
         let service = id.to_owned();
         self.step(context, Input::Scaled { service, instances: to });
     }

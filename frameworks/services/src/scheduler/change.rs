@@ -1,21 +1,28 @@
 //! Service changes, from users and from finished or failed updates. Each change is stored before it is passed to the
 //! plan, the state machine that decides on launches and kills.
 
+use proffer_control_api::changes::{ChangeState, Verdict};
 use proffer_proto::Rejection;
 use proffer_sdk::{Caller, Context};
 
+use super::admission::{Facts, Review};
 use super::launching::OfferDecisions;
-use super::{Accepted, ChangeError, Message, Request, STORE_RETRY, Services, send_after, shares};
+use super::{Accepted, Message, Request, RequestError, STORE_RETRY, Services, send_after, shares};
 use crate::plan::volume_sets::VolumeSet;
-use crate::plan::{DesiredService, Effect, Input, Launch};
-use crate::proxy_labels;
-use crate::spec::{INSTANCES_MAX, OnFailure};
+use crate::plan::{DesiredService, Effect, Input, Launch, RolloutState};
+use crate::spec::OnFailure;
 use crate::store::StoreError;
-use crate::versions::{Change, Version, Versions};
+use crate::versions::{Change, Subject, Version, Versions};
+use crate::{diff, fit, proxy_labels};
 
 impl Services {
-    /// Carries out the plan's effects that need an asynchronous write to the store.
+    /// Carries out the writes to the store that an event has caused.
     pub(super) async fn run_deferred_effects(&mut self, context: &mut Context<Message>) {
+        self.store_effects(context).await;
+        self.decide_changes(context).await;
+    }
+
+    async fn store_effects(&mut self, context: &mut Context<Message>) {
         if self.deferred.is_empty() {
             return;
         }
@@ -40,11 +47,11 @@ impl Services {
                     }
                 }
                 Effect::Completed { service, version } => self.on_update_done(context, &service, version).await,
-                Effect::Failed {
-                    service,
-                    reason,
-                    is_rollback,
-                } => self.on_update_failed(context, service, reason, is_rollback).await,
+                Effect::Failed { service, reason, .. } => {
+                    tracing::warn!(service, reason, "service update failed");
+                    context.report("update-failed", &service, &reason);
+                    self.revert_if_due(context, &service).await;
+                }
                 other => unreachable!("the services scheduler never defers the effect {other:?}"),
             }
         }
@@ -163,43 +170,39 @@ impl Services {
         }
     }
 
-    /// Reports a failed update, and rolls back if the policy says so.
-    async fn on_update_failed(
-        &mut self,
-        context: &mut Context<Message>,
-        id: String,
-        reason: String,
-        is_rollback: bool,
-    ) {
-        tracing::warn!(service = id, reason, "service update failed");
-        context.report("update-failed", &id, &reason);
-        let versions = self.versions.get(&id);
-        let policy = versions.map(|versions| versions.current.spec.update.on_failure);
+    /// Rolls back a failed update if the policy says so. If that cannot be stored, the next heartbeat retries.
+    pub(super) async fn revert_if_due(&mut self, context: &mut Context<Message>, id: &str) {
+        let (Some(versions), Some(service)) = (self.versions.get(id), self.plan.services().get(id)) else {
+            return;
+        };
+        let RolloutState::Failed { reason } = &service.rollout.state else {
+            return;
+        };
         // Instances of a stable version are also replaced for new addresses, and then there is nothing to revert.
-        let is_stable = versions.is_some_and(|versions| versions.stable == Some(versions.current.version));
-        if is_rollback || is_stable || policy != Some(OnFailure::Revert) || !self.has_working_version(&id) {
+        let is_restored = service.rollout.rollback.is_some() || versions.is_stable();
+        if is_restored || service.spec.update.on_failure != OnFailure::Revert || !self.has_working_version(id) {
             return;
         }
-        let request = Request {
-            id: id.clone(),
-            change: Change::Revert(reason),
-            expected: None,
-            author: None,
-            caller: Caller::unrestricted(),
-        };
-        match self.change(context, request).await {
+
+        let reason = format!("{reason}{}", self.describe_obstacle(id).unwrap_or_default());
+        match self
+            .change(
+                context,
+                Request::automatic(id, Change::Revert(reason)),
+                Facts::default(),
+            )
+            .await
+        {
             Ok(accepted) => {
                 tracing::info!(service = id, version = accepted.version, "update rolled back");
-                context.report("reverted", &id, &format!("as version {}", accepted.version));
+                context.report("reverted", id, &format!("as version {}", accepted.version));
             }
-            Err(ChangeError::Rejected(reason)) => {
-                tracing::info!(service = id, %reason, "no version to roll back to")
+            Err(RequestError::Rejected(reason)) => tracing::info!(service = id, %reason, "no version to roll back to"),
+            Err(RequestError::Unavailable(error)) => {
+                tracing::warn!(service = id, %error, "failed to roll back the update; retrying");
+                self.due_reverts.insert(id.to_owned());
             }
-            Err(error) => tracing::error!(
-                service = id,
-                error = &error as &dyn std::error::Error,
-                "failed to roll back the update"
-            ),
+            Err(error) => tracing::error!(service = id, %error, "failed to roll back the update"),
         }
     }
 
@@ -221,64 +224,73 @@ impl Services {
         versions.stable.is_some() || ready.any(|slot| slot.task.as_ref().map(|task| task.version) == target)
     }
 
-    /// Validates and stores a change, and then passes it to the plan.
+    /// Admits and stores a change, and then passes it to the plan.
     pub(super) async fn change(
         &mut self,
         context: &mut Context<Message>,
         request: Request,
-    ) -> Result<Accepted, ChangeError> {
-        let Request {
-            id,
-            change,
-            expected,
-            author,
-            caller,
-        } = request;
-        let (change, stored) = self.admit(context, &caller, &id, change).await?;
-        let stored = stored.as_ref();
-        let found = stored.map_or(0, |versions| versions.current.version);
-        if let Some(expected) = expected.filter(|expected| *expected != found) {
-            return Err(ChangeError::Conflict { id, expected, found });
+        facts: Facts,
+    ) -> Result<Accepted, RequestError> {
+        if let Some(accepted) = self.earlier_response(&request)? {
+            return Ok(accepted);
         }
-        let (version, now) = (self.version_counters.next(&id), self.clock.now());
-        let needs_validation = needs_validation(&change, stored);
-        let is_submitted = matches!(change, Change::Spec(_));
-        let is_scaling = matches!(change, Change::Scale(_));
-        let restored_version = stored.and_then(|stored| stored.target(&change));
-        let sequence = self.next_sequence();
-        let mut versions = match (stored, change) {
-            (None, Change::Spec(spec)) => Versions::first(*spec, version, sequence, now),
-            (None, _) => return Err(ChangeError::Unknown(id)),
-            (Some(stored), change) => changed_versions(stored, change, version, now)?,
-        };
-        versions.current.author = author;
-        if is_submitted {
-            self.link_new_references(&caller, stored, &mut versions);
+        let Review {
+            before,
+            after: mut versions,
+            mut warnings,
+            ..
+        } = self.admit(context, &request, facts).await?;
+        let Request { id, caller, .. } = &request;
+        let restored = before.as_ref().and_then(|before| before.restored(&request.change));
+        if let Some(restored) = restored {
+            let kept = diff::differences(Some(&restored.spec), &versions.current.spec);
+            warnings.extend(
+                kept.iter()
+                    .map(|kept| format!("the rollback does not restore `{}`", kept.field)),
+            );
         }
-        if let Some(stored) = stored {
+        if let Some(before) = &before {
+            if versions.repeats(before) {
+                return Ok(Accepted {
+                    warnings,
+                    ..self.repeat(context, before)
+                });
+            }
+            let sequence = self.next_sequence();
             versions.claimed =
-                proxy_labels::renumber(&stored.claimed, &stored.current.spec, &versions.current.spec, sequence);
+                proxy_labels::renumber(&before.claimed, &before.current.spec, &versions.current.spec, sequence);
         }
-        if needs_validation {
-            versions.current.spec.validate()?;
-        }
-        versions.generated = self.generated_values(&id);
+        versions.current.author.clone_from(&request.author);
+        versions.generated = self.generated_values(id);
         versions.generated.create_missing(&versions.current.spec.generated);
-        self.record_secret_versions(&mut versions, is_scaling).await?;
-        if let Some(stored) = stored.filter(|stored| versions.repeats(stored)) {
-            return Ok(self.repeat(context, stored));
-        }
-        self.trim_history(&mut versions);
-        self.keep_claims(context, &id, Some(&versions.current.spec)).await;
-        self.store_versions(context, &versions).await?;
-        self.version_counters.record(&id, version);
+
+        let version = versions.current.version;
         let accepted = Accepted {
             version,
             instance_version: versions.current.instance_version,
-            created: stored.is_none(),
-            restored_version,
+            created: before.is_none(),
+            restored_version: restored.map(|restored| restored.version),
+            change: request.request_id.as_ref().map(|request| request.id.clone()),
+            warnings,
             ..Accepted::default()
         };
+        let verdict = match &request.change {
+            Change::Revert(reason) => Verdict::new(ChangeState::RolledBack, reason),
+            _ => Verdict::new(ChangeState::Superseded, format!("version {version} has replaced it")),
+        };
+        versions.decide_changes(|subject| (subject == Subject::Version).then(|| verdict.clone()));
+        versions.record_change(
+            request.request_id.as_ref(),
+            self.clock.now(),
+            Subject::Version,
+            &accepted,
+        );
+
+        self.trim_history(&mut versions);
+        self.keep_claims(context, id, Some(&versions.current.spec)).await;
+        self.store_versions(context, &versions).await?;
+        self.version_counters.record(id, version);
+        self.undecided.insert(id.clone());
         tracing::info!(
             service = id,
             role = versions.current.spec.role_or(self.roles.own()),
@@ -287,20 +299,24 @@ impl Services {
             instance_version = accepted.instance_version,
             "service updated"
         );
-        self.activate_versions(context, &caller, &id, versions, accepted.created)
+        self.activate_versions(context, caller, id, versions, accepted.created)
             .await;
         Ok(accepted)
     }
 
     /// Returns the next sequence number, which orders the creation of services and their claims.
-    fn next_sequence(&self) -> u64 {
+    pub(super) fn next_sequence(&self) -> u64 {
         let all = self.versions.values();
         let sequences = all.flat_map(|versions| versions.claimed.values().chain([&versions.created]));
         sequences.max().map_or(1, |last| last + 1)
     }
 
     /// Stores the versions of a service. A record that is too large for the store is a rejection.
-    async fn store_versions(&mut self, context: &mut Context<Message>, versions: &Versions) -> Result<(), ChangeError> {
+    pub(super) async fn store_versions(
+        &mut self,
+        context: &mut Context<Message>,
+        versions: &Versions,
+    ) -> Result<(), RequestError> {
         let Err(error) = self.store.save_service(versions).await else {
             return Ok(());
         };
@@ -312,6 +328,19 @@ impl Services {
             }
             error => error.into(),
         })
+    }
+
+    /// Stores the services whose links or image digests have changed. After a failure, the next heartbeat retries.
+    pub(super) async fn save_versions(&mut self, context: &mut Context<Message>) {
+        while let Some(id) = self.unsaved_versions.pop_first() {
+            if let Some(versions) = self.versions.get(&id).cloned()
+                && let Err(error) = self.store_versions(context, &versions).await
+            {
+                tracing::warn!(service = id, %error, "failed to store the service's links and digests; retrying");
+                self.unsaved_versions.insert(id);
+                return;
+            }
+        }
     }
 
     /// Puts stored versions into effect: updates the claims, the links, the plan and the subscribed roles.
@@ -333,7 +362,7 @@ impl Services {
         self.update_claims(context, caller, id).await;
         if is_new {
             self.link_pending_references(caller, id, &role);
-            self.save_links(context).await;
+            self.save_versions(context).await;
         }
         self.step(context, Input::Put(Box::new(desired)));
         self.update_roles(context).await;
@@ -356,12 +385,12 @@ impl Services {
         }
     }
 
-    pub(super) async fn remove(
+    pub(crate) async fn remove(
         &mut self,
         context: &mut Context<Message>,
         caller: &Caller,
         id: String,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), RequestError> {
         self.require_run(caller, &id)?;
         self.keep_claims(context, &id, None).await;
         let deleted = match self.copy_generated_to_volumes(context, &id).await {
@@ -382,19 +411,13 @@ impl Services {
     }
 }
 
-/// Returns true if the specification that results from a change must be validated. A stored specification is not
-/// rejected by a newer release's stricter rules, unless they concern the change itself.
-fn needs_validation(change: &Change, stored: Option<&Versions>) -> bool {
-    match change {
-        Change::Spec(_) => true,
-        Change::Scale(instances) if *instances > INSTANCES_MAX => true,
-        Change::Scale(_) => stored.is_some_and(|stored| stored.current.spec.validate().is_ok()),
-        Change::Restart | Change::Rollback(_) | Change::Revert(_) => false,
-    }
-}
-
 /// Applies a change to the versions of an existing service. Rejects a rollback whose target is not available.
-fn changed_versions(stored: &Versions, change: Change, version: u64, at_ms: u64) -> Result<Versions, Rejection> {
+pub(super) fn changed_versions(
+    stored: &Versions,
+    change: Change,
+    version: u64,
+    at_ms: u64,
+) -> Result<Versions, Rejection> {
     let is_default_rollback = change == Change::Rollback(None);
     stored.with_change(change, version, at_ms).ok_or_else(|| {
         let numbers: Vec<_> = stored.version_numbers().iter().map(ToString::to_string).collect();
@@ -416,5 +439,8 @@ pub(super) fn desired_service(versions: &Versions) -> DesiredService {
         rollback_reason: current.rollback_reason.clone(),
         base: versions.base,
         is_stable: versions.is_stable(),
+        needs_room: versions
+            .revert_target()
+            .is_some_and(|old| !fit::fits_in_place(&current.spec, &old.spec)),
     }
 }

@@ -10,8 +10,9 @@ use proffer_proto::v1::Offer;
 use proffer_proto::{Rejection, roles};
 use proffer_sdk::{Caller, Context};
 
+use super::errors::conflict;
 use super::message::ClaimChange;
-use super::{ChangeError, Message, Services};
+use super::{Message, RequestError, Services};
 use crate::claims::{Claim, ClaimIndex, Holder, Kept, Ledger, ListedClaim, ServiceClaims, fixed_ports};
 use crate::placement::reservation;
 use crate::spec::ServiceSpec;
@@ -52,7 +53,7 @@ impl<'a> Claimant<'a> {
 
 impl Services {
     /// Refuses a specification with a new claim that belongs to another role.
-    pub(super) fn check_claims(&self, caller: &Caller, spec: &ServiceSpec) -> Result<(), ChangeError> {
+    pub(super) fn check_claims(&self, caller: &Caller, spec: &ServiceSpec) -> Result<(), RequestError> {
         let (ledger, index) = (&self.claims.ledger, &self.claims.index);
         let role = spec.role_or(self.roles.own());
         let previous = index.services.get(&spec.id).map(|previous| &**previous);
@@ -91,7 +92,7 @@ impl Services {
                 Claim::Port(_) => ("ports", "port"),
             };
             let message = format!("the {noun} `{}` {problem}", claim.value());
-            return Err(ChangeError::Claimed { field, message });
+            return Err(conflict(field, message));
         }
         Ok(())
     }
@@ -209,13 +210,13 @@ impl Services {
     }
 
     /// Grants, revokes or releases a claim. Returns the displaced routes, and the kept claims that a grant overrides.
-    pub(super) async fn change_claim(
+    pub(crate) async fn change_claim(
         &mut self,
         context: &mut Context<Message>,
         caller: &Caller,
         claim: Claim,
         change: ClaimChange,
-    ) -> Result<Vec<ListedClaim>, ChangeError> {
+    ) -> Result<Vec<ListedClaim>, RequestError> {
         let mut ledger = Ledger::clone(&self.claims.ledger);
         let reject = |problem: &str, accepted: &str| {
             Rejection::new("value", format!("is {:?}, {problem}", claim.value()), accepted)
@@ -304,17 +305,17 @@ impl Services {
 }
 
 /// The usual refusal would suggest `run` for all roles, which is far more than the caller needs.
-fn require_administrator(caller: &Caller, verb: &str, claim: &Claim, role: &str) -> Result<(), ChangeError> {
+fn require_administrator(caller: &Caller, verb: &str, claim: &Claim, role: &str) -> Result<(), RequestError> {
     if caller.runs_in(ALL) {
         return Ok(());
     }
     let (kind, value, role) = (claim.kind(), shell_word(&claim.value()), shell_word(role));
-    Err(ChangeError::Forbidden(format!(
+    Err(RequestError::Forbidden(format!(
         "only an administrator may {verb} a claim; ask one to run `proffer service claims {verb} {kind} {value} --role {role}`"
     )))
 }
 
-fn refuse_displacement(displaced: &[ListedClaim]) -> Result<(), ChangeError> {
+fn refuse_displacement(displaced: &[ListedClaim]) -> Result<(), RequestError> {
     if displaced.is_empty() {
         return Ok(());
     }
@@ -323,8 +324,8 @@ fn refuse_displacement(displaced: &[ListedClaim]) -> Result<(), ChangeError> {
     if displaced.len() > NAMED_ROUTES_MAX {
         routes = format!("{routes} and {} more", displaced.len() - NAMED_ROUTES_MAX);
     }
-    Err(ChangeError::Claimed {
-        field: "force",
-        message: format!("this would take away routes in use: {routes}. Check the role, or add --force to take them"),
-    })
+    Err(conflict(
+        "force",
+        format!("this would take away routes in use: {routes}. Check the role, or add --force to take them"),
+    ))
 }

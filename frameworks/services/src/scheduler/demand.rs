@@ -8,6 +8,7 @@ use proffer_task_spec::offer_constraints::role_constraints;
 
 use super::{Message, Services, task};
 use crate::claims::{Claim, fixed_ports};
+use crate::fit::{fits_in_place, growth};
 use crate::placement::volume_affinity;
 use crate::plan::{Input, InstanceId, Service};
 use crate::spec::{Constraint, Operator, ServiceSpec};
@@ -20,12 +21,21 @@ impl Services {
         context.offer_again();
     }
 
-    pub(super) fn state_demand(&self, context: &mut Context<Message>) {
+    pub(super) fn state_demand(&mut self, context: &mut Context<Message>) {
+        self.plan.active_ids().extend(std::mem::take(&mut self.versions.marked));
+        let mut withdrawn = Vec::new();
+        for id in self.plan.active_ids().iter() {
+            withdrawn.extend(self.declared_roles.remove(id).map(|role| (role, id.clone())));
+        }
+
         let mut demand = Demand::new();
-        for service in self.plan.services().values().filter(|service| !service.removed) {
+        for service in self.plan.active().filter(|service| !service.removed) {
             self.keep(&mut demand, service);
+            let role = self.role_of(service).to_owned();
+            self.declared_roles.insert(service.spec.id.clone(), role);
         }
         if self.plan.needs_offers() {
+            self.add_room_demand(&mut demand);
             for (service, indices) in self.missing() {
                 if service.has_stable_identity() {
                     self.add_stable(&mut demand, service, &indices);
@@ -41,7 +51,7 @@ impl Services {
         for (service, _) in self.releasable_surplus() {
             demand.any_offers(self.role_of(service));
         }
-        context.set_demand(demand);
+        context.amend_demand(demand, withdrawn);
     }
 
     /// Lets the updates that find no room for surge instances wait, or continue in place.
@@ -139,29 +149,5 @@ impl Services {
             }
         }
         self.add_unplaced(demand, service, unplaced, unplaced);
-    }
-}
-
-/// Returns true if an instance of the `new` specification can run wherever one of the `old` does.
-fn fits_in_place(new: &ServiceSpec, old: &ServiceSpec) -> bool {
-    growth(new, old).scalars.is_empty()
-        && fixed_ports(new).eq(fixed_ports(old))
-        && new.constraints == old.constraints
-        && new.network == old.network
-        && new.role == old.role
-}
-
-/// Returns the amounts by which an instance of the `new` specification exceeds one of the `old`.
-fn growth(new: &ServiceSpec, old: &ServiceSpec) -> TaskShape {
-    let old = task::shape(old).scalars;
-    let mut scalars = task::shape(new).scalars;
-    scalars.retain(|name, amount| {
-        // Amounts are counted in thousandths, and a request rounds up.
-        *amount = (1000.0 * (*amount - old.get(name).unwrap_or(&0.0))).round() / 1000.0;
-        *amount > 0.0
-    });
-    TaskShape {
-        scalars,
-        ..TaskShape::default()
     }
 }

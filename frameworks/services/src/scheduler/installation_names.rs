@@ -7,7 +7,7 @@ use proffer_proto::Rejection;
 use super::Services;
 use crate::spec::ServiceSpec;
 
-/// The label with the name of a service's installation.
+/// The label with the name of a service's installation, and the annotation with its options.
 const LABEL: &str = "proffer/installation";
 
 impl Services {
@@ -34,4 +34,20 @@ pub(crate) fn installation_of(spec: &ServiceSpec) -> Option<&str> {
     let name = spec.labels.get(LABEL)?;
     let rest = spec.id.strip_prefix(name.as_str())?;
     (rest.is_empty() || rest.starts_with('-')).then_some(name)
+}
+
+/// Rejects a rollback that changes the options of a replicated installation. They include live state, such as which
+/// server is the primary.
+pub(super) fn check_installation_rollback(current: &ServiceSpec, restored: &ServiceSpec) -> Result<(), Rejection> {
+    let is_replicated = current.is_stateful() && current.instances > 1;
+    let changes_options = current.annotations.get(LABEL) != restored.annotations.get(LABEL);
+    let Some(name) = installation_of(current).filter(|_| is_replicated && changes_options) else {
+        return Ok(());
+    };
+    let problem = format!("has other options of the installation `{name}`, which may record where its current data is");
+    Err(Rejection::new(
+        "version",
+        problem,
+        format!("`proffer package upgrade {name}` with --set or --unset"),
+    ))
 }

@@ -1,40 +1,43 @@
 //! Requests to restart or replace one instance. A request is stored with its service before the plan (the scheduling
 //! state machine) gets it, so it survives a failover.
 
+use proffer_control_api::changes::{ChangeState, Verdict};
 use proffer_proto::Rejection;
 use proffer_sdk::Context;
 
-use super::message::{InstanceAccepted, InstanceChange, InstanceRequest};
-use super::{ChangeError, Message, Services};
+use super::admission::{Facts, check_expected_version};
+use super::message::{InstanceAccepted, InstanceChange};
+use super::{Message, Request, RequestError, Services, unknown_service};
 use crate::plan::volume_sets::VolumeSet;
-use crate::plan::{Input, InstanceAction, InstanceId, Service, StopRequest};
-use crate::versions::{Change, Versions};
+use crate::plan::{Input, InstanceAction, InstanceId, RolloutState, Service, Slot, StopRequest};
+use crate::versions::{Change, Subject, Versions};
 
 impl Services {
     /// Stores or cancels a request.
-    pub(super) async fn change_instance(
+    pub(crate) async fn change_instance(
         &mut self,
         context: &mut Context<Message>,
-        request: InstanceRequest,
-    ) -> Result<InstanceAccepted, ChangeError> {
-        let InstanceRequest {
-            instance,
-            change,
-            expected,
-            caller,
-        } = request;
-        let id = instance.service.clone();
-        match change {
-            InstanceChange::CancelReplace => self.authorize(context, &caller, &id, Change::Restart).await?,
-            _ => self.admit(context, &caller, &id, Change::Restart).await?,
+        request: Request,
+        facts: Facts,
+        index: u32,
+        change: InstanceChange,
+    ) -> Result<InstanceAccepted, RequestError> {
+        if let Some(accepted) = self.earlier_response(&request)? {
+            return Ok(accepted);
+        }
+        let id = request.id.clone();
+        let instance = InstanceId::new(&id, index);
+        let warnings = if change == InstanceChange::CancelReplace {
+            self.authorize(context, &request.caller, &id, Change::Restart).await?;
+            Vec::new()
+        } else {
+            self.admit(context, &request, facts).await?.warnings
         };
         let (Some(stored), Some(service)) = (self.versions.get(&id), self.plan.services().get(&id)) else {
-            return Err(ChangeError::Unknown(id));
+            return Err(unknown_service(id));
         };
-        let found = stored.current.version;
-        if let Some(expected) = expected.filter(|expected| *expected != found) {
-            return Err(ChangeError::Conflict { id, expected, found });
-        }
+        check_expected_version(&request, stored.current.version)?;
+
         let has_state = |index: &u32| {
             service.has_task(*index) || self.plan.volume_sets().of(&InstanceId::new(&id, *index)).is_some()
         };
@@ -64,19 +67,29 @@ impl Services {
                 .flat_map(|set| &set.volumes)
                 .map(|volume| volume.id.clone())
                 .collect(),
+            change: request.request_id.as_ref().map(|request| request.id.clone()),
+            warnings,
         };
         let overridden = match change {
             InstanceChange::Replace { force: true, .. } => self.override_hold(service, instance.index),
             _ => Vec::new(),
         };
-        let updated = Versions {
+        let mut updated = Versions {
             stop_requests: requests.clone(),
             ..stored.clone()
         };
-        if let Err(error) = self.store.save_service(&updated).await {
-            self.step_down_if_fenced(context, &error);
-            return Err(error.into());
+        if change == InstanceChange::CancelReplace {
+            let cancelled = Verdict::new(ChangeState::Superseded, "the replacement was cancelled");
+            updated.decide_changes(|subject| (subject.index() == Some(index)).then(|| cancelled.clone()));
         }
+        updated.record_change(
+            request.request_id.as_ref(),
+            self.clock.now(),
+            subject(service, index, change),
+            &accepted,
+        );
+        self.store_versions(context, &updated).await?;
+        self.undecided.insert(id.clone());
         self.versions.insert(id.clone(), updated);
         let kind = match change {
             InstanceChange::Restart => "restart-requested",
@@ -199,5 +212,18 @@ impl Services {
             was_ready: !is_reset && (!slot.is_reconciled || slot.is_ready() && !service.is_silent(slot)),
             is_reset,
         })
+    }
+}
+
+/// A replacement restarts the other members, so it waits for them. It does not if the service is degraded already,
+/// because members are then repaired one by one.
+fn subject(service: &Service, index: u32, change: InstanceChange) -> Subject {
+    let is_fine = |(other, slot): (&u32, &Slot)| *other == index || slot.is_ready() && !service.is_silent(slot);
+    let is_paused = matches!(service.rollout.state, RolloutState::Failed { .. });
+    let has_ready_peers = service.references().members && !is_paused && service.slots.iter().all(is_fine);
+    match change {
+        InstanceChange::Reset { .. } => Subject::AllInstances,
+        InstanceChange::Replace { .. } if has_ready_peers => Subject::Member(index),
+        _ => Subject::Instance(index),
     }
 }

@@ -13,11 +13,11 @@ use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers};
 
 use super::stable_placement::{PlacementWait, Preparation};
+use super::surplus_reservations::Surplus;
 use super::{Message, Services, task};
 use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound, reservation};
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{InstanceId, Launch, LaunchedSidecar, ObservedState, ReadinessGates, Service, TaskUpdate};
-use crate::spec::ServiceSpec;
 
 /// The size limit of the tasks in the ACCEPT call for one agent. gRPC's default message limit is 4 MiB.
 const LAUNCH_BYTES_MAX: usize = 3 << 20;
@@ -53,6 +53,8 @@ pub(super) struct OfferDecisions {
     pub(super) placement_waits: BTreeMap<String, PlacementWait>,
     /// True if a placement was postponed until a better agent is offered.
     pub(super) is_postponed: bool,
+    /// The tasks whose successors have room once `prepared` is carried out.
+    pub(super) secured: Vec<Surplus>,
 }
 
 impl OfferDecisions {
@@ -106,7 +108,7 @@ impl Services {
         // from an agent to avoid (upcoming maintenance, or recently unresponsive).
         let is_plain =
             |offer: &Offer| self.is_preferred(offer) && !offer.resources.iter().any(reservation::is_dedicated);
-        let has_identities = self.plan.volume_sets().all().next().is_some();
+        let has_identities = self.plan.volume_sets().all().next().is_some() || self.awaiting_room().next().is_some();
         if !has_identities && self.missing_in(role, /* stable */ true).next().is_none() && offers.iter().all(is_plain) {
             return self.place_stateless(role, offers, decisions, /* last_resort */ false);
         }
@@ -212,7 +214,7 @@ impl Services {
         if decisions.is_empty() {
             return Vec::new();
         }
-        let mut spec = with_pinned_image(service);
+        let mut spec = self.with_pinned_images(service);
         if service.is_quorum_lost()
             && service
                 .voters(self.plan.volume_sets())
@@ -306,14 +308,14 @@ impl Services {
 
     /// The missing instances by service.
     pub(super) fn missing(&self) -> impl Iterator<Item = (&Service, Vec<u32>)> {
-        let services = self.plan.services().values();
+        let services = self.plan.active();
         let missing = services.map(|service| (service, service.launch_order(self.stepped_at)));
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 
     /// The missing instances of one role's services whose instances have a `stable` identity, or of the others.
     pub(super) fn missing_in(&self, role: &str, stable: bool) -> impl Iterator<Item = (&Service, Vec<u32>)> {
-        let services = self.plan.services().values();
+        let services = self.plan.active();
         let of_role = services.filter(move |service| self.role_of(service) == role);
         let matching = of_role.filter(move |service| service.has_stable_identity() == stable);
         let missing = matching.map(|service| (service, service.launch_order(self.stepped_at)));
@@ -334,18 +336,4 @@ fn instance_agents(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
 /// The filter that has the unused resources of an ACCEPT offered again at once.
 pub(super) fn no_filter() -> Option<Filters> {
     Some(proffer_sdk::offers::filters(std::time::Duration::ZERO))
-}
-
-/// Pins the image to the digest that instances of this version have used, because the tag may have moved.
-fn with_pinned_image(service: &Service) -> Cow<'_, ServiceSpec> {
-    let spec = &service.spec;
-    let mut slots = service.slots.values();
-    let digest = slots.find_map(|slot| slot.image_of(service.instance_version));
-    match (&spec.image, digest) {
-        (Some(image), Some(digest)) if !image.contains('@') => {
-            let image = Some(format!("{image}@{digest}"));
-            Cow::Owned(ServiceSpec { image, ..spec.clone() })
-        }
-        _ => Cow::Borrowed(spec),
-    }
 }

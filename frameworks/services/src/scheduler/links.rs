@@ -9,7 +9,7 @@ use proffer_proto::Rejection;
 use proffer_proto::permissions::ALL;
 use proffer_sdk::{Caller, Context};
 
-use super::{ChangeError, Message, Services};
+use super::{Message, RequestError, Services, unknown_service};
 use crate::plan::Input;
 use crate::spec::ServiceSpec;
 use crate::versions::Versions;
@@ -41,14 +41,14 @@ impl Services {
     /// Links the references to a new service that its creator added before it existed.
     pub(super) fn link_pending_references(&mut self, caller: &Caller, target: &str, role: &str) {
         let pending = pending(caller);
-        for (id, versions) in &mut self.versions {
+        for (id, versions) in self.versions.iter_mut() {
             if let Some(link) = versions
                 .visible_services
                 .get_mut(target)
                 .filter(|link| **link == pending)
             {
                 role.clone_into(link);
-                self.unsaved_links.insert(id.clone());
+                self.unsaved_versions.insert(id.clone());
             }
         }
     }
@@ -65,18 +65,18 @@ impl Services {
                 versions.visible_services.remove(&target);
                 versions.visible_services.extend(role.map(|role| (target, role)));
             }
-            self.unsaved_links.insert(id);
+            self.unsaved_versions.insert(id);
         }
     }
 
     /// Links a reference to the current role of its target, and returns that role.
-    pub(super) async fn link(
+    pub(crate) async fn link(
         &mut self,
         context: &mut Context<Message>,
         caller: &Caller,
         id: String,
         target: String,
-    ) -> Result<String, ChangeError> {
+    ) -> Result<String, RequestError> {
         self.require_run(caller, &id)?;
         let mut versions = self.versions[&id].clone();
         if !targets(&versions.current.spec).contains(&target) {
@@ -84,7 +84,7 @@ impl Services {
             return Err(Rejection::new("target", format!("is {target:?}"), accepted).into());
         }
         let role = self.owner(&target).filter(|role| caller.lists_in(role));
-        let role = role.ok_or_else(|| ChangeError::Unknown(target.clone()))?.to_owned();
+        let role = role.ok_or_else(|| unknown_service(&target))?.to_owned();
         versions.visible_services.insert(target, role.clone());
         if let Err(error) = self.store.save_service(&versions).await {
             self.step_down_if_fenced(context, &error);
@@ -93,26 +93,6 @@ impl Services {
         self.versions.insert(id, versions);
         self.step(context, Input::Tick);
         Ok(role)
-    }
-
-    /// Stores the services whose links have changed. After a failure, the next heartbeat retries.
-    pub(super) async fn save_links(&mut self, context: &mut Context<Message>) {
-        while let Some(id) = self.unsaved_links.pop_first() {
-            if let Some(versions) = self.versions.get(&id)
-                && let Err(error) = self.store.save_service(versions).await
-            {
-                if !self.step_down_if_fenced(context, &error) {
-                    let error = &error as &dyn std::error::Error;
-                    tracing::warn!(
-                        service = id,
-                        error,
-                        "failed to store the roles of referenced services; retrying"
-                    );
-                }
-                self.unsaved_links.insert(id);
-                return;
-            }
-        }
     }
 }
 

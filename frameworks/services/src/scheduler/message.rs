@@ -1,48 +1,27 @@
 //! Messages to the scheduler's event loop, and their replies.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use proffer_proto::Rejection;
-use proffer_sdk::{Caller, Forbidden};
-use tokio::sync::oneshot;
+use proffer_sdk::Caller;
+use proffer_sdk::internal::{Call, RequestId};
 use tokio::time::Instant;
 
+use super::Services;
 use crate::agent_metadata::{AgentMetadata, AgentsById};
-use crate::claims::{Claim, ListedClaim};
 use crate::inventory::Inventory;
 use crate::per_agent::AgentList;
-use crate::plan::InstanceId;
 use crate::plan::agent_outage::AgentLiveness;
 use crate::plan::volume_sets::VolumeSet;
-use crate::spec::{AutoscaleTarget, ServiceSpec};
-use crate::store::StoreError;
-use crate::versions::{Change, Versions};
+use crate::spec::AutoscaleTarget;
+use crate::versions::Change;
 pub use proffer_control_api::services::{Accepted, InstanceAccepted};
 
 /// A message to the scheduler.
 #[derive(Debug)]
 pub enum Message {
-    /// Creates or changes a service.
-    Change(Request, oneshot::Sender<Result<Accepted, ChangeError>>),
-    /// Authorizes a specification without applying it. The reply has the specification with its defaults filled in.
-    Admit(Caller, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
-    /// Restarts or replaces one instance.
-    ChangeInstance(InstanceRequest, oneshot::Sender<Result<InstanceAccepted, ChangeError>>),
-    /// Begins, commits or cancels the move of an instance.
-    Move(MoveRequest, oneshot::Sender<Result<MoveOutcome, ChangeError>>),
-    /// Fetches the version history of a service.
-    Versions(String, oneshot::Sender<Option<Versions>>),
-    /// Removes a service.
-    Remove(Caller, String, oneshot::Sender<Result<(), ChangeError>>),
-    ChangeClaim(
-        Caller,
-        Claim,
-        ClaimChange,
-        oneshot::Sender<Result<Vec<ListedClaim>, ChangeError>>,
-    ),
-    /// Links the references of the first service to the second one. The reply has the role of the second.
-    Link(Caller, String, String, oneshot::Sender<Result<String, ChangeError>>),
+    /// A request.
+    Call(Call<Services>),
     /// The drain period of an instance is over.
     Drained {
         task_id: String,
@@ -67,12 +46,16 @@ pub enum Message {
     Load(LoadSamples),
     /// The new set of tasks that the scheduler must stop because their agents are being drained.
     DrainedTasks(BTreeSet<String>),
-    /// The current versions of the secrets, by name.
-    SecretVersions(BTreeMap<String, u64>),
     /// A periodic message for stall detection.
     Heartbeat,
     /// A timer has expired.
     Wake,
+}
+
+impl From<Call<Services>> for Message {
+    fn from(call: Call<Services>) -> Self {
+        Self::Call(call)
+    }
 }
 
 /// The load of the ready instances of a service.
@@ -86,9 +69,9 @@ pub struct LoadSamples {
     pub values: HashMap<String, Result<f64, String>>,
 }
 
-/// A request to change a service.
-#[derive(Debug)]
-pub struct Request {
+/// A request to change a service. One about an instance is admitted as a restart.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
     /// The id of the service.
     pub id: String,
     pub change: Change,
@@ -98,28 +81,35 @@ pub struct Request {
     pub author: Option<String>,
     /// The caller to authorize.
     pub caller: Caller,
+    /// `None` for a change that the scheduler makes by itself.
+    pub request_id: Option<RequestId>,
+    /// The ids of the services that the caller changes together with this one. References among them are not checked.
+    pub companions: Vec<String>,
+}
+
+impl Request {
+    pub(crate) fn automatic(id: &str, change: Change) -> Self {
+        Self {
+            id: id.to_owned(),
+            change,
+            expected: None,
+            author: None,
+            caller: Caller::unrestricted(),
+            request_id: None,
+            companions: Vec::new(),
+        }
+    }
 }
 
 /// A change of the role that holds a claim.
 #[derive(Debug)]
-pub enum ClaimChange {
+pub(crate) enum ClaimChange {
     /// Restrict it to this role. Only `force` lets it displace a route in use.
     Grant { role: String, force: bool },
     /// Remove the grant to this role. Only `force` lets it displace a route in use.
     Revoke { role: String, force: bool },
     /// Forget that a role keeps it.
     Release,
-}
-
-/// A request about one instance.
-#[derive(Debug)]
-pub struct InstanceRequest {
-    pub instance: InstanceId,
-    pub change: InstanceChange,
-    /// The required current version of the service.
-    pub expected: Option<u64>,
-    /// The caller to authorize.
-    pub caller: Caller,
 }
 
 /// A change of one instance.
@@ -136,17 +126,8 @@ pub enum InstanceChange {
     CancelReplace,
 }
 
-/// A request about the move of an instance to another agent.
-#[derive(Debug)]
-pub struct MoveRequest {
-    pub instance: InstanceId,
-    pub action: MoveAction,
-    /// The caller to authorize.
-    pub caller: Caller,
-}
-
 #[derive(Clone, Debug)]
-pub enum MoveAction {
+pub(crate) enum MoveAction {
     Begin(AgentMetadata),
     /// Switch to the target, because the data of the move with this id has been copied.
     Commit(String),
@@ -156,50 +137,10 @@ pub enum MoveAction {
     },
 }
 
-/// The result of an accepted [`MoveRequest`].
+/// The result of an accepted [`MoveAction`].
 #[derive(Debug)]
-pub enum MoveOutcome {
+pub(crate) enum MoveOutcome {
     Done,
     /// The cancellation needs a confirmation, because the target of this source may have the only copy.
     Unconfirmed(Box<VolumeSet>),
-}
-
-/// An authorized change, and the versions to which it applies.
-pub(crate) type Admitted = (Change, Option<Versions>);
-
-/// A refused or failed change.
-#[derive(Debug, thiserror::Error)]
-pub enum ChangeError {
-    #[error("no service `{0}`")]
-    Unknown(String),
-    /// A service with this id exists in a role that the caller may not list.
-    #[error("the name `{0}` is taken; choose another `id`, or for a package another --name")]
-    Taken(String),
-    /// A host name, listener, name or port belongs to another role.
-    #[error("{message}")]
-    Claimed { field: &'static str, message: String },
-    /// The caller or the scheduler lacks a permission.
-    #[error("{0}")]
-    Forbidden(String),
-    /// The masters did not return the framework's user or the version of a secret, so the change cannot be checked.
-    #[error("failed to validate the change to the service because the masters did not respond; try again")]
-    NoMaster,
-    /// A concurrent change came first.
-    #[error("`{id}` is at version {found}, not {expected}: it was changed concurrently")]
-    Conflict {
-        id: String,
-        expected: u64,
-        /// The actual version; 0 if the service does not exist.
-        found: u64,
-    },
-    #[error(transparent)]
-    Rejected(#[from] Rejection),
-    #[error("failed to store the change")]
-    Store(#[from] StoreError),
-}
-
-impl From<Forbidden> for ChangeError {
-    fn from(forbidden: Forbidden) -> Self {
-        Self::Forbidden(forbidden.to_string())
-    }
 }

@@ -11,36 +11,36 @@ use proffer_proto::Rejection;
 use proffer_proto::access::Right;
 use proffer_sdk::{Caller, Context};
 
-use super::message::{MoveAction, MoveOutcome, MoveRequest};
-use super::{ChangeError, Message, Services};
+use super::admission::Facts;
+use super::message::{MoveAction, MoveOutcome};
+use super::{Message, Request, RequestError, Services, unknown_service};
 use crate::agent_metadata::AgentMetadata;
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{InstanceAction, InstanceId, Service};
 use crate::versions::Change;
 
 impl Services {
-    pub(super) async fn move_instance(
+    pub(crate) async fn move_instance(
         &mut self,
         context: &mut Context<Message>,
-        request: MoveRequest,
-    ) -> Result<MoveOutcome, ChangeError> {
-        let MoveRequest {
-            instance,
-            action,
-            caller,
-        } = request;
+        request: Request,
+        facts: Facts,
+        index: u32,
+        action: MoveAction,
+    ) -> Result<MoveOutcome, RequestError> {
+        let instance = InstanceId::new(&request.id, index);
         let (kind, record) = match action {
             MoveAction::Begin(agent) => {
-                self.admit(context, &caller, &instance.service, Change::Restart).await?;
+                self.admit(context, &request, facts).await?;
                 ("move-requested", self.begin_move(&instance, agent)?)
             }
             MoveAction::Commit(id) => {
-                self.authorize(context, &caller, &instance.service, Change::Restart)
+                self.authorize(context, &request.caller, &instance.service, Change::Restart)
                     .await?;
                 ("moved", self.commit_move(&instance, &id)?)
             }
             MoveAction::Cancel { is_confirmed } => {
-                let (source, target) = self.move_to_cancel(&caller, &instance)?;
+                let (source, target) = self.move_to_cancel(&request.caller, &instance)?;
                 let service = self.plan.services().get(&instance.service);
                 let runs = service.is_some_and(|service| service.has_task(instance.index));
                 if target.exists && !runs && !is_confirmed {
@@ -64,9 +64,9 @@ impl Services {
     }
 
     /// The source and the target of a move. Their service may have been removed or scaled down since it began.
-    fn move_to_cancel(&self, caller: &Caller, instance: &InstanceId) -> Result<(&VolumeSet, &VolumeSet), ChangeError> {
+    fn move_to_cancel(&self, caller: &Caller, instance: &InstanceId) -> Result<(&VolumeSet, &VolumeSet), RequestError> {
         let role = self.owner(&instance.service).filter(|role| caller.lists_in(role));
-        let role = role.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
+        let role = role.ok_or_else(|| unknown_service(&instance.service))?;
         caller.record_change(&instance.service, role);
         caller.require(Right::Run, role)?;
         let source = self.plan.volume_sets().of(instance);
@@ -74,9 +74,9 @@ impl Services {
         Ok(both.ok_or_else(|| not_moving(instance))?)
     }
 
-    fn move_source(&self, instance: &InstanceId) -> Result<(&Service, &VolumeSet), ChangeError> {
+    fn move_source(&self, instance: &InstanceId) -> Result<(&Service, &VolumeSet), RequestError> {
         let service = self.plan.services().get(&instance.service);
-        let service = service.ok_or_else(|| ChangeError::Unknown(instance.service.clone()))?;
+        let service = service.ok_or_else(|| unknown_service(&instance.service))?;
         let source = self.plan.volume_sets().of(instance);
         let is_listed = service.slots.contains_key(&instance.index);
         let source = source.filter(|set| set.exists && !set.volumes.is_empty() && is_listed);
@@ -86,7 +86,7 @@ impl Services {
     }
 
     /// Returns the record to store, or `None` if the move has begun or finished before.
-    fn begin_move(&self, instance: &InstanceId, agent: AgentMetadata) -> Result<Option<VolumeSet>, ChangeError> {
+    fn begin_move(&self, instance: &InstanceId, agent: AgentMetadata) -> Result<Option<VolumeSet>, RequestError> {
         let (service, source) = self.move_source(instance)?;
         let index = instance.index;
         let mut requests = service.stop_requests();
@@ -123,7 +123,7 @@ impl Services {
     }
 
     /// Returns the record to store, or `None` if the move has been committed before.
-    fn commit_move(&self, instance: &InstanceId, id: &str) -> Result<Option<VolumeSet>, ChangeError> {
+    fn commit_move(&self, instance: &InstanceId, id: &str) -> Result<Option<VolumeSet>, RequestError> {
         let (service, source) = self.move_source(instance)?;
         if id == source.id {
             return Ok(None);

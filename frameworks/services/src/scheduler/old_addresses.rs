@@ -44,7 +44,7 @@ impl Services {
             for (source, used) in sources.filter(|_| policy != OnAddressChange::Ignore) {
                 for (task_id, old) in self.old_addresses_of(service, source, *used, &mut unrecorded) {
                     let is_due = old.is_settled && !old.is_cyclic && policy == OnAddressChange::Restart;
-                    if is_due && self.check_known_bounds(&service.spec).is_ok() {
+                    if is_due && self.check_bounds(&service.spec).is_ok() {
                         task_ids.insert(task_id.clone());
                     }
                     found.insert(task_id, old);
@@ -207,7 +207,7 @@ impl Services {
                     "a restart would change its own address and outdate others in turn; give it a stable identity with \
                      {{{{members}}}} or a volume, or run `proffer service update {id} --set on_address_change=ignore`"
                 ),
-                OnAddressChange::Restart => match self.check_known_bounds(&status.spec) {
+                OnAddressChange::Restart => match self.check_bounds(&status.spec) {
                     Ok(()) => "a rolling update replaces it".to_owned(),
                     Err(rejection) => format!("it is not replaced, because {rejection}"),
                 },

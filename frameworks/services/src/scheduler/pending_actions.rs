@@ -20,6 +20,7 @@ impl Services {
         });
         members
             .chain(evacuations(service))
+            .chain(pending_successor(service))
             .chain(self.pending_step(service))
             .collect()
     }
@@ -34,6 +35,7 @@ impl Services {
             StopBlocker::Agent => "when its agent responds".to_owned(),
             StopBlocker::Rollout if !service.rollout.is_rolling() => "when the paused update resumes".to_owned(),
             StopBlocker::Rollout => "when the updated members have stayed ready".to_owned(),
+            StopBlocker::Successor => successor_condition(service).to_owned(),
             StopBlocker::Stopping(other) => format!("when {id}.{other} has stopped"),
             StopBlocker::NotReady(other) => format!("when {id}.{other} is ready"),
             StopBlocker::After(other) => format!("after {id}.{other}"),
@@ -92,6 +94,25 @@ fn evacuations(service: &Service) -> impl Iterator<Item = PendingAction> {
                 output: None,
             })
         })
+}
+
+/// The instance that waits for its successor, in a service without members.
+fn pending_successor(service: &Service) -> Option<PendingAction> {
+    let index = service.awaited_room().map(|task| task.instance.index);
+    let waits = index.is_some() || service.awaits_address() && service.outdated() > 0;
+    (waits && service.spec.members.is_none()).then(|| PendingAction {
+        index,
+        kind: ActionKind::Stop(StopCause::Update),
+        reason: format!("it stops for the update {}", successor_condition(service)),
+        output: None,
+    })
+}
+
+fn successor_condition(service: &Service) -> &'static str {
+    if service.awaits_address() {
+        return "when the services that the new version refers to are ready";
+    }
+    "when the agents and the quota have room for its successor"
 }
 
 fn purpose(cause: StopCause) -> &'static str {

@@ -126,7 +126,7 @@ impl Services {
 
     /// Reports to the plan which services wait for an address.
     pub(super) fn update_address_waits(&mut self, context: &mut Context<Message>) {
-        let services = self.plan.services().iter();
+        let services = self.plan.active().map(|service| (&service.spec.id, service));
         let changed: BTreeMap<String, bool> = services
             .filter(|(_, service)| self.missing_address(service).is_some() != service.awaits_address())
             .map(|(id, service)| (id.clone(), !service.awaits_address()))
@@ -236,6 +236,7 @@ mod tests {
             rollback_reason: None,
             base: 0,
             is_stable: true,
+            needs_room: false,
         };
         plan.step(0, Input::Put(Box::new(desired)), &mut Vec::new());
     }

@@ -57,7 +57,7 @@ pub(super) struct PlacementWait {
 /// The offers for one role that no decision has used yet, by agent.
 #[derive(Debug)]
 pub(super) struct UnusedOffers<'a> {
-    role: &'a str,
+    pub(super) role: &'a str,
     framework_id: &'a str,
     by_agent: BTreeMap<&'a str, Vec<&'a Offer>>,
     /// The ports that belong to instances with a stable identity, by agent.
@@ -69,7 +69,7 @@ pub(super) struct UnusedOffers<'a> {
 }
 
 impl UnusedOffers<'_> {
-    fn of(&self, agent_id: &str) -> Option<AgentOffers<'_>> {
+    pub(super) fn of(&self, agent_id: &str) -> Option<AgentOffers<'_>> {
         Some(AgentOffers {
             offers: self.by_agent.get(agent_id)?,
             role: self.role,
@@ -92,7 +92,7 @@ impl UnusedOffers<'_> {
         })
     }
 
-    fn prepare(&mut self, change: VolumeChange, decisions: &mut OfferDecisions) {
+    pub(super) fn prepare(&mut self, change: VolumeChange, decisions: &mut OfferDecisions) {
         self.prepare_on(&change.volume_set.agent.agent_id.clone(), change, decisions);
     }
 
@@ -158,6 +158,7 @@ impl Services {
         for (service, indices) in self.missing_in(role, true) {
             self.place_members(service, indices.into_iter().collect(), &mut unused, decisions);
         }
+        self.reserve_rooms(&mut unused, decisions);
         self.change_volumes(&mut unused, decisions);
         self.release_surplus(&mut unused, decisions);
         unused
@@ -173,7 +174,12 @@ impl Services {
     }
 
     fn destroy_obsolete_volumes(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
-        for volume_set in self.plan.volume_sets().obsolete() {
+        for volume_set in self
+            .plan
+            .volume_sets()
+            .obsolete()
+            .filter(|set| !self.is_kept_for_successor(set))
+        {
             let agent = unused.of(&volume_set.agent.agent_id);
             let Some(agent) = agent.filter(|agent| agent.role == volume_set.role_or(self.roles.own())) else {
                 continue;
@@ -200,7 +206,12 @@ impl Services {
     /// Releases reservations that no instance needs, such as those of a sidecar that outlived the volumes. Those of
     /// volumes without a record stay, so that a service that adopts the volumes gets the same ports.
     fn release_leftovers(&self, unused: &mut UnusedOffers<'_>, decisions: &mut OfferDecisions) {
-        let needed: BTreeSet<String> = self.identities().map(VolumeSet::reservation_id).collect();
+        let rooms = self
+            .plan
+            .volume_sets()
+            .obsolete()
+            .filter(|set| self.is_kept_for_successor(set));
+        let needed: BTreeSet<String> = self.identities().chain(rooms).map(VolumeSet::reservation_id).collect();
         let recorded: BTreeSet<String> = self.plan.volume_sets().all().map(VolumeSet::reservation_id).collect();
         for agent_id in unused.by_agent.keys().copied().collect::<Vec<_>>() {
             let resources = unused.by_agent[agent_id].iter().flat_map(|offer| &offer.resources);
@@ -460,8 +471,15 @@ impl Services {
     }
 
     /// Stores and requests the changes that have no launch. The next step needs new offers, so none are filtered.
-    pub(super) async fn prepare(&mut self, context: &mut Context<Message>, offers: &mut Offers, all: Vec<Preparation>) {
-        if all.is_empty() {
+    pub(super) async fn prepare(
+        &mut self,
+        context: &mut Context<Message>,
+        offers: &mut Offers,
+        decisions: &mut OfferDecisions,
+    ) {
+        let all = std::mem::take(&mut decisions.prepared);
+        let secured = std::mem::take(&mut decisions.secured);
+        if all.is_empty() && secured.is_empty() {
             return;
         }
         for (offer_ids, change) in all {
@@ -477,6 +495,7 @@ impl Services {
             }
             self.step(context, Input::VolumeSet(Box::new(change.volume_set)));
         }
+        self.confirm_room(context, secured);
         offers.refuse_for(Duration::ZERO);
         self.request_offers(context);
     }

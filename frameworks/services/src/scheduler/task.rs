@@ -8,7 +8,7 @@ use proffer_proto::secrets;
 use proffer_proto::v1::{
     CommandInfo, ContainerInfo, Environment, Label, Labels, NetworkInfo, TaskInfo, container_info, environment,
 };
-use proffer_sdk::offers::{Placement, TaskShape};
+use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Pod, Task, operations, pod};
 pub(crate) use proffer_task_spec::task_info::kill_policy;
 use proffer_task_spec::task_info::{
@@ -17,6 +17,7 @@ use proffer_task_spec::task_info::{
 use prost::Message as _;
 
 use super::{Message, private_ports, task_checks};
+pub(crate) use crate::fit::shape;
 use crate::placeholders::{InstanceContext, fill};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::{self, Run, SHARED, ServiceSpec, Sidecar};
@@ -49,19 +50,6 @@ impl Launchable {
 /// Generates a unique task id.
 pub(crate) fn fresh_id(instance: &InstanceId) -> String {
     instance.task_id(&uuid::Uuid::new_v4().simple().to_string()[..12])
-}
-
-/// The resources of an instance, including its sidecars.
-pub(crate) fn shape(spec: &ServiceSpec) -> TaskShape {
-    let scalars = spec.scalars().into_iter();
-    let mut shape = scalars.fold(TaskShape::default(), |shape, (name, amount)| shape.scalar(name, amount));
-    for port in &spec.ports {
-        shape = match port.port {
-            0 => shape.any_ports(1),
-            number => shape.fixed_port(number),
-        };
-    }
-    shape
 }
 
 /// Pairs the specification's port names with the placement's ports.

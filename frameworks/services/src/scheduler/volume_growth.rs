@@ -6,7 +6,8 @@ use proffer_proto::lifecycle::{EXECUTOR_ID, Reply, Request};
 use proffer_sdk::Context;
 
 use super::{Message, Services};
-use crate::catalogue::{ServiceStatus, State};
+use crate::catalogue::{ActionKind, PendingAction, ServiceStatus, State};
+use crate::inventory::{AgentState, Inventory};
 use crate::plan::volume_sets::PersistentVolume;
 use crate::plan::{InstanceId, Millis, Phase};
 
@@ -113,6 +114,32 @@ impl Services {
                 Some(growth_reason(volume, volume.size, report.pending_reason(volume)?))
             });
             instance.pending_reason = instance.pending_reason.take().or(reason);
+        }
+
+        // The volumes of parked instances grow too, for example for an import. An absent agent is not waited for.
+        for location in &status.retained_volumes {
+            let is_active = |inventory: &Inventory| inventory.state(&location.agent_id) == Some(AgentState::Active);
+            let instance = InstanceId::new(&spec.id, location.index);
+            let parked = self
+                .plan
+                .volume_sets()
+                .of(&instance)
+                .filter(|set| set.exists && set.move_target.is_none());
+            let parked = parked.filter(|_| self.inventory.as_deref().is_none_or(is_active));
+            for volume in parked.iter().flat_map(|set| &set.volumes) {
+                status
+                    .pending
+                    .extend(volume.wanted_size(spec).map(|size| PendingAction {
+                        index: None,
+                        kind: ActionKind::Start,
+                        reason: growth_reason(
+                            volume,
+                            size,
+                            &format!("the agent of {instance} has not offered enough free disk"),
+                        ),
+                        output: None,
+                    }));
+            }
         }
     }
 }

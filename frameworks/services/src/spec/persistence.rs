@@ -56,6 +56,12 @@ impl ServiceSpec {
         volumes.filter_map(|volume| Some((volume, volume.persistent_mib()?)))
     }
 
+    /// The size of the persistent volume at a path, in MiB.
+    pub(crate) fn volume_size(&self, path: &str) -> Option<f64> {
+        self.persistent_volumes()
+            .find_map(|(volume, size)| (volume.path == path).then_some(size))
+    }
+
     /// The volumes, with the sizes of persistent ones set to 0, because a size change needs no restart.
     pub(super) fn volumes_without_sizes(&self) -> Vec<VolumeSpec> {
         let mut volumes = self.volumes.clone();

@@ -25,6 +25,11 @@ pub struct Accepted {
     /// For a rollback, the version that was restored.
     #[serde(skip_serializing_if = "Option::is_none", rename = "again")]
     pub restored_version: Option<u64>,
+    /// The id of the change in the service's `changes`. It is absent if nothing was changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The result of an accepted restart or replacement of an instance.
@@ -36,6 +41,11 @@ pub struct InstanceAccepted {
     /// The ids of the volumes that are to be destroyed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// The id of the change in the service's `changes`. It is absent if nothing was changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The result of a dry run.
@@ -73,6 +83,22 @@ pub struct Preview {
     /// The agents on which revocable tasks would be preempted.
     #[serde(skip_serializing_if = "Vec::is_empty", rename = "recalls")]
     pub preemptions: Vec<Preemption>,
+    /// Why the change would be refused, and what to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// True if the change would be refused, or instances would wait for a secret or for room. Schedulers before 0.1.4
+    /// omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<bool>,
+}
+
+impl Preview {
+    /// Returns true if the change starts instances for which the agents or the quota have no room now.
+    pub fn lacks_room(&self) -> bool {
+        !self.unchanged && (self.unplaceable > 0 || self.quota.iter().any(|quota| quota.beyond_limit))
+    }
 }
 
 /// One instance that would be started.

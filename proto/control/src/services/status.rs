@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Spec;
+use crate::changes::Verdicts;
 
 /// Milliseconds: a Unix timestamp or a duration.
 type Millis = u64;
@@ -69,6 +70,8 @@ pub struct ServiceStatus<S = Spec> {
     /// The postponed actions: stops, serial starts and `after_ready` steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<PendingAction>,
+    #[serde(flatten)]
+    pub verdicts: Verdicts,
 }
 
 /// A start, stop or `after_ready` step that the scheduler has postponed, and the reason.

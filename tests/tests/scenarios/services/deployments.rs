@@ -63,7 +63,7 @@ async fn a_pipeline_plans_applies_and_removes_a_service() -> anyhow::Result<()> 
         &json!({"command": "echo no such table >&2; exit 3", "update": update}),
     )?;
     let evidence = [
-        "version 2 was reverted",
+        "version 2 was rolled back",
         "the last output of the task web.",
         "no such table",
     ];

@@ -83,7 +83,7 @@ async fn with_default_settings_a_version_that_crashes_after_its_start_is_reverte
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(1), "{said}");
     ensure!(
-        said.contains("version 2 was reverted") && said.contains("did not stay ready for 10 s"),
+        said.contains("version 2 was rolled back") && said.contains("did not stay ready for 10 s"),
         "{said}"
     );
     ensure!(services.done(3).await? == first, "no old instance has ended");
@@ -95,7 +95,7 @@ async fn with_default_settings_a_version_that_crashes_after_its_start_is_reverte
     // A retry has the instance version 2 again, but fails under its own number.
     let retried = String::from_utf8(proffer(&master, &update).await?.stderr)?;
     ensure!(
-        retried.contains("version 4 was reverted: version 4 did not stay ready"),
+        retried.contains("version 4 was rolled back: version 4 did not stay ready"),
         "{retried}"
     );
     services.stop().await?;

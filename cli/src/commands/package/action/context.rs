@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use proffer_control_api::services::ServiceStatus;
+use tokio::sync::watch;
 
 use crate::commands::exec::Signals;
 use crate::commands::package::installation::Installation;
@@ -20,6 +21,14 @@ pub(super) struct Context<'a> {
     pub(super) framework: String,
     pub(super) token_file: Option<PathBuf>,
     pub(super) allows_new_privileges: bool,
+    /// Gets the reason if the action loses its lock.
+    pub(super) lock_loss: watch::Receiver<String>,
+}
+
+/// The events that stop the current step.
+pub(super) struct Interruptions {
+    pub(super) signals: Signals,
+    pub(super) lock_loss: watch::Receiver<String>,
 }
 
 /// A failed step. Unlike a [`Failure`], it can have any exit code.
@@ -34,11 +43,15 @@ impl Context<'_> {
     /// service outside the installation.
     pub(super) async fn service(&self, id: &str) -> Result<ServiceStatus, Failure> {
         let service = status(self.client, id).await?;
-        let is_own = Installation::name_of(&service) == Some(self.name) && service.role == self.role;
-        match is_own && !service.removed {
-            true => Ok(service),
-            false => Err(foreign_service(self.name, id)),
+        self.check_own(&service).map(|()| service)
+    }
+
+    pub(super) fn check_own(&self, service: &ServiceStatus) -> Result<(), Failure> {
+        let is_own = Installation::name_of(service) == Some(self.name) && service.role == self.role;
+        if !is_own || service.removed {
+            return Err(foreign_service(self.name, &service.spec.id));
         }
+        Ok(())
     }
 }
 
@@ -57,9 +70,9 @@ impl From<Failure> for StepFailure {
     }
 }
 
-/// Drops the work if a signal arrives, or has arrived since the last call.
+/// Drops the work if an interruption arrives, or has arrived since the last call.
 pub(super) async fn unless_interrupted<T, E: Into<StepFailure>>(
-    signals: &mut Signals,
+    Interruptions { signals, lock_loss }: &mut Interruptions,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, StepFailure> {
     tokio::select! {
@@ -68,6 +81,7 @@ pub(super) async fn unless_interrupted<T, E: Into<StepFailure>>(
             code: 128 + signal as u8,
             message: "interrupted".to_owned(),
         }),
+        Ok(()) = lock_loss.changed() => Err(Failure::failed(&*lock_loss.borrow()).into()),
         result = work => result.map_err(Into::into),
     }
 }

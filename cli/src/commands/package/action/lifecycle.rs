@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use proffer_control_api::services::{Accepted, ServiceStatus, UpdateState};
 use proffer_packages::Overrides;
 use proffer_packages::steps::Subject;
-use tokio::time::Instant;
 
 use super::context::Context;
 use super::instances::{self, Instance};
 use crate::commands::OrFail as _;
 use crate::commands::package::deploy;
 use crate::commands::package::installation::Installation;
-use crate::commands::service::listing::appended_reasons;
 use crate::commands::service::path;
-use crate::commands::service::run::{self, Rollout};
-use crate::exit::{Failure, FailureKind};
+use crate::commands::service::rollout::{self, Rollout};
+use crate::commands::workload::decode;
+use crate::commands::workload::wait::{Progress, Wait};
+use crate::exit::Failure;
 
 pub(super) struct Lifecycle<'a> {
     context: &'a Context<'a>,
@@ -55,11 +55,12 @@ impl<'a> Lifecycle<'a> {
         match (&subject.index, &old[..]) {
             (Some(_), [instance]) => {
                 let route = format!("{}/instances/{}/restart", path(id), instance.state.index);
-                client.request("POST", &route, None).await?;
+                client.change("POST", &route, None).await?;
                 self.await_new_tasks(subject, &old, None).await
             }
             _ => {
-                let Accepted { version, .. } = client.call("POST", &format!("{}/restart", path(id)), None).await?;
+                let Accepted { version, .. } =
+                    decode(client.change("POST", &format!("{}/restart", path(id)), None).await?)?;
                 self.versions.insert(id.clone(), version);
                 self.await_new_tasks(subject, &old, Some(version)).await
             }
@@ -90,15 +91,8 @@ impl<'a> Lifecycle<'a> {
             return self.poll(subject, "to be ready", is_ready).await;
         }
         let current = self.context.service(id).await?.version;
-        let (version, started) = (self.versions.get(id).copied().unwrap_or(current), Instant::now());
-        loop {
-            let remaining = subject.timeout_seconds.saturating_sub(started.elapsed().as_secs());
-            match run::wait(self.context.client, vec![Rollout::new(id, version)], Some(remaining)).await {
-                Err(failure) if failure.kind == FailureKind::Unreachable && remaining > 0 => {}
-                result => return result,
-            }
-            run::sleep_between_polls(started).await;
-        }
+        let rollout = Rollout::new(id, self.versions.get(id).copied().unwrap_or(current));
+        rollout::wait(self.context.client, vec![rollout], Some(subject.timeout_seconds)).await
     }
 
     async fn instances_to_stop(
@@ -146,23 +140,15 @@ impl<'a> Lifecycle<'a> {
         goal: &str,
         is_done: impl Fn(&ServiceStatus) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
-        let (id, seconds, started) = (&subject.service, subject.timeout_seconds, Instant::now());
-        loop {
-            let reasons = match self.context.service(id).await {
-                Ok(service) if is_done(&service)? => return Ok(()),
-                Ok(service) => appended_reasons(&service),
-                Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Failed) => {
-                    format!("; {failure}")
-                }
-                Err(failure) => return Err(failure),
-            };
-            if started.elapsed().as_secs() >= seconds {
-                return Err(Failure::failed(format!(
-                    "timed out after {seconds} s waiting for `{id}` {goal}{reasons}"
-                )));
+        let wait = Wait::new(self.context.client, subject.timeout_seconds);
+        let watched = rollout::watch(wait, &subject.service, |service, _| {
+            self.context.check_own(service)?;
+            if is_done(service)? {
+                return Ok(Progress::Done(()));
             }
-            run::sleep_between_polls(started).await;
-        }
+            Ok(Progress::Pending(format!("timed out waiting for it {goal}")))
+        });
+        watched.await
     }
 }
 

@@ -76,6 +76,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         outage: None,
         retained_volumes: Vec::new(),
         pending: Vec::new(),
+        verdicts: Default::default(),
     };
     Catalogue {
         services: [("web".to_owned(), status)].into(),
@@ -213,4 +214,25 @@ fn dns_names_unready_members_on_request_also_on_a_standby() {
             assert_eq!(directory.ready.services["web"].addresses.len(), 1);
         }
     }
+}
+
+#[test]
+fn incremental_updates_equal_full_ones() {
+    let mut catalogue = Catalogue::default();
+    let mut full = Directory::new(0);
+    let mut incremental = Directory::new(0);
+    let mut seen = Some(0);
+    for step in 0..500 {
+        let mut status = web(&[step % 2 == 0, step % 3 == 0]).services["web"].clone();
+        status.role = format!("role-{}", step / 40);
+        catalogue.set(format!("web-{}", step % 7), (step % 5 > 0).then_some(status));
+        if step % 4 == 0 {
+            let ids = catalogue.changes_since(&mut seen).unwrap();
+            incremental.update_services(&catalogue, &addresses(), &ids);
+            full.update(&catalogue, &addresses());
+            assert_eq!(format!("{incremental:?}"), format!("{full:?}"));
+        }
+    }
+    (0..2000).for_each(|_| catalogue.set("web".to_owned(), None));
+    assert_eq!(catalogue.changes_since(&mut seen), None);
 }

@@ -40,6 +40,7 @@ impl Bench {
             rollback_reason: None,
             base: 0,
             is_stable: true,
+            needs_room: false,
         })));
         for index in 0..instances {
             bench.launch(index, "t", index);

@@ -178,6 +178,7 @@ impl World {
             rollback_reason: self.rollback_reason.clone(),
             base: self.base,
             is_stable: self.stable == Some(self.version),
+            needs_room: false,
         };
         self.step(Input::Put(Box::new(put)));
     }

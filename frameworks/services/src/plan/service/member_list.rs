@@ -131,7 +131,11 @@ impl Service {
 
     /// Applies a new specification.
     pub(super) fn update_references(&mut self) {
-        self.dependencies.references = self.spec.references();
+        let references = self.spec.references();
+        // No instance may stop before the scheduler has resolved the new references.
+        self.dependencies.awaits_address |=
+            references.services != self.references().services && !references.services.is_empty();
+        self.dependencies.references = references;
     }
 
     /// Re-evaluates the member list. Returns true if the set of members with an old list has changed.

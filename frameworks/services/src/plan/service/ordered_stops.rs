@@ -35,6 +35,8 @@ pub enum StopBlocker {
     Held,
     /// The update is paused, or observes the members that have the new version.
     Rollout,
+    /// Its successor lacks room, or the address of another service.
+    Successor,
     /// The member with this index is stopping.
     Stopping(u32),
     /// The member with this index is not ready.
@@ -414,6 +416,9 @@ impl Service {
         }
         if let Some(other) = unready.iter().find(|other| **other != index) {
             return Some(StopBlocker::NotReady(*other));
+        }
+        if cause == StopCause::Update && self.lacks_successor(index) {
+            return Some(StopBlocker::Successor);
         }
         let highest = *self.slots.keys().next_back()?;
         (cause == StopCause::ScaleDown && index < highest && !self.is_wanted(highest))

@@ -28,11 +28,13 @@ impl Service {
             // extended.
             self.rollout.extend(now.saturating_add(progress_timeout(&self.spec)));
         }
+        let without_room = self.awaited_room().map(|task| task.instance.index);
         if self.rollout.evaluate(now, progress_timeout(&self.spec), count) {
             let gate = self
                 .gate()
                 .map(|gate| format!("; the gate has not succeeded in instance {}", gate.index));
-            let failure = gate.or_else(|| self.last_failure());
+            let room = without_room.map(|index| format!("; the successor of instance {index} found no room"));
+            let failure = gate.or_else(|| self.last_failure()).or(room);
             if let (RolloutState::Failed { reason }, Some(failure)) = (&mut self.rollout.state, failure) {
                 reason.push_str(&failure);
             }
@@ -90,6 +92,7 @@ impl Service {
                         .filter(|_| self.counters.ready > min_available + under_observation)
                 })
                 .copied()
+            && !self.lacks_successor(index)
         {
             self.kill(index, effects);
         }

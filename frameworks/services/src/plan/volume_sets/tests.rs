@@ -38,6 +38,7 @@ impl Bench {
             rollback_reason: None,
             base: 0,
             is_stable: true,
+            needs_room: false,
         };
         self.step(now, Input::Put(Box::new(put)));
     }

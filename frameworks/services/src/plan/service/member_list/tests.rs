@@ -54,6 +54,7 @@ impl Model {
             rollback_reason: None,
             base: 0,
             is_stable: self.is_stable,
+            needs_room: false,
         })));
     }
 

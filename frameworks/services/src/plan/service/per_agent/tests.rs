@@ -60,6 +60,7 @@ impl Cluster {
             rollback_reason: None,
             base: 0,
             is_stable: true,
+            needs_room: false,
         };
         self.desired = Some(desired.clone());
         self.step(Input::Put(Box::new(desired)));
