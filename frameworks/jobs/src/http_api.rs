@@ -1,33 +1,45 @@
-//! The HTTP API. `proto/control/openapi/jobs.json` describes its routes. Handlers only decode, and pass the request to the scheduler.
+//! The HTTP API. `proto/control/openapi/jobs.json` describes its routes. Handlers decode, wait for masters and agents,
+//! and call the event loop.
 
+#[cfg(test)]
+mod openapi;
+mod session;
+
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, Query, State};
+use axum::extract::{self, DefaultBodyLimit, Path, Query};
 use axum::http::{StatusCode, header};
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::routing::{MethodRouter, get, post};
+use axum::{Json, Router};
+use futures_util::FutureExt as _;
 use proffer_http::metrics::CONTENT_TYPE;
 use proffer_proto::Rejection;
-use proffer_sdk::http_api::{error_response, reject_cross_site, rejected};
-use proffer_sdk::{Caller, Masters, Publisher, Sender};
+use proffer_sdk::http_api::reject_cross_site;
+use proffer_sdk::internal::{RequestError, RequestId, call};
+use proffer_sdk::{Caller, Context};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::oneshot;
 
-use crate::outputs::{Cleaned, Removal, Sandbox, TaskOutputs};
-use crate::request::{Action, Request, RequestError};
-use crate::request_shares::{self, RequestShares};
-use crate::selection::RetryOptions;
+use crate::outputs::{self, Cleaned, Removal, Sandbox, TaskOutputs};
+use crate::scheduler::{Change, Jobs, Repeatable, Request, Retry};
 use crate::spec::{BYTES_MAX, JobSpec, file};
-use crate::status::Removed;
+use crate::status::{Accepted, CancelledTasks, JobStatus, Removed};
 use crate::uploads::{self, Uploads};
+pub(crate) use session::Api;
+use session::{Pending, Session, Transfer};
 
-type Scheduler = State<Sender<Request>>;
-type Reply = Result<Json<Value>, RequestError>;
+type Reply<T> = Result<Json<T>, RequestError>;
+type Changed<T> = Reply<Accepted<T>>;
+
+/// The id of a run, the name of a step, and an index.
+type TaskPath = Path<(String, String, u32)>;
 
 #[derive(serde::Deserialize)]
 struct FilePart {
@@ -36,190 +48,241 @@ struct FilePart {
     offset: u64,
 }
 
-pub(crate) fn router(
-    scheduler: Sender<Request>,
-    uploads: Arc<Uploads>,
-    masters: Masters,
-    publisher: Publisher,
-    is_connected: Arc<AtomicBool>,
-) -> Router {
-    let by_id = |action: fn(String) -> Action| {
-        move |scheduler: Scheduler, caller: Caller, Path(id): Path<String>| send(scheduler, caller, action(id))
-    };
+pub(crate) fn router(api: Arc<Api>, uploads: Arc<Uploads>, is_connected: Arc<AtomicBool>) -> Router {
+    let cancel = action(|jobs, context, change, id| jobs.cancel(context, change, id).boxed());
+    let start = action(|jobs, context, change, id| jobs.start(context, change, id).boxed());
+    let pause = action(|jobs, context, change, id| jobs.pause(context, change, id).boxed());
+    let resume = action(|jobs, context, change, id| jobs.resume(context, change, id).boxed());
+    let take_over = action(|jobs, context, change, id| jobs.take_over(context, change, id).boxed());
+    let health = async move || health(is_connected.load(Ordering::Relaxed));
     Router::new()
         .route("/v1/jobs", get(list).post(submit))
-        .route("/v1/jobs/{id}", get(by_id(Action::Show)).delete(remove))
-        .route("/v1/jobs/{id}/runs", get(by_id(Action::Runs)))
-        .route("/v1/jobs/{id}/cancel", post(by_id(Action::Cancel)))
+        .route("/v1/jobs/{id}", get(show).delete(remove))
+        .route("/v1/jobs/{id}/runs", query(Jobs::runs))
+        .route("/v1/jobs/{id}/cancel", cancel)
         .route("/v1/jobs/{id}/retry", post(retry))
-        .route("/v1/jobs/{id}/spec", get(by_id(Action::Spec)))
-        .route("/v1/jobs/{id}/start", post(by_id(Action::Start)))
-        .route("/v1/jobs/{id}/pause", post(by_id(Action::Pause)))
-        .route("/v1/jobs/{id}/resume", post(by_id(Action::Resume)))
-        .route("/v1/jobs/{id}/take-over", post(by_id(Action::TakeOver)))
-        .route("/v1/jobs/{id}/tasks", get(by_id(Action::Tasks)))
+        .route("/v1/jobs/{id}/spec", query(Jobs::spec))
+        .route("/v1/jobs/{id}/start", start)
+        .route("/v1/jobs/{id}/pause", pause)
+        .route("/v1/jobs/{id}/resume", resume)
+        .route("/v1/jobs/{id}/take-over", take_over)
+        .route("/v1/jobs/{id}/tasks", query(Jobs::tasks))
         // These have routes of their own, because an older scheduler would ignore a body and act on the whole run.
         .route("/v1/jobs/{id}/tasks/cancel", post(cancel_tasks))
         .route("/v1/jobs/{id}/tasks/retry", post(retry_tasks))
         .route("/v1/jobs/{id}/clean", post(clean))
-        .route("/v1/jobs/{id}/outputs", get(by_id(Action::ListOutputs)))
+        .route("/v1/jobs/{id}/outputs", query(Jobs::list_outputs))
         .route("/v1/jobs/{id}/outputs/{step}/{index}", get(list_task_outputs))
         .route("/v1/jobs/{id}/outputs/{step}/{index}/file", get(read_output))
         .route("/v1/plan", post(plan))
         .route("/metrics", get(metrics))
-        .route(
-            "/health",
-            get(async move || health(is_connected.load(Ordering::Relaxed))),
-        )
-        .with_state(scheduler)
-        .merge(uploads::http_api::router(uploads))
-        .layer(Extension(masters))
+        .route("/health", get(health))
+        .with_state(api.clone())
+        .merge(uploads::http_api::router(uploads).route_layer(from_fn_with_state(api, as_transfer)))
         // Higher than `BYTES_MAX`, so that most oversized jobs reach the parser, whose rejection names the real limit.
         .layer(DefaultBodyLimit::max(4 * BYTES_MAX))
-        .layer(from_fn_with_state(RequestShares::new(publisher), request_shares::admit))
         .layer(from_fn(reject_cross_site))
 }
 
-async fn list(scheduler: Scheduler, caller: Caller) -> Reply {
-    send(scheduler, caller, Action::List).await
+/// A route that reads one job.
+fn query<T: Serialize + Send + 'static>(
+    function: fn(&Jobs, &Caller, &str) -> Result<T, RequestError>,
+) -> MethodRouter<Arc<Api>> {
+    get(move |session: Session, Path(id): Path<String>| async move {
+        let result = session.read(move |jobs, caller| function(jobs, caller, &id));
+        result.await.map(Json)
+    })
 }
 
-async fn submit(scheduler: Scheduler, caller: Caller, body: Bytes) -> Reply {
-    send(scheduler, caller, Action::Submit(parse(&body)?)).await
+/// A route that changes one job, and has no body.
+fn action<T: Repeatable>(
+    function: for<'a> fn(&'a mut Jobs, &'a mut Context<Request>, Change, String) -> Pending<'a, Accepted<T>>,
+) -> MethodRouter<Arc<Api>> {
+    post(
+        move |session: Session, request: RequestId, Path(id): Path<String>| async move {
+            session
+                .change(request, move |jobs, context, change| {
+                    function(jobs, context, change, id)
+                })
+                .await
+        },
+    )
 }
 
-async fn plan(scheduler: Scheduler, caller: Caller, body: Bytes) -> Reply {
-    send(scheduler, caller, Action::Plan(parse(&body)?)).await
+async fn as_transfer(_permit: Transfer, request: extract::Request, next: Next) -> Response {
+    next.run(request).await
 }
 
-async fn cancel_tasks(scheduler: Scheduler, caller: Caller, Path(id): Path<String>, body: Bytes) -> Reply {
-    let selection = decode(&body, "the fields step and indices")?;
-    send(scheduler, caller, Action::CancelTasks(id, selection)).await
+async fn list(session: Session) -> Reply<Vec<JobStatus>> {
+    session.read(Jobs::list).await.map(Json)
 }
 
-async fn retry(scheduler: Scheduler, masters: Extension<Masters>, caller: Caller, id: Path<String>) -> Reply {
-    retry_tasks(scheduler, masters, caller, id, Bytes::from_static(b"{}")).await
+async fn show(session: Session, Path(id): Path<String>) -> Reply<JobStatus> {
+    let caller = session.caller.clone();
+    let status = call(&session.api.scheduler, |jobs: &mut Jobs, context| {
+        jobs.show(context, caller, id).boxed()
+    });
+    status.await.map(Json)
 }
 
-/// Asks the agents for lost outputs outside the scheduler's event loop, so that a slow agent does not block it.
-async fn retry_tasks(
-    scheduler: Scheduler,
-    Extension(masters): Extension<Masters>,
-    caller: Caller,
+/// Parses and checks a job for a plan or a submission. Returns it with its warnings.
+async fn check_job(session: &Session, body: &[u8]) -> Result<(JobSpec, Vec<String>), RequestError> {
+    let mut spec = JobSpec::from_value(file::parse(body.to_vec())?.into())?;
+    let resolved = session.read(move |jobs, caller| Ok((jobs.resolve_role(caller, &mut spec)?, spec)));
+    let (replaced, spec) = resolved.await?;
+    let preflight = &session.api.preflight;
+    let warnings = preflight.check(&session.caller, &spec, replaced.as_deref()).await?;
+    Ok((spec, warnings))
+}
+
+async fn plan(session: Session, body: Bytes) -> Changed<JobStatus> {
+    let (spec, warnings) = check_job(&session, &body).await?;
+    let status = session.call(|jobs, context, caller| jobs.plan(context, caller, spec).boxed());
+    Ok(Json(Accepted {
+        result: status.await?,
+        change: None,
+        warnings,
+    }))
+}
+
+async fn submit(session: Session, request: RequestId, body: Bytes) -> Changed<JobStatus> {
+    // A refusal counts only if the request is no repetition.
+    let checked = check_job(&session, &body).await;
+    let accepted = session.change(request.with_body(&body), |jobs, context, change| match checked {
+        Ok((spec, warnings)) => jobs.submit(context, Change { warnings, ..change }, spec).boxed(),
+        Err(refusal) => ready(Err(refusal)).boxed(),
+    });
+    accepted.await
+}
+
+async fn cancel_tasks(
+    session: Session,
+    request: RequestId,
     Path(id): Path<String>,
     body: Bytes,
-) -> Reply {
-    let options: RetryOptions = decode(&body, "the fields tasks, force, job, upload and fields")?;
-    let Json(plan) = send(scheduler.clone(), caller.clone(), Action::PlanRetry(id)).await?;
-    let (id, framework_id, tasks): (String, String, _) =
-        serde_json::from_value(plan).expect("the scheduler responds with the run's outputs");
-    let lost = crate::outputs::lost(&masters, &framework_id, tasks).await?;
-    send(scheduler, caller, Action::Retry(id, Box::new(options), lost)).await
+) -> Changed<CancelledTasks> {
+    let selection = decode(&body, "the fields step and indices")?;
+    let accepted = session.change(request.with_body(&body), |jobs, context, change| {
+        jobs.cancel_tasks(context, change, id, selection).boxed()
+    });
+    accepted.await
+}
+
+async fn retry(transfer: Transfer, request: RequestId, id: Path<String>) -> Changed<JobStatus> {
+    retry_tasks(transfer, request, id, Bytes::from_static(b"{}")).await
+}
+
+async fn retry_tasks(
+    Transfer(session): Transfer,
+    request: RequestId,
+    Path(id): Path<String>,
+    body: Bytes,
+) -> Changed<JobStatus> {
+    let checked = check_retry(&session, id, &body).await;
+    let accepted = session.change(request.with_body(&body), |jobs, context, change| match checked {
+        Ok((retry, warnings)) => jobs.retry(context, Change { warnings, ..change }, retry).boxed(),
+        Err(refusal) => ready(Err(refusal)).boxed(),
+    });
+    accepted.await
+}
+
+/// Asks the agents for lost outputs, and checks the job as the retry changes it.
+async fn check_retry(session: &Session, id: String, body: &[u8]) -> Result<(Retry, Vec<String>), RequestError> {
+    let options = decode(body, "the fields tasks, force, job, upload and fields")?;
+    let stored = session.call(move |jobs, context, caller| ready(jobs.stored_outputs(context, &caller, &id)).boxed());
+    let stored = stored.await?;
+    let retry = Retry {
+        lost: outputs::lost(&session.api.masters, &stored.framework_id, stored.tasks).await?,
+        run_id: stored.run_id,
+        options,
+    };
+
+    let retried = session.read(|jobs, caller| Ok((jobs.retried_spec(caller, &retry)?, retry)));
+    let (spec, retry) = retried.await?;
+    Ok((retry, session.api.preflight.check(&session.caller, &spec, None).await?))
 }
 
 fn health(is_connected: bool) -> Response {
-    let status = match is_connected {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    let status = if is_connected {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     };
-    (status, Json(json!({ "active": true, "connected": is_connected }))).into_response()
+    let body = json!({ "active": true, "connected": is_connected, "request_ids": true });
+    (status, Json(body)).into_response()
 }
 
-async fn metrics(scheduler: Scheduler, caller: Caller) -> Result<Response, RequestError> {
-    let Json(page) = send(scheduler, caller, Action::Metrics).await?;
-    let page = page.as_str().unwrap_or_default().to_owned();
+async fn metrics(session: Session) -> Result<Response, RequestError> {
+    let page = session.read(Jobs::metrics).await?;
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response())
 }
 
-async fn clean(
-    scheduler: Scheduler,
-    Extension(masters): Extension<Masters>,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Cleaned>, RequestError> {
-    let Json(removal) = send(scheduler.clone(), caller.clone(), Action::PlanRemoval(id)).await?;
-    let removal: Removal = serde_json::from_value(removal).expect("the scheduler responds with a removal");
-    let cleaned = removal.run(&masters).await?;
-    // A scheduler that misses this learns of the removal from the agents.
-    let _ = send(scheduler, caller, Action::Removed(removal.groups)).await;
-    Ok(Json(cleaned))
+async fn clean(Transfer(session): Transfer, request: RequestId, Path(id): Path<String>) -> Changed<Cleaned> {
+    // A repetition must not delete the results of a later run.
+    let repeated = request.clone();
+    let earlier =
+        session.call(|jobs, context, caller| async move { jobs.repeat(context, &caller, &repeated).await }.boxed());
+    if let Some(earlier) = earlier.await? {
+        return Ok(Json(earlier));
+    }
+
+    let job = id.clone();
+    let removal = session.call(move |jobs, context, caller| ready(jobs.plan_cleaning(context, &caller, &job)).boxed());
+    let cleaned = remove_results(&session, removal.await?).await?;
+    let accepted = session.change(request, |jobs, context, change| {
+        jobs.cleaned(context, change, id, cleaned).boxed()
+    });
+    accepted.await
 }
 
-async fn remove(
-    scheduler: Scheduler,
-    Extension(masters): Extension<Masters>,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Reply {
-    let Json(response) = send(scheduler.clone(), caller.clone(), Action::Remove(id)).await?;
-    let (removed, removal): (Vec<String>, Removal) =
-        serde_json::from_value(response).expect("the scheduler responds with a removal");
+async fn remove(Transfer(session): Transfer, request: RequestId, Path(id): Path<String>) -> Changed<Removed> {
+    let (sender, removal) = oneshot::channel();
+    let accepted = session.change(request, |jobs, context, change| {
+        jobs.remove(context, change, id, sender).boxed()
+    });
+    let mut accepted = accepted.await?;
+
     // The job is removed even if this fails. The leases of its remaining results are then ended.
-    let problems = match removal.run(&masters).await {
-        Ok(cleaned) => cleaned.problems,
-        Err(error) => vec![error.to_string()],
-    };
-    let _ = send(scheduler, caller, Action::Removed(removal.groups)).await;
-    Ok(Json(json!(Removed { removed, problems })))
+    if let Ok(removal) = removal.await {
+        accepted.result.problems = match remove_results(&session, removal).await {
+            Ok(cleaned) => cleaned.problems,
+            Err(error) => vec![error.to_string()],
+        };
+    }
+    Ok(accepted)
 }
 
-async fn list_task_outputs(
-    scheduler: Scheduler,
-    Extension(masters): Extension<Masters>,
-    caller: Caller,
-    Path(task): Path<(String, String, u32)>,
-) -> Result<Json<TaskOutputs>, RequestError> {
-    locate(scheduler, caller, task).await?.list(&masters).await.map(Json)
+async fn remove_results(session: &Session, removal: Removal) -> Result<Cleaned, RequestError> {
+    let cleaned = removal.run(&session.api.masters).await;
+    let refreshed = session.call(move |jobs, _, _| {
+        jobs.refresh_results(&removal.groups);
+        ready(Ok(())).boxed()
+    });
+    // A scheduler that misses this learns of the removal from the agents.
+    let _ = refreshed.await;
+    cleaned
+}
+
+async fn list_task_outputs(Transfer(session): Transfer, task: TaskPath) -> Reply<TaskOutputs> {
+    locate(&session, task).await?.list(&session.api.masters).await.map(Json)
 }
 
 async fn read_output(
-    scheduler: Scheduler,
-    Extension(masters): Extension<Masters>,
-    caller: Caller,
-    Path(task): Path<(String, String, u32)>,
+    Transfer(session): Transfer,
+    task: TaskPath,
     Query(FilePart { path, offset }): Query<FilePart>,
 ) -> Result<Vec<u8>, RequestError> {
-    locate(scheduler, caller, task)
-        .await?
-        .read(&masters, &path, offset)
+    let sandbox = locate(&session, task).await?;
+    sandbox.read(&session.api.masters, &path, offset).await
+}
+
+async fn locate(session: &Session, Path(task): TaskPath) -> Result<Sandbox, RequestError> {
+    session
+        .call(|jobs, context, caller| async move { jobs.locate_outputs(context, &caller, task).await }.boxed())
         .await
-}
-
-/// Only this lookup runs in the scheduler's event loop, so a slow agent does not block it.
-async fn locate(scheduler: Scheduler, caller: Caller, task: (String, String, u32)) -> Result<Sandbox, RequestError> {
-    let Json(sandbox) = send(scheduler, caller, Action::LocateOutputs(task)).await?;
-    Ok(serde_json::from_value(sandbox).expect("the scheduler responds with a sandbox"))
-}
-
-fn parse(body: &[u8]) -> Result<Box<JobSpec>, RequestError> {
-    Ok(Box::new(JobSpec::from_value(file::parse(body.to_vec())?.into())?))
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8], accepted: &str) -> Result<T, Rejection> {
     proffer_proto::expansion::check_json(body)?;
     serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not valid ({error})"), accepted))
 }
-
-async fn send(State(scheduler): Scheduler, caller: Caller, action: Action) -> Reply {
-    let (reply, response) = oneshot::channel();
-    // If the scheduler has stopped, this drops `reply`.
-    let _ = scheduler.send_bounded(Request { caller, action, reply }).await;
-    let stopped = |_| RequestError::Unavailable("the scheduler stopped before it responded".to_owned());
-    response.await.map_err(stopped)?.map(Json)
-}
-
-impl IntoResponse for RequestError {
-    fn into_response(self) -> Response {
-        let status = match &self {
-            Self::Rejected(rejection) | Self::AtShare(_, rejection) => return rejected(rejection),
-            Self::Forbidden(_) => StatusCode::FORBIDDEN,
-            Self::NotFound(_) => StatusCode::NOT_FOUND,
-            Self::Conflict(_) => StatusCode::CONFLICT,
-            Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        error_response(status, &self.to_string())
-    }
-}
-
-#[cfg(test)]
-mod openapi;

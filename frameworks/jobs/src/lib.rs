@@ -18,7 +18,8 @@
 //! | `store` | commits to the masters' replicated state |
 //! | `uploads`, [`outputs`] | archives on the scheduler's disk, and results in sandboxes |
 //! | `scheduler` | the SDK event loop: offers, task updates and requests |
-//! | `request`, `http_api`, `request_shares` | the HTTP API, and each team's share of the concurrent requests |
+//! | `receipt` | pure: the record by which a repeated request is recognized |
+//! | `http_api` | the HTTP API |
 //! | `metrics`, `web_ui` | Prometheus metrics, and the summaries for the web UI and `proffer status` |
 //! | `program` | flags and start-up |
 //!
@@ -39,8 +40,7 @@ pub mod outputs;
 mod program;
 mod progress;
 mod queue;
-mod request;
-mod request_shares;
+mod receipt;
 mod retry;
 mod run;
 mod schedule;

@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 use proffer_proto::Rejection;
 use proffer_proto::internal::results::Manifest;
 use proffer_proto::v1::{FileInfo, TaskStatus};
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::operator::AgentClient;
 use proffer_sdk::{CallError, Masters};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use self::agent::{Endpoints, TIMEOUT, sandbox_path};
-use crate::request::RequestError;
 
 pub(crate) use self::agent::KnownAgent;
 pub(crate) use self::results::{Removal, call_agents, lost};
@@ -76,7 +76,7 @@ pub(crate) fn manifest(status: &TaskStatus) -> Option<String> {
 }
 
 /// The sandbox of a task that has succeeded.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(crate) struct Sandbox {
     pub(crate) address: String,
     pub(crate) agent_id: String,
@@ -94,7 +94,7 @@ impl Sandbox {
         match response.status.as_u16() {
             200 => {}
             404 | 410 if self.manifest.is_none() => return self.list_unrecorded(masters).await,
-            410 => return Err(RequestError::Conflict(format!("they are gone: {}", response.text()))),
+            410 => return Err(RequestError::conflict(format!("they are gone: {}", response.text()))),
             _ => return Err(self.error(CallError::Rejected(response.text()))),
         }
         let digest = proffer_units::hex(&Sha256::digest(&response.body));
@@ -103,7 +103,7 @@ impl Sandbox {
             .as_ref()
             .is_none_or(|expected| digest.starts_with(expected));
         let manifest = response.json::<Manifest>().ok().filter(|_| is_intact);
-        let manifest = manifest.ok_or_else(|| RequestError::Conflict("their manifest has changed".to_owned()))?;
+        let manifest = manifest.ok_or_else(|| RequestError::conflict("their manifest has changed".to_owned()))?;
         let mut outputs = TaskOutputs::default();
         for file in manifest.files {
             outputs.files.insert(file.path.clone(), file.is_executable);
@@ -117,7 +117,7 @@ impl Sandbox {
         self.with_timeout(async {
             let mut agent = self.connect(masters).await?;
             let root = agent.list_files(&self.path("")).await.map_err(|error| match error {
-                CallError::Rejected(reason) => RequestError::Conflict(format!(
+                CallError::Rejected(reason) => RequestError::conflict(format!(
                     "the agent has removed the task's sandbox, or does not serve it ({reason})"
                 )),
                 error => self.error(error),
@@ -153,7 +153,7 @@ impl Sandbox {
         while let Some(entry) = pending.pop() {
             count += 1;
             if count + pending.len() > ENTRIES_MAX {
-                return Err(RequestError::Conflict(format!(
+                return Err(RequestError::conflict(format!(
                     "the outputs have more than {ENTRIES_MAX} files and directories; let the task write an archive"
                 )));
             }
@@ -183,7 +183,7 @@ impl Sandbox {
                 let part = agent.read_file(&path, start, Some(length as u64)).await;
                 let part = part.map_err(|error| self.error(error))?;
                 if part.kept_from.is_some() {
-                    return Err(RequestError::Conflict(
+                    return Err(RequestError::conflict(
                         "cannot read the output file: log rotation has removed a part of it".to_owned(),
                     ));
                 }
@@ -221,9 +221,9 @@ impl Sandbox {
 
     fn error(&self, error: CallError) -> RequestError {
         match error {
-            CallError::Rejected(reason) => RequestError::Conflict(reason.replace(&self.path(""), "")),
+            CallError::Rejected(reason) => RequestError::conflict(reason.replace(&self.path(""), "")),
             CallError::NotSubscribed(reason) | CallError::Disconnected(reason) => {
-                RequestError::Unavailable(format!("the agent at {} does not respond: {reason}", self.address))
+                RequestError::unavailable(format!("the agent at {} does not respond: {reason}", self.address))
             }
         }
     }

@@ -8,13 +8,12 @@ use anyhow::Context as _;
 use proffer_sdk::fenced_store::FencedStore;
 use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::restore::WriteCache;
-use proffer_sdk::{Driver, Roles, Sender};
+use proffer_sdk::{Driver, Roles};
 use proffer_units::unix_time;
 use tokio::sync::watch;
 
 use crate::http_api;
 use crate::queue::Queue;
-use crate::request::Request;
 use crate::scheduler::Jobs;
 use crate::store::LAYOUT;
 use crate::uploads::{Uploads, replication};
@@ -74,10 +73,10 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
 
 impl Program for JobsProgram {
     type Scheduler = Jobs;
-    type Remote = Sender<Request>;
+    type Remote = ();
     type Error = anyhow::Error;
 
-    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Jobs>, Sender<Request>)> {
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Jobs>, ())> {
         self.is_standby.send_replace(false);
         let (state, fence, cache) = (term.state(), term.fence(), &self.cache);
         let open = || FencedStore::open(state.clone(), fence.clone(), cache.clone(), LAYOUT);
@@ -91,15 +90,9 @@ impl Program for JobsProgram {
         let is_connected = Arc::new(AtomicBool::new(false));
         let uploads = self.uploads.clone();
         let driver = Jobs::driver(queue, store, uploads, roles, term.options(), is_connected.clone());
-        let sender = driver.sender();
-        term.answer(http_api::router(
-            sender.clone(),
-            self.uploads.clone(),
-            term.masters().clone(),
-            driver.publisher(),
-            is_connected,
-        ));
-        Ok((driver, sender))
+        let api = http_api::Api::new(driver.sender(), term.masters().clone(), driver.publisher());
+        term.answer(http_api::router(api, self.uploads.clone(), is_connected));
+        Ok((driver, ()))
     }
 
     fn stand_by(&mut self, active: Option<&str>) {

@@ -9,6 +9,7 @@ mod names;
 mod numbers;
 mod overview;
 mod owners;
+mod receipts;
 mod requests;
 mod schedules;
 mod stored;
@@ -19,11 +20,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_sdk::state::Capacity;
 
 pub(crate) use history::STORED_JOBS;
 pub(crate) use names::Target;
 pub(crate) use overview::{Failure, Overview};
+pub(crate) use receipts::ReceiptHolder;
 pub(crate) use requests::SubmissionUndo;
 pub(crate) use stored::{Key, MUTABLE_PREFIXES, UNCLAIMED_PREFIXES};
 
@@ -60,8 +63,8 @@ pub(crate) struct Queue {
     pub(crate) are_owners_unchecked: bool,
     /// The room in the masters' state.
     pub(crate) capacity: Capacity,
-    /// By team, why a scheduled run had no room.
-    pub(crate) refusals: BTreeMap<String, String>,
+    /// By team, why a run or a schedule had no room.
+    pub(crate) refusals: Mutex<BTreeMap<String, String>>,
     pub(crate) dirty: BTreeSet<Key>,
 }
 

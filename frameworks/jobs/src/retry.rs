@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use proffer_sdk::internal::RequestError;
+
 use crate::agent_failures::AgentFailures;
 use crate::indices::Indices;
-use crate::request::RequestError;
 use crate::run::{Run, state_by_dependencies};
 use crate::selection::{MESSAGE_RANGES_MAX, RetryOptions};
 use crate::status::{RunState, StepState};
@@ -40,7 +41,7 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
             let protected = progress.may_have_run();
             let repeated = required.intersection(&protected);
             if !repeated.is_empty() {
-                return Err(RequestError::Conflict(format!(
+                return Err(RequestError::conflict(format!(
                     "the retry must repeat the tasks {} of the step {}, which has `at_most_once`; --force allows that",
                     repeated.abridged(MESSAGE_RANGES_MAX),
                     step_spec.name
@@ -79,7 +80,7 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
 
 fn nothing_to_retry(run: &Run, selected: Option<usize>, is_restricted: bool) -> RequestError {
     let (id, remedy) = (run.id(), "--step and --index select tasks that have succeeded");
-    RequestError::Conflict(match selected {
+    RequestError::conflict(match selected {
         _ if is_restricted => format!("the failed tasks of `{id}` have `at_most_once`; --force repeats them"),
         Some(step) if run.step_states()[step] == StepState::Succeeded => {
             let name = &run.spec.steps[step].name;

@@ -9,6 +9,7 @@ use crate::Millis;
 use crate::agent_failures::AgentFailures;
 use crate::cause::{Cause, Outcome};
 use crate::progress::Progress;
+use crate::receipt::Receipt;
 use crate::spec::{Condition, JobSpec};
 use crate::status::{RunState, StepState};
 use crate::task_id::AttemptId;
@@ -57,6 +58,8 @@ pub(crate) struct RunRecord {
     /// By step, the failed tasks that the latest retry has left. They do not count towards `max_failures`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) earlier_failures: BTreeMap<usize, u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) receipts: Vec<Receipt>,
 }
 
 /// The first task of a step that failed with a given cause.
@@ -121,7 +124,8 @@ impl Run {
     /// The run's estimated stored size in bytes, which counts towards the limits of its team (its top-level role).
     pub(crate) fn size(&self) -> u64 {
         let failures = self.record.examples.len() as u64 * EXAMPLE_BYTES + self.record.agent_failures.size();
-        self.base_size + failures + self.cancelled_ranges() as u64 * RANGE_BYTES
+        let receipts: u64 = self.record.receipts.iter().map(Receipt::size).sum();
+        self.base_size + receipts + failures + self.cancelled_ranges() as u64 * RANGE_BYTES
     }
 
     pub(crate) fn cancelled_ranges(&self) -> usize {

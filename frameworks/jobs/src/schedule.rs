@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
+use crate::receipt::Receipt;
 use crate::run::size_of_spec;
 use crate::spec::{JobSpec, MissedRunPolicy, ScheduleSpec};
 
@@ -62,6 +63,8 @@ pub(crate) struct ScheduleRecord {
     /// that was wrong, and the runs up to that value are not missed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rewound_from_ms: Vec<Millis>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) receipts: Vec<Receipt>,
 }
 
 impl Schedule {

@@ -1,12 +1,16 @@
 //! The event handlers of the batch scheduler. Each handler changes the queue of runs, commits the change to the
 //! masters' replicated state, and then acts on it. Status updates and offers that arrive together share one commit.
 
+mod admission;
 mod avoidance;
 mod cluster;
 mod demand;
 mod files;
 mod launching;
 mod owners;
+mod preflight;
+mod queries;
+mod repetition;
 mod requests;
 mod results;
 mod service_values;
@@ -28,13 +32,18 @@ use proffer_units::unix_time;
 use crate::Millis;
 use crate::cause::{self, Cause, Outcome};
 use crate::queue::{Queue, STORED_JOBS};
-use crate::request::{Request, RequestError};
 use crate::store;
 use crate::uploads::Uploads;
 use crate::web_ui::WebUi;
 use avoidance::Avoidance;
 use cluster::ClusterView;
 use files::UploadTransfers;
+pub(crate) use preflight::Preflight;
+pub(crate) use repetition::{Change, Repeatable};
+pub(crate) use requests::Retry;
+
+/// A call from the HTTP API.
+pub(crate) type Request = proffer_sdk::internal::Call<Jobs>;
 
 /// The resolution of retry delays and schedules.
 const TICK: Duration = Duration::from_millis(250);
@@ -240,14 +249,7 @@ impl Scheduler for Jobs {
     }
 
     async fn message(&mut self, context: &mut Context<Request>, request: Request) {
-        let response = self.handle(context, &request.caller, request.action).await;
-        if let Err(RequestError::AtShare(team, refusal)) = &response {
-            context
-                .publisher()
-                .report_share(team, STORED_JOBS, &refusal.to_string());
-        }
-        // The client may have disconnected.
-        let _ = request.reply.send(response);
+        request.run(self, context).await;
     }
 
     async fn tick(&mut self, context: &mut Context<Request>) {
@@ -258,7 +260,7 @@ impl Scheduler for Jobs {
                 // Its pauses would last until the clock catches up.
                 self.avoidance = Avoidance::default();
             }
-            for (team, refusal) in std::mem::take(&mut self.queue.refusals) {
+            for (team, refusal) in std::mem::take(self.queue.refusals.get_mut()) {
                 context.publisher().report_share(&team, STORED_JOBS, &refusal);
             }
             self.avoidance.prune(now(), &self.queue);

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 
 use proffer_proto::{Rejection, roles};
 use proffer_task_spec::constraints;
+use proffer_task_spec::env::secret_of;
 use proffer_task_spec::fields::FieldReader;
 use proffer_task_spec::patterns::PatternBudget;
 use proffer_task_spec::problems::Problems;
@@ -164,6 +165,14 @@ impl JobSpec {
             ..=BYTES_MAX => Ok(()),
             bytes => Err(too_large(&format!("has {bytes} bytes as JSON"))),
         }
+    }
+
+    /// The names of the secrets in variables and files.
+    pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().flat_map(|step| {
+            let variables = step.task.env.values().filter_map(|value| secret_of(value));
+            variables.chain(step.task.files.iter().filter_map(|file| file.secret.as_deref()))
+        })
     }
 
     pub(crate) fn has_schedule(&self) -> bool {

@@ -76,6 +76,20 @@ impl TaskState {
     }
 }
 
+/// The response to a change or to a plan.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Accepted{T}"))]
+pub struct Accepted<T> {
+    #[serde(flatten)]
+    pub result: T,
+    /// The request's id. A plan has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<String>,
+    /// Why tasks of the job cannot start yet.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
 /// The response to the cancellation of a run or a job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

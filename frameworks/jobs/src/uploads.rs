@@ -18,13 +18,13 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use proffer_files::platform::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use proffer_proto::Rejection;
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::upload::BYTES_MAX;
 use proffer_units::format_bytes;
 use proffer_units::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::request::RequestError;
 use crate::spec::UploadId;
 
 /// The size limit of all archives of a top-level role. Each archive counts as at least [`UploadId::CHUNK_BYTES`], which
@@ -111,7 +111,7 @@ impl Uploads {
         let lock = usize::from_str_radix(&team_prefix(id)[..1], 16).unwrap_or_default();
         let _writing = self.writing[lock].lock();
         let failed = |error: io::Error| {
-            RequestError::Unavailable(format!(
+            RequestError::unavailable(format!(
                 "the scheduler failed to store the upload in {}, which is below its --work-dir: {error}",
                 self.directory.display()
             ))

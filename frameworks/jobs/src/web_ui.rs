@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use proffer_proto::internal::workload_secrets;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::subject::{Condition, Figure};
@@ -72,6 +73,7 @@ pub(crate) fn workload(job: &Overview<'_>) -> Subject {
         path: Some(format!("/v1/jobs/{segment}")),
         ..Subject::default()
     };
+    let summary = workload_secrets::declare(summary, job.secrets.iter().copied());
     if let Some(reason) = job.stop_reason {
         return Subject {
             condition: Some(Condition::Troubled.into()),

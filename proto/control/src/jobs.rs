@@ -7,6 +7,8 @@ use proffer_proto::lifecycle::SIGNAL_NAMES;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::changes::{ChangeState, Verdict, Verdicts};
+
 /// Milliseconds since the Unix epoch.
 type Millis = i64;
 
@@ -40,6 +42,9 @@ pub struct JobStatus {
     /// Omitted in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepStatus>,
+    /// Omitted in lists.
+    #[serde(flatten)]
+    pub verdicts: Verdicts,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -198,6 +203,24 @@ pub enum Cause {
 }
 
 impl JobStatus {
+    /// Derives the verdict from the state. A run is done when it has succeeded, and a schedule unless it is stopped.
+    pub fn verdict(&self) -> Verdict {
+        let stop_reason = self
+            .schedule
+            .as_ref()
+            .and_then(|schedule| schedule.stop_reason.as_ref());
+        let state = match (self.state, stop_reason) {
+            (RunState::Scheduled, Some(reason)) => return Verdict::new(ChangeState::Failed, reason),
+            (RunState::Scheduled, None) => return Verdict::new(ChangeState::Done, "it is scheduled"),
+            (RunState::Waiting | RunState::Running | RunState::Cancelling, _) => ChangeState::Pending,
+            (RunState::Succeeded, _) => ChangeState::Done,
+            (RunState::Failed | RunState::Cancelled, _) => ChangeState::Failed,
+        };
+        let waits = self.steps.iter().filter_map(|step| step.reason.as_ref());
+        let waits: String = waits.map(|reason| format!("; {reason}")).collect();
+        Verdict::new(state, format!("{}{waits}", self.tasks))
+    }
+
     /// The id for later requests. It stays valid if another team uses the name.
     pub fn stable_id(&self) -> &str {
         self.qualified_id.as_ref().unwrap_or(&self.id)

@@ -1,5 +1,6 @@
 //! Batch jobs, as a colleague with an ordinary token uses them.
 
+mod changes;
 mod chaos;
 mod failover;
 mod files;

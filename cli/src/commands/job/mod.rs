@@ -17,12 +17,13 @@ use std::process::ExitCode;
 
 use proffer_jobs::Indices;
 use proffer_jobs::selection::Selection;
-use proffer_jobs::status::{Cancelled, CancelledTasks, JobStatus, RunState};
+use proffer_jobs::status::{Accepted, Cancelled, CancelledTasks, JobStatus, RunState};
 use proffer_proto::roles;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::workload::client::SchedulerClient;
+use super::workload::client::change::ChangeId;
 use super::workload::flags::{ExitCodeArgs, RemovalArgs, RoleFilter, Verdict, WithinArgs};
 use super::workload::{SchedulerArgs, decode, percent_encoded};
 use super::{ClusterArgs, FormatArgs, OutputArgs};
@@ -44,6 +45,8 @@ pub(crate) enum JobCommand {
         scheduler: JobScheduler,
         #[command(flatten)]
         wait: WaitArgs,
+        #[command(flatten)]
+        request: RequestArgs,
         #[command(flatten)]
         spec: Box<SpecArgs>,
     },
@@ -128,6 +131,8 @@ pub(crate) enum JobCommand {
         target: Target,
         #[command(flatten)]
         selection: SelectionArgs,
+        #[command(flatten)]
+        request: RequestArgs,
     },
     /// Run again the tasks of a finished run that have not succeeded or have lost their outputs, and all steps after them.
     ///
@@ -144,6 +149,8 @@ pub(crate) enum JobCommand {
         target: Target,
         #[command(flatten)]
         wait: WaitArgs,
+        #[command(flatten)]
+        request: RequestArgs,
     },
     /// Stop a schedule from starting runs.
     Pause(Target),
@@ -158,6 +165,13 @@ pub(crate) struct WaitArgs {
     /// Wait until it has finished, for at most this long, and exit with 0 only if all tasks succeeded.
     #[arg(long, require_equals = true, value_name = "DURATION", num_args = 0..=1, default_missing_value = "none", value_parser = crate::times::parse_seconds)]
     wait: Option<u64>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RequestArgs {
+    /// Id that makes this command safe to repeat: with the same id, it takes effect only once.
+    #[arg(long, value_name = "ID")]
+    request_id: Option<String>,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -242,23 +256,44 @@ impl Target {
     }
 
     async fn spec(&self) -> Result<Map<String, Value>, Failure> {
-        self.request("GET", "spec", None).await
+        self.get("spec").await
     }
 
-    async fn post<T: DeserializeOwned>(&self, action: &str) -> Result<T, Failure> {
-        self.request("POST", action, None).await
-    }
-
-    /// Sends a request to a route below the job's.
-    async fn request<T: DeserializeOwned>(&self, method: &str, route: &str, body: Option<Value>) -> Result<T, Failure> {
+    /// Reads a route below the job's.
+    async fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T, Failure> {
         let route = format!("{}/{route}", path(&self.job));
-        match self.scheduler.request(method, &route, body).await {
+        self.or_too_old(self.scheduler.request("GET", &route, None).await).await
+    }
+
+    /// Sends a change to a route below the job's.
+    async fn post<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        body: Option<Value>,
+        request_id: Option<&str>,
+    ) -> Result<T, Failure> {
+        let route = format!("{}/{route}", path(&self.job));
+        let client = SchedulerClient::find(&self.scheduler.args()).await?;
+        let id = ChangeId::new(request_id);
+        let response = client.change_with_id(&id, "POST", &route, body).await;
+        Ok(print_warnings(decode(self.or_too_old(response).await?)?))
+    }
+
+    async fn or_too_old<T>(&self, response: Result<T, Failure>) -> Result<T, Failure> {
+        match response {
             Err(failure) if failure.kind == FailureKind::NotFound && self.status().await.is_ok() => {
                 Err(Failure::failed(TOO_OLD))
             }
             response => response,
         }
     }
+}
+
+fn print_warnings<T>(accepted: Accepted<T>) -> T {
+    for warning in &accepted.warnings {
+        eprintln!("warning: {}", output::printable(warning));
+    }
+    accepted.result
 }
 
 fn require_run(status: JobStatus) -> Result<JobStatus, Failure> {
@@ -274,13 +309,21 @@ fn path(id: &str) -> String {
 
 pub(crate) async fn run(command: JobCommand) -> Result<ExitCode, Failure> {
     let result = match command {
-        JobCommand::Run { scheduler, wait, spec } => submit(&scheduler, spec.read()?, wait.wait).await,
+        JobCommand::Run {
+            scheduler,
+            wait,
+            request,
+            spec,
+        } => {
+            let id = ChangeId::new(request.request_id.as_deref());
+            submit(&scheduler, spec.read(Some(&id.text))?, wait.wait, &id).await
+        }
         JobCommand::Plan {
             scheduler,
             format,
             exit_code,
             spec,
-        } => return Ok(exit_code.of(plan(&scheduler, spec.read()?.spec, format.output).await?)),
+        } => return Ok(exit_code.of(plan(&scheduler, spec.read(None)?.spec, format.output).await?)),
         JobCommand::Ls {
             scheduler,
             output,
@@ -302,12 +345,19 @@ pub(crate) async fn run(command: JobCommand) -> Result<ExitCode, Failure> {
             let format = Some(format.output).filter(|format| *format != Format::Table);
             Ok(output::document(format.unwrap_or(Format::Yaml), &target.spec().await?)?)
         }
-        JobCommand::Cancel { target, selection } => match selection.to_selection() {
-            all if all == Selection::default() => cancel(&target).await,
-            some => cancel_tasks(&target, &some).await,
+        JobCommand::Cancel {
+            target,
+            selection,
+            request,
+        } => match selection.to_selection() {
+            all if all == Selection::default() => cancel(&target, request.request_id.as_deref()).await,
+            some => cancel_tasks(&target, &some, request.request_id.as_deref()).await,
         },
         JobCommand::Retry { target, args } => retry::run(&target, &args).await,
-        JobCommand::Start { target, wait } => started(&target.scheduler, &target.post("start").await?, wait.wait).await,
+        JobCommand::Start { target, wait, request } => {
+            let status = target.post("start", None, request.request_id.as_deref()).await?;
+            started(&target.scheduler, &status, wait.wait).await
+        }
         JobCommand::Pause(target) => change_schedule(&target, "pause").await,
         JobCommand::Resume(target) => change_schedule(&target, "resume").await,
         JobCommand::TakeOver(target) => change_schedule(&target, "take-over").await,
@@ -317,9 +367,11 @@ pub(crate) async fn run(command: JobCommand) -> Result<ExitCode, Failure> {
 
 /// Prints the plan of a job. A submission always starts a run, or replaces the schedule.
 async fn plan(scheduler: &JobScheduler, spec: Value, format: Format) -> Result<Verdict, Failure> {
-    let status: JobStatus = scheduler.request("POST", "/v1/plan", Some(spec)).await?;
+    let planned: Accepted<JobStatus> = scheduler.request("POST", "/v1/plan", Some(spec)).await?;
+    let has_warnings = !planned.warnings.is_empty();
+    let status = print_warnings(planned);
     listing::plan(format, &status)?;
-    let is_blocked = status.steps.iter().any(|step| step.reason.is_some());
+    let is_blocked = has_warnings || status.steps.iter().any(|step| step.reason.is_some());
     Ok(if is_blocked { Verdict::Blocked } else { Verdict::Changed })
 }
 
@@ -352,27 +404,38 @@ pub(crate) async fn submit_command(
     fields: [Value; 2],
     flags: &TaskFlags,
 ) -> Result<(), Failure> {
-    submit(&JobScheduler::default_of(cluster), flags.to_job(fields)?, None).await
+    submit(
+        &JobScheduler::default_of(cluster),
+        flags.to_job(fields)?,
+        None,
+        &ChangeId::new(None),
+    )
+    .await
 }
 
 async fn submit(
     scheduler: &JobScheduler,
     LocalJob { spec, archive }: LocalJob,
     wait: Option<u64>,
+    request_id: &ChangeId,
 ) -> Result<(), Failure> {
     if wait.is_some() && spec.get("schedule").is_some() {
         return Err(Failure::usage(
             "--wait cannot be combined with a schedule, which never finishes",
         ));
     }
+    let client = SchedulerClient::find(&scheduler.args()).await?;
     if let Some(archive) = archive {
         // The plan has the job's role, and rejects a bad job before the transfer.
-        let plan: JobStatus = scheduler.request("POST", "/v1/plan", Some(spec.clone())).await?;
-        upload::send(scheduler, plan.role, &archive).await?;
+        match client.change("POST", "/v1/plan", Some(spec.clone())).await {
+            // A repetition conflicts with its own run. The submission recognizes it, or repeats the refusal.
+            Err(failure) if request_id.is_chosen && failure.kind == FailureKind::Rejected => {}
+            plan => upload::send(scheduler, decode::<JobStatus>(plan?)?.role, &archive).await?,
+        }
     }
-    let client = SchedulerClient::find(&scheduler.args()).await?;
     let previous = find_previous(&client, &spec).await;
-    let status: JobStatus = decode(client.request("POST", "/v1/jobs", Some(spec)).await?)?;
+    let response = client.change_with_id(request_id, "POST", "/v1/jobs", Some(spec));
+    let status: JobStatus = print_warnings(decode(response.await?)?);
     let previous = previous.filter(|previous| previous.role == status.role);
     if let Some(replaced) = previous.and_then(|previous| previous.schedule) {
         let team = match roles::team(&status.role) {
@@ -408,15 +471,15 @@ async fn started(scheduler: &JobScheduler, status: &JobStatus, wait: Option<u64>
 }
 
 async fn change_schedule(target: &Target, action: &str) -> Result<(), Failure> {
-    let status: JobStatus = target.post(action).await?;
+    let status: JobStatus = target.post(action, None, None).await?;
     if let Some(schedule) = &status.schedule {
         eprintln!("next runs: {}", listing::next_times(status.job_id(), schedule));
     }
     Ok(())
 }
 
-async fn cancel_tasks(target: &Target, selection: &Selection) -> Result<(), Failure> {
-    let CancelledTasks { id, cancelled } = target.request("POST", "tasks/cancel", Some(json!(selection))).await?;
+async fn cancel_tasks(target: &Target, selection: &Selection, request_id: Option<&str>) -> Result<(), Failure> {
+    let CancelledTasks { id, cancelled } = target.post("tasks/cancel", Some(json!(selection)), request_id).await?;
     match cancelled.len() {
         0 => eprintln!("the selected tasks of {id} have already finished"),
         count => eprintln!(
@@ -428,8 +491,8 @@ async fn cancel_tasks(target: &Target, selection: &Selection) -> Result<(), Fail
     Ok(())
 }
 
-async fn cancel(target: &Target) -> Result<(), Failure> {
-    let Cancelled { cancelled } = target.post("cancel").await?;
+async fn cancel(target: &Target, request_id: Option<&str>) -> Result<(), Failure> {
+    let Cancelled { cancelled } = target.post("cancel", None, request_id).await?;
     if cancelled.is_empty() {
         eprintln!("{} has already finished", target.job);
     }

@@ -7,7 +7,7 @@ use proffer_jobs::status::JobStatus;
 use serde_json::json;
 
 use super::spec::{LocalJob, StepFlags, TaskFlags, read_file};
-use super::{SelectionArgs, Target, WaitArgs, upload, wait};
+use super::{RequestArgs, SelectionArgs, Target, WaitArgs, upload, wait};
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -16,6 +16,8 @@ pub(crate) struct RetryArgs {
     selection: SelectionArgs,
     #[command(flatten)]
     wait: WaitArgs,
+    #[command(flatten)]
+    request: RequestArgs,
     /// Also repeat tasks with `at_most_once`.
     #[arg(long)]
     force: bool,
@@ -32,7 +34,10 @@ pub(crate) struct RetryArgs {
 }
 
 pub(super) async fn run(target: &Target, args: &RetryArgs) -> Result<(), Failure> {
-    let file = args.file.as_ref().map(|path| read_file(path, &args.command));
+    let file = args
+        .file
+        .as_ref()
+        .map(|path| read_file(path, &args.command, args.request.request_id.as_deref()));
     let (job, directory) = file.transpose()?.unzip();
     let command = json!({ "argv": job.is_none().then_some(&args.command) });
     let mut options = RetryOptions {
@@ -52,12 +57,15 @@ pub(super) async fn run(target: &Target, args: &RetryArgs) -> Result<(), Failure
         if let Some(archive) = LocalJob::new(programs, Some(&directory))?.archive {
             upload::send(&target.scheduler, run.role, &archive).await?;
             let is_new = options.job.is_some() || run.upload.as_ref() != Some(&archive.checksum);
-            options.upload = is_new.then_some(archive.checksum);
+            // A repetition must have the same body, although the run has the upload by then.
+            options.upload = (is_new || args.request.request_id.is_some()).then_some(archive.checksum);
         }
     }
-    let status: JobStatus = match options == RetryOptions::default() {
-        true => target.post("retry").await?,
-        false => target.request("POST", "tasks/retry", Some(json!(options))).await?,
+    let request_id = args.request.request_id.as_deref();
+    let status: JobStatus = if options == RetryOptions::default() {
+        target.post("retry", None, request_id).await?
+    } else {
+        target.post("tasks/retry", Some(json!(options)), request_id).await?
     };
     eprintln!("retrying {}: {}", status.id, status.tasks);
     match args.wait.wait {

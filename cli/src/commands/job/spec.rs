@@ -1,13 +1,13 @@
 //! The specification of a job, from a file and from flags.
 
 use std::fs::File;
-use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use proffer_jobs::spec::{BYTES_MAX, JobSpec, file, overrides};
 use proffer_proto::permissions::shell_word;
 use proffer_proto::{Rejection, roles};
+use proffer_sdk::internal::RequestId;
 use proffer_task_spec::volumes::VolumeSpec;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -152,11 +152,11 @@ pub(super) struct StepFlags {
 }
 
 impl SpecArgs {
-    pub(super) fn read(&self) -> Result<LocalJob, Failure> {
+    pub(super) fn read(&self, request_id: Option<&str>) -> Result<LocalJob, Failure> {
         let rejected = |rejection| rejected(self.file.as_deref(), rejection);
         let (mut job, upload) = match &self.file {
-            Some(path) => read_file(path, &self.command)?,
-            None => (unnamed_job(), None),
+            Some(path) => read_file(path, &self.command, request_id)?,
+            None => (unnamed_job(request_id), None),
         };
         let others = json!({
             "argv": self.file.is_none().then_some(&self.command),
@@ -202,7 +202,7 @@ impl SpecArgs {
 impl TaskFlags {
     /// Builds a job without a file.
     pub(super) fn to_job(&self, fields: [Value; 2]) -> Result<LocalJob, Failure> {
-        let mut job = unnamed_job();
+        let mut job = unnamed_job(None);
         job.extend(self.with(fields));
         validate(&job).map_err(Failure::rejected)?;
         LocalJob::new(job, self.upload.as_deref())
@@ -247,12 +247,16 @@ impl LocalJob {
 
 /// Reads a job file with the local files that it names, or a script with its arguments. Also returns the directory to
 /// upload.
-pub(super) fn read_file(path: &Path, arguments: &[String]) -> Result<(Map<String, Value>, Option<PathBuf>), Failure> {
+pub(super) fn read_file(
+    path: &Path,
+    arguments: &[String],
+    request_id: Option<&str>,
+) -> Result<(Map<String, Value>, Option<PathBuf>), Failure> {
     let rejected = |rejection| rejected(Some(path), rejection);
     let unreadable = |error| Failure::failed(format!("cannot read {}: {error}", path.display()));
     let bytes = read_bounded(path).map_err(unreadable)?;
     if let Some(fields) = file::from_script(&bytes, arguments).map_err(rejected)? {
-        return Ok((unnamed_job().into_iter().chain(fields).collect(), None));
+        return Ok((unnamed_job(request_id).into_iter().chain(fields).collect(), None));
     }
     let mut job = file::parse(bytes).map_err(rejected)?;
     if !arguments.is_empty() {
@@ -291,9 +295,11 @@ fn rejected(file: Option<&Path>, rejection: Rejection) -> Failure {
     }
 }
 
-/// A job with only a random name.
-fn unnamed_job() -> Map<String, Value> {
-    let name = format!("job-{:08x}", RandomState::new().hash_one(()) as u32);
+/// A job with only a name. It follows from the request id, so that a repeated command submits the same job.
+fn unnamed_job(request_id: Option<&str>) -> Map<String, Value> {
+    let random = RequestId::random();
+    let seed = request_id.unwrap_or(&random.id).to_owned();
+    let name = format!("job-{:08x}", random.with_body(seed.as_bytes()).checksum);
     Map::from_iter([("name".to_owned(), name.into())])
 }
 
@@ -333,7 +339,7 @@ mod tests {
         let path = directory.path().display().to_string();
         std::fs::write(directory.path().join("file"), text).unwrap();
         let words = ["run"].iter().chain(flags).map(|word| word.replace("DIR", &path));
-        let job = Command::parse_from(words).spec.read();
+        let job = Command::parse_from(words).spec.read(None);
         job.map(|job| job.spec).map_err(|failure| failure.to_string())
     }
 

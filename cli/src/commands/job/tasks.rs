@@ -86,7 +86,7 @@ type Attempts = HashMap<(usize, u32), (u32, Option<Attempt>)>;
 
 pub(super) async fn run(target: &Target, args: &TasksArgs) -> Result<(), Failure> {
     let status = target.run_status().await?;
-    let mut steps: Vec<StepTasks> = target.with_id(status.stable_id()).request("GET", "tasks", None).await?;
+    let mut steps: Vec<StepTasks> = target.with_id(status.stable_id()).get("tasks").await?;
     args.select(&status.id, &mut steps)?;
     let attempts = search(&target.scheduler, &status, &steps).await?;
     let mut unrecorded = 0_u64;

@@ -10,10 +10,11 @@ use tokio::time::Instant;
 
 use super::{JobScheduler, Target, decode, listing, path, require_run};
 use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::wait::{Progress, Wait};
 use crate::exit::{Failure, FailureKind};
 use crate::output;
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The minimum interval between progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,7 +22,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// After this long without progress, the command prints why a step is waiting.
 const REASON_DELAY: Duration = Duration::from_secs(2);
 
-/// The command fails if the masters or the scheduler are unavailable for this long.
+/// The command fails if it finds no scheduler for this long.
 const OUTAGE_MAX: Duration = Duration::from_secs(600);
 
 const BAR_WIDTH: u64 = 20;
@@ -32,32 +33,45 @@ pub(super) async fn run(target: &Target, seconds: u64) -> Result<(), Failure> {
 
 /// Gets the status of a run, even if an outage has begun.
 async fn run_status(target: &Target) -> Result<JobStatus, Failure> {
-    let progress = Progress::new(TaskCounts::default());
-    require_run(poll(&target.scheduler, &mut None, &target.job, &progress).await?)
+    let client = connect(&target.scheduler).await?;
+    let route = path(&target.job);
+    let status = match client.request("GET", &route, None).await {
+        // A rejection, as of an ambiguous name, is final.
+        Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Failed) => {
+            let wait = Wait::new(&client, OUTAGE_MAX.as_secs());
+            wait.until(&target.job, &route, |status| Ok(Progress::Done(status)))
+                .await
+        }
+        response => response,
+    };
+    require_run(decode(status?)?)
+}
+
+/// Reads the scheduler's verdict on a run. For an older scheduler, it is derived from the state.
+pub(super) fn progress_of(status: JobStatus) -> Progress<JobStatus> {
+    let verdict = status.verdicts.verdict.clone().unwrap_or_else(|| status.verdict());
+    if verdict.is_pending() {
+        return Progress::Pending(format!("it goes on: {}", verdict.reason));
+    }
+    Progress::Done(status)
 }
 
 /// Waits for a run. Fails unless all its tasks succeeded.
 pub(super) async fn until_finished(scheduler: &JobScheduler, start: &JobStatus, seconds: u64) -> Result<(), Failure> {
-    let mut progress = Progress::new(start.tasks);
-    let mut client = None;
-    let mut status = start.clone();
-    while status.finished_ms.is_none() {
-        if progress.started.elapsed().as_secs() >= seconds {
-            progress.clear();
-            let reasons = status.steps.iter().filter_map(|step| step.reason.as_ref());
-            let reasons: String = reasons.map(|reason| format!("; {reason}")).collect();
-            let JobStatus { id, tasks, .. } = &status;
-            return Err(Failure::failed(format!(
-                "{id}: not done after {seconds} s, and goes on: {tasks}{reasons}"
-            )));
+    let client = connect(scheduler).await?;
+    let mut bar = ProgressBar::new(start.tasks);
+    let check = |status| {
+        let status: JobStatus = decode(status)?;
+        if status.finished_ms.is_none() {
+            bar.report(&status);
         }
-        progress.report(&status);
-        tokio::time::sleep(POLL_INTERVAL).await;
-        status = poll(scheduler, &mut client, start.stable_id(), &progress)
-            .await
-            .inspect_err(|_| progress.clear())?;
-    }
-    progress.clear();
+        Ok(progress_of(status))
+    };
+    let wait = Wait::new(&client, seconds);
+    let finished = wait.until(&start.id, &path(start.stable_id()), check).await;
+    bar.clear();
+
+    let status = finished?;
     for step in status.steps.iter().filter(|step| !step.failures.is_empty()) {
         eprintln!("step {}:", step.name);
         for line in listing::failure_lines(&status.id, step) {
@@ -83,49 +97,26 @@ pub(super) async fn print_status(target: &Target) -> Result<(), Failure> {
     Ok(output::lines([word.to_owned()]).map(drop)?)
 }
 
-/// Gets the status, and retries during a failover of the masters or the scheduler.
-async fn poll(
-    scheduler: &JobScheduler,
-    client: &mut Option<SchedulerClient>,
-    id: &str,
-    progress: &Progress,
-) -> Result<JobStatus, Failure> {
-    let (started, mut is_reported) = (Instant::now(), false);
-    let is_first = client.is_none();
+/// Finds the scheduler, and retries during an outage. A workflow engine would take a failure for that of its job.
+async fn connect(scheduler: &JobScheduler) -> Result<SchedulerClient, Failure> {
+    let started = Instant::now();
+    let mut is_reported = false;
     loop {
-        let failure = match client {
-            Some(known) => match known.request("GET", &path(id), None).await {
-                Ok(status) => return decode(status),
-                // The name is ambiguous. Later requests have an id with its team.
-                Err(failure) if failure.kind == FailureKind::Rejected && is_first => return Err(failure),
-                Err(failure) if failure.kind == FailureKind::NotFound || known.is_denied(&failure).await => {
-                    return Err(failure);
-                }
-                Err(failure) => failure,
-            },
-            None => match SchedulerClient::find(&scheduler.args()).await {
-                Ok(found) => {
-                    *client = Some(found);
-                    continue;
-                }
-                // The token is no longer valid.
-                Err(failure) if failure.kind == FailureKind::Rejected => return Err(failure),
-                Err(failure) => failure,
-            },
+        let failure = match SchedulerClient::find(&scheduler.args()).await {
+            Err(failure) if failure.kind != FailureKind::Rejected => failure,
+            result => return result,
         };
-        *client = None;
         if started.elapsed() > OUTAGE_MAX {
-            return Err(Failure::unreachable(format!("{failure}; the state of {id} is unknown")));
+            return Err(Failure::unreachable(format!("{failure}; the job's state is unknown")));
         }
         if !std::mem::replace(&mut is_reported, true) {
-            progress.clear();
             eprintln!("{failure}; retrying");
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(CONNECT_INTERVAL).await;
     }
 }
 
-struct Progress {
+struct ProgressBar {
     is_terminal: bool,
     started: Instant,
     /// The number of tasks that were done at the start.
@@ -137,7 +128,7 @@ struct Progress {
     reason: Option<String>,
 }
 
-impl Progress {
+impl ProgressBar {
     fn new(tasks: TaskCounts) -> Self {
         Self {
             is_terminal: io::stderr().is_terminal(),

@@ -1,7 +1,7 @@
 //! A client of the HTTP control API of a bundled scheduler. Requests go through the masters, or
 //! directly to the scheduler's control port.
 
-mod change;
+pub(crate) mod change;
 
 use std::net::SocketAddr;
 use std::time::Duration;

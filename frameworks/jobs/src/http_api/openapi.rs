@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::outputs::{Cleaned, StepOutputs, TaskOutputs};
 use crate::selection::{RetryOptions, Selection};
-use crate::status::{Cancelled, CancelledTasks, JobStatus, Removed, StepTasks};
+use crate::status::{Accepted, Cancelled, CancelledTasks, JobStatus, Removed, StepTasks};
 use crate::uploads::UploadStatus;
 
 /// A job file, as `docs/reference/jobs/README.md` describes it.
@@ -16,13 +16,16 @@ type JobFile = Map<String, Value>;
 fn the_description_is_current() {
     let mut api = Description::new("jobs", "Proffer batch jobs");
     api.route("GET /v1/jobs", "list_jobs", "Lists schedules and runs").returns::<Vec<JobStatus>>(200);
-    api.route("POST /v1/jobs", "submit_job", "Submits a job file").body::<JobFile>().returns::<JobStatus>(200);
-    api.route("POST /v1/plan", "plan_job", "Checks a job file").body::<JobFile>().returns::<JobStatus>(200);
+    api.route("POST /v1/jobs", "submit_job", "Submits a job file").body::<JobFile>()
+        .optional::<String>("request_id").returns::<Accepted<JobStatus>>(200);
+    api.route("POST /v1/plan", "plan_job", "Checks a job file").body::<JobFile>().returns::<Accepted<JobStatus>>(200);
     api.route("GET /v1/jobs/{id}", "get_job", "Shows a run or a schedule").returns::<JobStatus>(200);
-    api.route("DELETE /v1/jobs/{id}", "remove_job", "Removes a run or a job").returns::<Removed>(200);
+    api.route("DELETE /v1/jobs/{id}", "remove_job", "Removes a run or a job")
+        .optional::<String>("request_id").returns::<Accepted<Removed>>(200);
     api.route("GET /v1/jobs/{id}/runs", "list_runs", "Lists the runs of a job").returns::<Vec<JobStatus>>(200);
     api.route("GET /v1/jobs/{id}/spec", "get_job_spec", "Shows the job file").returns::<JobFile>(200);
-    api.route("POST /v1/jobs/{id}/cancel", "cancel_job", "Cancels a run or a job").returns::<Cancelled>(200);
+    api.route("POST /v1/jobs/{id}/cancel", "cancel_job", "Cancels a run or a job")
+        .optional::<String>("request_id").returns::<Accepted<Cancelled>>(200);
     for (action, name, summary) in [
         ("retry", "retry_run", "Runs again the tasks that have not succeeded"),
         ("start", "start_run", "Starts a run of a schedule"),
@@ -30,14 +33,18 @@ fn the_description_is_current() {
         ("resume", "resume_schedule", "Resumes a schedule"),
         ("take-over", "take_over_schedule", "Makes the caller the owner of a schedule"),
     ] {
-        api.route(&format!("POST /v1/jobs/{{id}}/{action}"), name, summary).returns::<JobStatus>(200);
+        api.route(&format!("POST /v1/jobs/{{id}}/{action}"), name, summary)
+        .optional::<String>("request_id").returns::<Accepted<JobStatus>>(200);
     }
     api.route("GET /v1/jobs/{id}/tasks", "list_tasks", "Lists the tasks of a run").returns::<Vec<StepTasks>>(200);
     api.route("POST /v1/jobs/{id}/tasks/cancel", "cancel_tasks", "Cancels some tasks")
-        .body::<Selection>().returns::<CancelledTasks>(200);
+        .body::<Selection>()
+        .optional::<String>("request_id").returns::<Accepted<CancelledTasks>>(200);
     api.route("POST /v1/jobs/{id}/tasks/retry", "retry_tasks", "Runs some tasks again")
-        .body::<RetryOptions>().returns::<JobStatus>(200);
-    api.route("POST /v1/jobs/{id}/clean", "clean_run", "Deletes the results of a run").returns::<Cleaned>(200);
+        .body::<RetryOptions>()
+        .optional::<String>("request_id").returns::<Accepted<JobStatus>>(200);
+    api.route("POST /v1/jobs/{id}/clean", "clean_run", "Deletes the results of a run")
+        .optional::<String>("request_id").returns::<Accepted<Cleaned>>(200);
     api.route("GET /v1/jobs/{id}/outputs", "list_outputs", "Lists the steps with outputs")
         .returns::<Vec<StepOutputs>>(200);
     api.route("GET /v1/jobs/{id}/outputs/{step}/{index}", "list_task_outputs", "Lists the outputs of a task")

@@ -8,11 +8,10 @@ use proffer_http::client::{Answer, Request};
 use proffer_proto::access::Right;
 use proffer_proto::internal::results::{ResultsRequest, ResultsResponse};
 use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::operator::{AgentTokens, OperatorClient, agent_address};
 use proffer_sdk::{CallError, Masters};
 use serde_json::{Value, json};
-
-use crate::request::RequestError;
 
 /// It is shorter than the timeout of the `proffer` command.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,7 +43,7 @@ impl From<&Agent> for KnownAgent {
 /// Lists the registered agents by id, and those that the leader still expects after its election.
 pub(super) async fn known_agents(masters: &Masters) -> Result<BTreeMap<String, KnownAgent>, RequestError> {
     let listed = OperatorClient::new(masters.clone()).timeout(TIMEOUT).get_agents().await;
-    let listed = listed.map_err(|error| RequestError::Unavailable(format!("failed to list the agents: {error}")))?;
+    let listed = listed.map_err(|error| RequestError::unavailable(format!("failed to list the agents: {error}")))?;
     let recovered = listed.recovered_agents.into_iter().map(|agent_info| Agent {
         agent_info,
         active: true,

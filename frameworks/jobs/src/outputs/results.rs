@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::stream::{self, StreamExt as _};
 use proffer_proto::internal::results::{ResultsRequest, ResultsResponse};
 use proffer_sdk::Masters;
-use serde::{Deserialize, Serialize};
+use proffer_sdk::internal::RequestError;
 
 use super::agent::{KnownAgent, PARALLEL, call_results, known_agents};
 use super::{Cleaned, Sandbox};
-use crate::request::RequestError;
 
 /// The number of tasks that an agent checks in one request.
 const CHECKS_MAX: usize = 500;
@@ -50,7 +49,7 @@ async fn lost_on(
         match check(masters, framework_id, &agent, &tasks).await {
             Ok(lost) => return Ok(lost),
             Err(reason) if agent.may_be_up => {
-                return Err(RequestError::Unavailable(format!(
+                return Err(RequestError::unavailable(format!(
                     "failed to check the outputs on {}: {reason}; try again when the agent responds or counts as down",
                     agent.hostname
                 )));
@@ -88,7 +87,7 @@ async fn check(
             };
             match sandbox.list_unrecorded(masters).await {
                 Ok(_) => {}
-                Err(RequestError::Conflict(_)) => lost.push(task_id.clone()),
+                Err(RequestError::Conflict { .. }) => lost.push(task_id.clone()),
                 Err(error) => return Err(error.to_string()),
             }
         }
@@ -114,7 +113,7 @@ pub(crate) async fn call_agents(
 }
 
 /// The results of finished runs that are to be removed.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(crate) struct Removal {
     pub(crate) run_id: String,
     pub(crate) framework_id: String,

@@ -3,14 +3,10 @@
 use proffer_proto::demand::RequestOptions;
 use proffer_proto::v1::scheduler::call;
 use proffer_proto::v1::{AgentId, Offer, TaskInfo, TaskState, TimeInfo, Unavailability};
-use proffer_sdk::Caller;
 use proffer_sdk::testing::{self, FakeMaster, dedicated};
 use serde_json::{Value, json};
-use tokio::sync::oneshot;
 
 use super::*;
-use crate::request::{Action, RequestError};
-use crate::spec::JobSpec;
 
 async fn listen(master: &FakeMaster) -> (program::Standby<JobsProgram>, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
@@ -28,23 +24,19 @@ async fn listen(master: &FakeMaster) -> (program::Standby<JobsProgram>, tempfile
 async fn start(specs: &[Value]) -> (FakeMaster, impl Sized + use<>) {
     let mut master = FakeMaster::start().await;
     let (standby, directory) = listen(&master).await;
+    let control = standby.control().to_string();
     let handle = standby.lead().await.unwrap();
     assert_eq!(master.subscribe().await.suppressed_roles, ["*"]);
     for mut spec in specs.iter().cloned() {
         // With an image, the scheduler does not ask the masters for its Unix user.
         (spec["image"], spec["command"]) = ("busybox".into(), "true".into());
         loop {
-            let (reply, response) = oneshot::channel();
-            let request = Request {
-                caller: Caller::unrestricted(),
-                action: Action::Submit(Box::new(JobSpec::from_value(spec.clone()).unwrap())),
-                reply,
-            };
-            handle.remote().send(request).unwrap();
-            match response.await.unwrap() {
-                // The scheduler has not received SUBSCRIBED yet.
-                Err(RequestError::Unavailable(_)) => {}
-                result => break drop(result.unwrap()),
+            let request = proffer_http::client::Request::new("POST", &control, "/v1/jobs");
+            let response = request.json(&spec).send().await.unwrap();
+            // The status is 503 until the scheduler has received SUBSCRIBED.
+            if response.status != 503 {
+                assert_eq!(response.status, 200, "{}", response.text());
+                break;
             }
         }
     }

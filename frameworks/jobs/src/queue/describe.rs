@@ -103,6 +103,7 @@ fn schedule_summary(schedule: &Schedule) -> JobStatus {
     JobStatus {
         id: spec.name.clone(),
         qualified_id: None,
+        verdicts: Default::default(),
         name: spec.name.clone(),
         run: None,
         role: spec.role().to_owned(),
@@ -153,6 +154,7 @@ pub(super) fn summary(run: &Run) -> JobStatus {
     JobStatus {
         id: run.id(),
         qualified_id: None,
+        verdicts: Default::default(),
         name: run.spec.name.clone(),
         run: Some(run.record.number),
         role: run.spec.role().to_owned(),

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use proffer_proto::Rejection;
 use proffer_proto::internal::shares::{STATE_ENTRY_BYTES, Tenant, Usage};
 use proffer_proto::roles::team;
+use proffer_sdk::internal::RequestError;
 use proffer_units::format_bytes;
 
 use super::{Key, Queue, RunKey};
 use crate::Millis;
 use crate::job_id::JobId;
-use crate::request::RequestError;
 
 /// The name of these limits in `proffer status`.
 pub(crate) const STORED_JOBS: &str = "the stored batch jobs";
@@ -71,7 +71,7 @@ impl Queue {
             let accepted = format!(
                 "up to its share of {share}; `proffer job rm` frees some, or an administrator can raise --state-bytes-max"
             );
-            RequestError::AtShare(tenant.name(), Rejection::new("role", problem, accepted))
+            self.refuse(tenant.name(), Rejection::new("role", problem, accepted))
         })
     }
 
@@ -97,12 +97,19 @@ impl Queue {
             team(role)
         );
         let rejection = Rejection::new("role", "has too many unfinished jobs", accepted);
-        Err(RequestError::AtShare(team(role).to_owned(), rejection))
+        Err(self.refuse(team(role).to_owned(), rejection))
+    }
+
+    /// Rejects a request of a team at its share, and keeps the refusal for `proffer status`.
+    fn refuse(&self, team: String, rejection: Rejection) -> RequestError {
+        self.refusals.lock().insert(team, rejection.to_string());
+        rejection.into()
     }
 
     /// Deletes the oldest finished runs that exceed a limit.
     pub(super) fn prune(&mut self, now: Millis) {
         self.prune_at = now + PRUNE_INTERVAL_MS;
+        self.expire_receipts(now);
         let finished = self
             .runs
             .iter()

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use proffer_proto::permissions::shell_word;
 use proffer_proto::roles::{is_within, team};
 use proffer_sdk::Caller;
+use proffer_sdk::internal::RequestError;
 
 use super::{Key, Queue, RunKey};
 use crate::Millis;
 use crate::job_id::JobId;
-use crate::request::RequestError;
 use crate::run::Run;
 use crate::spec::JobSpec;
 use crate::status::JobStatus;
@@ -36,7 +36,7 @@ pub(crate) struct Target {
 impl Target {
     /// The key of the run. Fails for a schedule that has none yet.
     pub(crate) fn run_key(&self) -> Result<RunKey, RequestError> {
-        let no_run = || RequestError::Conflict(format!("the job `{}` has not run yet", self.spec.name));
+        let no_run = || RequestError::conflict(format!("the job `{}` has not run yet", self.spec.name));
         self.run.ok_or_else(no_run)
     }
 }
@@ -55,7 +55,8 @@ fn named<'a, T>(map: &'a BTreeMap<JobId, T>, name: &str) -> impl Iterator<Item =
 impl Queue {
     /// Finds a job or a run. One that the caller may not list is reported as unknown.
     pub(crate) fn find(&self, caller: &Caller, id: &str) -> Result<Target, RequestError> {
-        let not_found = || RequestError::NotFound(id.to_owned());
+        let not_found =
+            || RequestError::not_found(format!("no job or run is named `{id}`; `proffer job ls` lists them"));
         let (scope, plain) = id
             .rsplit_once('/')
             .map_or((None, id), |(scope, plain)| (Some(scope), plain));
@@ -191,7 +192,7 @@ impl Queue {
 
 fn ambiguous(name: &str, roles: &[&str], choice: impl Fn(&str) -> String) -> RequestError {
     let choices = Vec::from_iter(roles.iter().take(LISTED_TEAMS_MAX).map(|role| choice(role)));
-    RequestError::Conflict(format!(
+    RequestError::conflict(format!(
         "the name `{name}` is ambiguous: {} teams have such a job; choose one with {}",
         roles.len(),
         choices.join(" or ")

@@ -7,15 +7,18 @@ use serde::{Deserialize, Serialize};
 use super::{Key, Queue};
 use crate::Millis;
 use crate::job_id::JobId;
+use crate::receipt::Receipt;
 
 /// The maximum number of [`LastNumber`]s. Above it, the team with the most loses its oldest.
 pub(super) const LAST_NUMBERS_MAX: usize = 10_000;
 
 /// The number of a job's latest run, after that run has left the history.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct LastNumber {
     number: u64,
     stored_ms: Millis,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) receipts: Vec<Receipt>,
 }
 
 impl Queue {
@@ -35,7 +38,7 @@ impl Queue {
         if !self.is_shared(job)
             && let Some(last) = self.last_numbers.remove(&without_team)
         {
-            let own = self.last_numbers.entry(job.clone()).or_insert(last);
+            let own = self.last_numbers.entry(job.clone()).or_insert_with(|| last.clone());
             own.number = own.number.max(last.number);
             self.dirty.extend([Key::Number(without_team), Key::Number(job.clone())]);
         }
@@ -44,14 +47,20 @@ impl Queue {
     /// Stores the number of a deleted run, or the last one of a deleted schedule, unless a higher one is known.
     pub(super) fn keep_number(&mut self, stored_ms: Millis, job: &JobId, number: u64) {
         self.claim_number(job);
-        if number < self.next_number(job) {
-            return;
+        if number >= self.next_number(job) {
+            self.last_number_mut(stored_ms, job).number = number;
         }
+    }
+
+    /// Returns a job's record for a change, and creates it if necessary.
+    pub(super) fn last_number_mut(&mut self, stored_ms: Millis, job: &JobId) -> &mut LastNumber {
         if self.last_numbers.len() >= LAST_NUMBERS_MAX && !self.last_numbers.contains_key(job) {
             self.evict_number();
         }
-        self.last_numbers.insert(job.clone(), LastNumber { number, stored_ms });
         self.dirty.insert(Key::Number(job.clone()));
+        let last = self.last_numbers.entry(job.clone()).or_default();
+        last.stored_ms = stored_ms;
+        last
     }
 
     fn evict_number(&mut self) {

@@ -21,6 +21,8 @@ pub(crate) struct Overview<'a> {
     /// The oldest unfinished run, or else the latest.
     pub(crate) run: Option<JobStatus>,
     pub(crate) unfinished_runs: usize,
+    /// The secrets of the schedule and of the unfinished runs.
+    pub(crate) secrets: Vec<&'a str>,
     pub(crate) has_schedule: bool,
     pub(crate) is_paused: bool,
     /// Why the owner of the schedule may no longer run it.
@@ -77,7 +79,10 @@ impl Queue {
         };
         let successes = newest_first().filter_map(|run| run.record.finished);
         let successes = successes.filter(|(state, _)| *state == RunState::Succeeded);
+        let in_use = unfinished.iter().map(|key| &self.run(*key).spec);
+        let in_use = in_use.chain(schedule.map(|schedule| &schedule.spec));
         Some(Overview {
+            secrets: in_use.flat_map(|spec| spec.secrets()).collect(),
             id: job,
             is_name_shared: self.is_shared(job),
             role: spec.role(),

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::permissions::shell_word;
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::operator::{OwnerCheck, OwnerVerdict};
 
 use super::{Key, Queue, Target};
 use crate::Millis;
 use crate::job_id::JobId;
-use crate::request::RequestError;
 use crate::schedule::Schedule;
 use crate::spec::JobSpec;
 
@@ -84,7 +84,7 @@ impl Queue {
         let Some(reason) = &self.schedule(target)?.record.stop_reason else {
             return Ok(());
         };
-        Err(RequestError::Conflict(format!(
+        Err(RequestError::conflict(format!(
             "the schedule is stopped: {reason}; restore that permission, or run `proffer job take-over {}`",
             shell_word(&self.unique_name(&target.job))
         )))

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use proffer_proto::Rejection;
 use proffer_proto::permissions::shell_word;
+use proffer_sdk::internal::RequestError;
 
+use super::describe::summary;
 use super::{Key, Queue, RunKey, Target};
 use crate::Millis;
 use crate::indices::{Indices, chunks_of};
 use crate::job_id::JobId;
-use crate::request::RequestError;
 use crate::retry::retry;
 use crate::run::{RANGE_BYTES, Run, RunRecord, size_of_spec};
 use crate::schedule::{Schedule, ScheduleRecord};
@@ -33,7 +34,7 @@ impl Queue {
             .current_spec(&job)
             .is_some_and(|current| current.role() != spec.role())
         {
-            return Err(RequestError::Conflict(format!(
+            return Err(RequestError::conflict(format!(
                 "the name `{name}` is in use in another role of the team {}; choose another, or run `proffer job rm {}`",
                 job.team,
                 shell_word(&job.to_string())
@@ -41,7 +42,7 @@ impl Queue {
         }
         if !spec.has_schedule() {
             if self.schedules.contains_key(&job) {
-                return Err(RequestError::Conflict(format!(
+                return Err(RequestError::conflict(format!(
                     "the job `{name}` has a schedule; choose another name, or run `proffer job cancel {}`",
                     shell_word(&self.unique_name(&job))
                 )));
@@ -68,7 +69,7 @@ impl Queue {
         let run = &self.runs[&key];
         match run.is_finished() {
             true => Ok(()),
-            false => Err(RequestError::Conflict(format!(
+            false => Err(RequestError::conflict(format!(
                 "the run `{}` has not finished; wait for it, or run `proffer job cancel {}`",
                 run.id(),
                 self.run_argument(run)
@@ -114,6 +115,7 @@ impl Queue {
         let mut has_team_key = self.with_plain_key(&job.name).is_some();
         if let Some(old) = self.schedules.get(&job) {
             (record.is_paused, has_team_key) = (old.record.is_paused, old.has_team_key);
+            record.receipts.clone_from(&old.record.receipts);
             if old.record.submitted_by == record.submitted_by {
                 record.is_owned = old.record.is_owned;
                 record.stop_reason.clone_from(&old.record.stop_reason);
@@ -221,7 +223,12 @@ impl Queue {
     ) -> Result<Run, RequestError> {
         let job = self.runs[&key].spec.job_id();
         self.check_idle(&job)?;
-        let run = retry(&self.runs[&key], options, lost)?;
+        let mut run = retry(&self.runs[&key], options, lost)?;
+        // The earlier submission keeps the verdict that it had before the retry.
+        let verdict = summary(&self.runs[&key]).verdict();
+        for receipt in &mut run.record.receipts {
+            receipt.verdict.get_or_insert_with(|| verdict.clone());
+        }
         self.check_capacity(run.spec.role(), run.size(), &job)?;
         Ok(run)
     }

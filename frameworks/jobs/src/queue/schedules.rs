@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_sdk::internal::RequestError;
+
 use super::{Key, Queue, RunKey, Target};
 use crate::Millis;
 use crate::job_id::JobId;
-use crate::request::RequestError;
 use crate::run::RunRecord;
 use crate::schedule::Schedule;
 use crate::spec::{JobSpec, Overlap};
@@ -43,8 +44,7 @@ impl Queue {
                 }
                 let room = self.check_capacity(schedule.spec.role(), size, &job);
                 refused_sizes.extend(room.is_err().then(|| (job.team.clone(), size)));
-                if let Err(refusal) = room.and_then(|()| self.check_backlog(schedule, false)) {
-                    self.refusals.insert(job.team.clone(), refusal.to_string());
+                if room.is_err() || self.check_backlog(schedule, false).is_err() {
                     break;
                 }
                 self.handle_due_time(now, &job, unfinished > 0);
@@ -99,7 +99,7 @@ impl Queue {
         let schedule = self.schedules.get(&target.job).filter(|_| target.is_whole_job);
         schedule.ok_or_else(|| {
             let name = self.unique_name(&target.job);
-            RequestError::Conflict(match target.run.filter(|_| !target.is_whole_job) {
+            RequestError::conflict(match target.run.filter(|_| !target.is_whole_job) {
                 Some(key) => format!(
                     "`{}` is a run; a schedule has the name of its job, `{name}`",
                     self.runs[&key].id()

@@ -7,7 +7,7 @@
 //! | `run/KEY` | the remaining state of a run. The run exists if this key does |
 //! | `schedule/NAME` | a schedule with its specification |
 //! | `schedule/NAME/TEAM` | the same, if another team had the plain key when it was created |
-//! | `number/NAME@TEAM` | the last run number of a job whose latest run and schedule were deleted. Older releases omit the team |
+//! | `number/NAME@TEAM` | the last run number of a job whose latest run and schedule were deleted, and the receipts of deletions. Older releases omit the team |
 //! | `run/names-of-several-teams` | exists while two teams use one name. An older release would merge their jobs, and does not start with this key |
 //!
 //! There are no transactions, so keys are written in the order of [`Key::phase`]. Loading

@@ -1,5 +1,6 @@
 mod clock;
 mod limits;
+mod receipts;
 mod retries;
 mod teams;
 

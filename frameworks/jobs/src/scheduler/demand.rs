@@ -7,9 +7,8 @@ use proffer_sdk::offers::TaskShape;
 use proffer_sdk::{Context, Demand, RequestOptions};
 use proffer_task_spec::offer_constraints::role_constraints;
 
-use super::{Jobs, now};
+use super::{Jobs, Request, now};
 use crate::queue::Launchable;
-use crate::request::Request;
 use crate::spec::StepSpec;
 
 impl Jobs {

@@ -8,15 +8,15 @@ use std::sync::{Arc, Weak};
 
 use proffer_proto::access::Right;
 use proffer_proto::v1::{TaskId, TaskStatus};
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::upload::{Destination, UploadError};
 use proffer_sdk::{Caller, Context};
 use tokio::task::JoinSet;
 
-use super::{Jobs, now};
+use super::{Jobs, Request, now};
 use crate::cause::Cause;
 use crate::outputs::inputs::{DeliveryError, Inputs, Source};
 use crate::outputs::{KnownAgent, Sandbox, StepOutputs};
-use crate::request::{Request, RequestError};
 use crate::run::Run;
 use crate::spec::{JobSpec, StepSpec};
 use crate::status::StepState;
@@ -168,7 +168,7 @@ impl Jobs {
     /// Checks that the job's upload is stored, if it has one.
     pub(super) fn check_upload(&self, spec: &JobSpec) -> Result<(), RequestError> {
         match spec.upload_id() {
-            Some(id) if self.upload_transfers.uploads.size(&id).is_none() => Err(RequestError::Conflict(format!(
+            Some(id) if self.upload_transfers.uploads.size(&id).is_none() => Err(RequestError::conflict(format!(
                 "the scheduler does not have the upload {} of the role {}; send it with --upload DIR",
                 id.checksum, id.role
             ))),
@@ -176,7 +176,7 @@ impl Jobs {
         }
     }
 
-    pub(super) fn list_outputs(&self, caller: &Caller, id: &str) -> Result<Vec<StepOutputs>, RequestError> {
+    pub(crate) fn list_outputs(&self, caller: &Caller, id: &str) -> Result<Vec<StepOutputs>, RequestError> {
         let run = self.readable_run(caller, id)?;
         let steps = run.spec.steps.iter().zip(&run.steps).zip(run.step_states());
         let steps = steps.filter(|((spec, _), _)| !spec.outputs.is_empty());
@@ -193,7 +193,7 @@ impl Jobs {
         Ok(outputs.collect())
     }
 
-    pub(super) async fn locate_outputs(
+    pub(crate) async fn locate_outputs(
         &mut self,
         context: &mut Context<Request>,
         caller: &Caller,
@@ -208,7 +208,7 @@ impl Jobs {
             .filter(|(spec, _)| spec.name == name);
         let found = steps.find_map(|(spec, progress)| Some((spec, progress, progress.sandboxes.get(&index)?)));
         let (spec, progress, (suffix, agent_id)) = found.ok_or_else(|| {
-            RequestError::Conflict(format!(
+            RequestError::conflict(format!(
                 "the task {name}.{index} has not succeeded, or has no `outputs`"
             ))
         })?;
@@ -222,7 +222,7 @@ impl Jobs {
         let (task_id, agent_id, outputs) = (task_id.to_string(), agent_id.clone(), spec.outputs.clone());
         let manifest = progress.manifests.get(&index).cloned();
         let address = self.cluster.address(&agent_id).await;
-        let unavailable = || RequestError::Unavailable(format!("the task's agent {agent_id} is not connected"));
+        let unavailable = || RequestError::unavailable(format!("the task's agent {agent_id} is not connected"));
         Ok(Sandbox {
             address: address.ok_or_else(unavailable)?,
             framework_id: context.framework_id().cloned().unwrap_or_default().value,

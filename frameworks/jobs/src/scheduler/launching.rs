@@ -15,10 +15,9 @@ use proffer_task_spec::constraints::first_violated;
 use super::avoidance::Avoidance;
 use super::demand::shape;
 use super::task::{self, Membership};
-use super::{Jobs, now};
+use super::{Jobs, Request, now};
 use crate::cause::Cause;
 use crate::queue::{Launchable, Queue};
-use crate::request::Request;
 use crate::spec::references::Values;
 use crate::{Millis, store};
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::permissions::ALL;
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::operator::{OperatorClient, OwnerCheck, OwnerVerdict};
 use proffer_sdk::{CallError, Caller, Context};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Jobs, now};
+use super::{Jobs, Request, now};
 use crate::queue::Target;
-use crate::request::{Request, RequestError};
 use crate::spec::JobSpec;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -124,6 +124,6 @@ impl Jobs {
     async fn ask_now(&mut self, check: OwnerCheck) -> Result<Verdicts, RequestError> {
         let verdicts = ask(self.cluster.operator(), vec![check]).await;
         verdicts
-            .map_err(|error| RequestError::Unavailable(format!("failed to check the job's owner: {error}; try again")))
+            .map_err(|error| RequestError::unavailable(format!("failed to check the job's owner: {error}; try again")))
     }
 }

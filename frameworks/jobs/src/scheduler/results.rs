@@ -12,11 +12,10 @@ use proffer_sdk::{Context, Masters};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Jobs, now};
+use super::{Jobs, Request, now};
 use crate::outputs::ledger::{self, Ledger};
 use crate::outputs::{self, KnownAgent, Removal};
 use crate::queue::RunKey;
-use crate::request::Request;
 use crate::run::Run;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(60);
@@ -223,7 +222,7 @@ impl Jobs {
     }
 
     /// Asks the agents again on which a removal may have made room.
-    pub(super) fn refresh_results(&mut self, groups: &[String]) {
+    pub(crate) fn refresh_results(&mut self, groups: &[String]) {
         let Results {
             ledger, stale_agents, ..
         } = &mut self.results;

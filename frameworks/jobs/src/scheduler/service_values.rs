@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_control_api::services::ServiceStatus;
+use proffer_proto::Rejection;
 use proffer_proto::internal::schedulers::{roles, serves_all};
 use proffer_proto::permissions::covers;
 use proffer_proto::v1::FrameworkId;
@@ -19,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::queue::Launchable;
+use crate::spec::JobSpec;
 use crate::spec::references::{Reference, Values};
 use crate::spec::task::TaskSpec;
 
@@ -120,23 +122,50 @@ impl ServiceValues {
     }
 }
 
+/// Checks that the services of a job's placeholders exist, with these ports and values. They need not be ready.
+pub(super) async fn check_references(masters: &Masters, spec: &JobSpec) -> Result<(), Rejection> {
+    let mut by_service: BTreeMap<String, Vec<Reference>> = BTreeMap::new();
+    for reference in spec.steps.iter().flat_map(|step| step.task.references()) {
+        by_service.entry(reference.service.clone()).or_default().push(reference);
+    }
+    let operator = OperatorClient::new(masters.clone()).timeout(TIMEOUT);
+    for (id, references) in by_service {
+        let service = look_up(operator.clone(), &(spec.role().to_owned(), id.clone())).await;
+        let checked = service.and_then(|service| references.iter().try_for_each(|reference| service.check(reference)));
+        checked.map_err(|problem| {
+            let accepted = "a port or a generated value of a service in the job's role";
+            Rejection::new(format!("service.{id}"), format!("is unusable: {problem}"), accepted)
+        })?;
+    }
+    Ok(())
+}
+
 impl Service {
-    fn value(&self, Reference { name, is_generated, .. }: &Reference) -> Result<String, String> {
-        let unknown =
-            |kind: &str, name: &str, names: Vec<&str>| format!("it has no {kind} `{name}`, but [{}]", names.join(", "));
+    fn check(&self, Reference { name, is_generated, .. }: &Reference) -> Result<(), String> {
+        let require = |kind: &str, name: &str, names: Vec<&str>| {
+            if names.contains(&name) {
+                return Ok(());
+            }
+            Err(format!("it has no {kind} `{name}`, but [{}]", names.join(", ")))
+        };
         if *is_generated {
-            let names = || self.generated.keys().map(String::as_str).collect();
-            return self
-                .generated
-                .get(name)
-                .cloned()
-                .ok_or_else(|| unknown("generated value", name, names()));
+            return require(
+                "generated value",
+                name,
+                self.generated.keys().map(String::as_str).collect(),
+            );
+        }
+        let ports = self.status.spec.ports.iter().map(|port| port.name.as_str());
+        require("port", name.split('.').next().unwrap_or(name), ports.collect())
+    }
+
+    fn value(&self, reference: &Reference) -> Result<String, String> {
+        self.check(reference)?;
+        let name = &reference.name;
+        if reference.is_generated {
+            return Ok(self.generated[name].clone());
         }
         let (name, part) = name.split_once('.').unwrap_or((name, ""));
-        let ports = Vec::from_iter(self.status.spec.ports.iter().map(|port| port.name.as_str()));
-        if !ports.contains(&name) {
-            return Err(unknown("port", name, ports));
-        }
         let addresses = Vec::from_iter(self.status.ready().filter_map(|instance| {
             let port = instance.ports.iter().find(|port| port.name == name)?;
             Some(match part {

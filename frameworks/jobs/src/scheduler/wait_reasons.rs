@@ -1,15 +1,15 @@
 //! The reasons why steps wait, for `job plan`, `job show` and `--wait`.
 
 use proffer_proto::v1::AgentId;
+use proffer_sdk::offers::TaskShape;
 use proffer_sdk::unschedulable::Obstacle;
 use proffer_sdk::wait_reason::{ClusterSnapshot, WaitCause, WaitingTasks};
 use proffer_sdk::{Caller, Context};
 use proffer_task_spec::agent_metadata::AgentMetadata;
 use proffer_task_spec::constraints::first_violated;
 
-use super::{Jobs, demand, now};
+use super::{Jobs, Request, demand, now};
 use crate::queue::RunKey;
-use crate::request::Request;
 use crate::spec::{JobSpec, StepSpec};
 use crate::status::{JobStatus, StepState};
 
@@ -60,20 +60,30 @@ fn reason(
     spec: &StepSpec,
     avoid: Vec<AgentId>,
 ) -> Option<String> {
-    let (shape, mut options) = (demand::shape(spec), demand::options(spec));
+    let shape = demand::shape(spec);
+    let reason = snapshot.explain(&waiting_tasks(caller, role, spec, &shape, avoid));
+    (reason.cause != WaitCause::Offer).then(|| reason.describe())
+}
+
+pub(super) fn waiting_tasks<'a>(
+    caller: &'a Caller,
+    role: &'a str,
+    spec: &'a StepSpec,
+    shape: &'a TaskShape,
+    avoid: Vec<AgentId>,
+) -> WaitingTasks<'a> {
+    let mut options = demand::options(spec);
     options.avoid = avoid;
     let violated = first_violated(&spec.task.constraints);
-    let tasks = WaitingTasks::new(role, &shape)
+    WaitingTasks::new(role, shape)
         .request(spec.gang.unwrap_or(1), &options)
         .noun(if spec.gang.is_some() { "member" } else { "task" })
         .hide_quota(|role| !caller.lists_in(role))
-        .rule(|agent| {
+        .rule(move |agent| {
             let constraint = violated(&AgentMetadata::from_agent_info(&agent.agent_info))?;
             Some(Obstacle::Rule {
                 singular: format!("does not meet {constraint}"),
                 plural: format!("do not meet {constraint}"),
             })
-        });
-    let reason = snapshot.explain(&tasks);
-    (reason.cause != WaitCause::Offer).then(|| reason.describe())
+        })
 }

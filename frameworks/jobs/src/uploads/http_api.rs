@@ -8,11 +8,11 @@ use axum::routing::get;
 use axum::{Json, Router};
 use proffer_proto::access::Right;
 use proffer_sdk::Caller;
+use proffer_sdk::internal::RequestError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{UploadStatus, Uploads, blocking};
-use crate::request::RequestError;
 use crate::spec::UploadId;
 
 #[derive(Deserialize)]
@@ -46,7 +46,7 @@ async fn read(
 ) -> Result<Vec<u8>, RequestError> {
     caller.require(Right::Read, &role)?;
     let chunk = blocking(move || uploads.read_chunk(&UploadId { role, checksum }, offset)).await;
-    chunk.map_err(|error| RequestError::Conflict(format!("failed to read the upload: {error}")))
+    chunk.map_err(|error| RequestError::conflict(format!("failed to read the upload: {error}")))
 }
 
 async fn append(

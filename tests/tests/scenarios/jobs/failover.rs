@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{job, lines, start, until_lines};
 
 /// Starts a standby, and kills the active scheduler.
-async fn replace_scheduler(teams: &mut Teams) -> anyhow::Result<()> {
+pub(super) async fn replace_scheduler(teams: &mut Teams) -> anyhow::Result<()> {
     start_another_scheduler(teams).await?;
     teams.schedulers.remove(0).kill();
     Ok(())

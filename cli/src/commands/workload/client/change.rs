@@ -17,31 +17,47 @@ use crate::exit::{Failure, FailureKind};
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The request id of a change.
+pub(crate) struct ChangeId {
+    pub(crate) text: String,
+    /// True if the user has chosen it, and so relies on it.
+    pub(crate) is_chosen: bool,
+}
+
+impl ChangeId {
+    pub(crate) fn new(chosen: Option<&str>) -> Self {
+        Self {
+            text: chosen.map_or_else(|| RequestId::random().id, str::to_owned),
+            is_chosen: chosen.is_some(),
+        }
+    }
+}
+
 impl SchedulerClient {
     /// Sends a change with a new request id. A repeated DELETE that finds nothing returns null.
     pub(crate) async fn change(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
-        self.change_with_id(None, method, path, body).await
+        self.change_with_id(&ChangeId::new(None), method, path, body).await
     }
 
-    /// Like [`Self::change`], with the user's own id, if any.
+    /// Like [`Self::change`], with a given id.
     pub(crate) async fn change_with_id(
         &self,
-        own_id: Option<&str>,
+        id: &ChangeId,
         method: &str,
         path: &str,
         body: Option<Value>,
     ) -> Result<Value, Failure> {
         if !self.supports_request_ids().await? {
-            if own_id.is_some() {
+            if id.is_chosen {
                 let message = "--request-id needs a scheduler of version 0.1.4 or later";
                 return Err(Failure::rejected(message));
             }
             return self.request(method, path, body).await;
         }
 
-        let id = own_id.map_or_else(|| RequestId::random().id, str::to_owned);
+        let id = &id.text;
         let separator = if path.contains('?') { '&' } else { '?' };
-        let path = format!("{path}{separator}request_id={}", percent_encoded(&id));
+        let path = format!("{path}{separator}request_id={}", percent_encoded(id));
         let deadline = Instant::now() + REPEAT_TIMEOUT;
         let mut is_repeated = false;
         let failure = loop {

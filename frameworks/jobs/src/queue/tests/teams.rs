@@ -186,7 +186,7 @@ fn a_team_at_its_share_of_the_state_keeps_its_schedules_running() {
     assert!(world.queue.check_growth(&parse(&job("b", 99)), true).is_ok());
     world.pass(3);
     assert_eq!(world.runs(), "1 waiting");
-    assert!(world.queue.refusals["b"].contains("proffer job rm"));
+    assert!(world.queue.refusals.lock()["b"].contains("proffer job rm"));
 }
 
 #[test]

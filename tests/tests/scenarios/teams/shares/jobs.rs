@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Row] = &[
     Row {
         limit: "concurrent requests for batch jobs",
         check: Check::Test {
-            file: "frameworks/jobs/src/request_shares.rs",
+            file: "sdk/src/internal/tests.rs",
             name: "a_team_at_its_share_waits_while_others_are_served",
         },
     },
