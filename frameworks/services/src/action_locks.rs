@@ -1,11 +1,13 @@
 //! The locks that keep the backups and restores of a package installation apart.
 //!
-//! A lock is a lease in memory: its holder renews it, also after a failover of the scheduler.
+//! A lock is a lease that its holder renews. It is stored without its expiry, and a new scheduler grants a whole lease
+//! again. So a lock never ends earlier than its holder expects, whatever the clocks of the hosts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize;
+use proffer_sdk::internal::RequestError;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 const LEASE: Duration = Duration::from_secs(30);
@@ -15,56 +17,85 @@ const HOLDERS_MAX: usize = 16;
 /// The role and the name of an installation.
 pub(crate) type Installation = (String, String);
 
-/// The purpose of a lock. It conflicts with those for the same action.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Purpose {
+pub(crate) struct LockRequest {
+    /// A lock conflicts with those for the same action.
     pub(crate) action: String,
     /// True if it also conflicts with all others.
     #[serde(default)]
-    pub(crate) exclusive: bool,
+    exclusive: bool,
+    /// True if the holder must still have the lock. After a gap, another action may have run.
+    #[serde(default)]
+    renew: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Lock {
-    purpose: Purpose,
-    expires: Instant,
+    action: String,
+    exclusive: bool,
+    #[serde(skip, default = "Instant::now")]
+    renewed_at: Instant,
 }
 
-/// The locks by installation and holder.
-#[derive(Debug, Default)]
-pub(crate) struct ActionLocks(BTreeMap<Installation, BTreeMap<String, Lock>>);
+/// The locks of one installation, by holder.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ActionLocks {
+    pub(crate) installation: Installation,
+    holders: BTreeMap<String, Lock>,
+}
 
 impl ActionLocks {
-    /// Takes or renews a lock. The error is the action of a lock that prevents it.
-    pub(crate) fn take(
-        &mut self,
-        installation: Installation,
-        holder: &str,
-        purpose: Purpose,
-        now: Instant,
-    ) -> Result<(), String> {
-        self.0.retain(|_, locks| {
-            locks.retain(|_, lock| lock.expires > now);
-            !locks.is_empty()
-        });
-        let locks = self.0.entry(installation).or_default();
-        let is_full = locks.len() >= HOLDERS_MAX && !locks.contains_key(holder);
-        let others = locks.iter().filter(|(other, _)| *other != holder);
-        let conflict = others
-            .map(|(_, lock)| &lock.purpose)
-            .find(|other| is_full || purpose.exclusive || other.exclusive || other.action == purpose.action);
-        if let Some(other) = conflict {
-            return Err(other.action.clone());
+    pub(crate) fn new(installation: Installation) -> Self {
+        Self {
+            installation,
+            holders: BTreeMap::new(),
         }
-        let expires = now + LEASE;
-        locks.insert(holder.to_owned(), Lock { purpose, expires });
+    }
+
+    /// The name in a store. A role contains no space.
+    pub(crate) fn key(&self) -> String {
+        let (role, name) = &self.installation;
+        format!("{name}@{}", role.replace('/', " "))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    pub(crate) fn expire(&mut self, now: Instant) {
+        self.holders.retain(|_, lock| lock.renewed_at + LEASE > now);
+    }
+
+    /// Takes or renews a lock.
+    pub(crate) fn take(&mut self, holder: &str, request: LockRequest, now: Instant) -> Result<(), RequestError> {
+        let LockRequest {
+            action,
+            exclusive,
+            renew,
+        } = request;
+        let is_new = !self.holders.contains_key(holder);
+        if renew && is_new {
+            return Err(RequestError::conflict("the lock has expired"));
+        }
+
+        let is_full = is_new && self.holders.len() >= HOLDERS_MAX;
+        let mut others = self.holders.iter().filter(|(other, _)| *other != holder);
+        let conflict = others.find(|(_, other)| is_full || exclusive || other.exclusive || other.action == action);
+        if let Some((_, Lock { action, .. })) = conflict {
+            let (_, name) = &self.installation;
+            return Err(RequestError::conflict(format!("`{action}` of `{name}` is running")));
+        }
+        let lock = Lock {
+            action,
+            exclusive,
+            renewed_at: now,
+        };
+        self.holders.insert(holder.to_owned(), lock);
         Ok(())
     }
 
-    pub(crate) fn release(&mut self, installation: &Installation, holder: &str) {
-        if let Some(locks) = self.0.get_mut(installation) {
-            locks.remove(holder);
-        }
+    pub(crate) fn release(&mut self, holder: &str) {
+        self.holders.remove(holder);
     }
 }
 
@@ -72,40 +103,47 @@ impl ActionLocks {
 mod tests {
     use super::*;
 
+    fn take(locks: &mut ActionLocks, holder: &str, action: &str, renew: bool, seconds: u64) -> bool {
+        let now = Instant::now() + Duration::from_secs(seconds);
+        let request = LockRequest {
+            action: action.to_owned(),
+            exclusive: action == "restore",
+            renew,
+        };
+        locks.expire(now);
+        locks.take(holder, request, now).is_ok()
+    }
+
     #[test]
     fn a_restore_runs_alone_and_no_action_runs_twice() {
-        let (mut locks, start) = (ActionLocks::default(), Instant::now());
-        let installation = |role: &str| (role.to_owned(), "db".to_owned());
-        let take = |locks: &mut ActionLocks, role, holder, action: &str, seconds| {
-            let purpose = Purpose {
-                action: action.to_owned(),
-                exclusive: action == "restore",
-            };
-            let now = start + Duration::from_secs(seconds);
-            locks.take(installation(role), holder, purpose, now).err()
-        };
-        assert_eq!(take(&mut locks, "a", "1", "backup", 0), None);
-        assert_eq!(take(&mut locks, "a", "2", "archive", 0), None);
-        assert_eq!(take(&mut locks, "a", "3", "archive", 0).as_deref(), Some("archive"));
-        assert_eq!(take(&mut locks, "b", "4", "restore", 0), None);
-        assert_eq!(take(&mut locks, "b", "5", "backup", 0).as_deref(), Some("restore"));
+        let locks = &mut ActionLocks::new(Installation::default());
+        assert!(take(locks, "1", "backup", false, 0));
+        assert!(take(locks, "2", "archive", false, 0));
+        assert!(!take(locks, "3", "archive", false, 0));
+        assert!(take(locks, "2", "archive", true, 20));
+        assert!(!take(locks, "1", "backup", true, 40));
+        assert!(!take(locks, "4", "restore", false, 40));
+        locks.release("2");
+        assert!(take(locks, "4", "restore", false, 40));
+    }
 
-        assert_eq!(take(&mut locks, "a", "2", "archive", 20), None);
-        assert_eq!(take(&mut locks, "a", "6", "restore", 40).as_deref(), Some("archive"));
-        locks.release(&installation("a"), "2");
-        assert_eq!(take(&mut locks, "a", "6", "restore", 40), None);
-        assert_eq!(locks.0.len(), 1);
+    #[test]
+    fn a_stored_lock_opens_with_a_whole_lease() {
+        let fixture = r#"{"installation":["a/x","db"],"holders":{"1":{"action":"restore","exclusive":true}}}"#;
+        let locks: &mut ActionLocks = &mut serde_json::from_str(fixture).unwrap();
+        assert_eq!(serde_json::to_string(locks).unwrap(), fixture);
+        assert!(!take(locks, "2", "backup", false, 20));
+        assert!(take(locks, "2", "backup", false, 30));
     }
 
     #[test]
     fn an_installation_has_a_limited_number_of_locks() {
-        let (mut locks, now) = (ActionLocks::default(), Instant::now());
-        let mut take = |number: usize| {
-            let (action, exclusive) = (number.to_string(), false);
-            let taken = locks.take(Default::default(), &action.clone(), Purpose { action, exclusive }, now);
-            taken.is_ok()
-        };
-        assert_eq!((0..100).filter(|number| take(*number)).count(), HOLDERS_MAX);
-        assert!(take(0));
+        let locks = &mut ActionLocks::new(Installation::default());
+        let names = (0..100).map(|number| number.to_string());
+        assert_eq!(
+            names.filter(|name| take(locks, name, name, false, 0)).count(),
+            HOLDERS_MAX
+        );
+        assert!(take(locks, "0", "0", true, 0));
     }
 }

@@ -16,6 +16,7 @@ use proffer_sdk::fenced_store;
 use proffer_sdk::leadership::Fence;
 use proffer_sdk::state::StateError;
 
+use crate::action_locks::ActionLocks;
 use crate::claims::Ledger;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
@@ -99,6 +100,7 @@ pub struct Recovered {
     /// The non-terminal tasks, in launch order.
     pub launches: Vec<Launch>,
     pub claims: Ledger,
+    pub locks: Vec<ActionLocks>,
 }
 
 /// The persistent state of a running scheduler.
@@ -152,6 +154,14 @@ impl Store {
         match self {
             Self::Directory(directory) => directory.save_claims(ledger),
             Self::Masters(replicated) => replicated.save_claims(ledger).await,
+        }
+    }
+
+    /// Stores the locks of an installation, or deletes their record if there are none.
+    pub(crate) async fn save_locks(&mut self, locks: &ActionLocks) -> Result<(), StoreError> {
+        match self {
+            Self::Directory(directory) => directory.save_locks(locks),
+            Self::Masters(replicated) => replicated.save_locks(locks).await,
         }
     }
 

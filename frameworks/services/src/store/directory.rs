@@ -7,6 +7,7 @@
 //!   claims.json           the grants, and the claims that roles keep
 //!   services/<id>.json    {"version": 3, "spec": {...}, "history": [...], ...}: a service's versions
 //!   homes/<id>.json       the persistent volumes of an instance
+//!   locks/<key>.json      the action locks of an installation
 //!   restarts/<id>         the restart count of a service
 //!   tasks.log             one JSON object a line: {"launch": {...}} or {"forget": "<task id>"}
 //! ```
@@ -26,6 +27,7 @@ use proffer_files::platform::OpenOptionsExt as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::action_locks::ActionLocks;
 use crate::claims::Ledger;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
@@ -35,8 +37,9 @@ use super::{Recovered, StoreError};
 
 /// The scheduler's entries in the directory. Only their owner may read them, because specifications contain environment
 /// variables and file contents.
-const PRIVATE_ENTRIES: [&str; 7] = [
+const PRIVATE_ENTRIES: [&str; 8] = [
     "lock",
+    "locks",
     "framework-id",
     "claims.json",
     "services",
@@ -70,8 +73,9 @@ enum LogLine<'a> {
 impl Directory {
     /// Opens the directory, creating it if needed.
     pub fn open(directory: &Path) -> Result<(Self, Recovered), StoreError> {
-        let [services, volume_sets, restarts] = ["services", "homes", "restarts"].map(|name| directory.join(name));
-        for path in [directory, &services, &volume_sets, &restarts] {
+        let [services, volume_sets, restarts, locks] =
+            ["services", "homes", "restarts", "locks"].map(|name| directory.join(name));
+        for path in [directory, &services, &volume_sets, &restarts, &locks] {
             modes::create_directory(path, PRIVATE_DIRECTORY).map_err(io_error("create the directory", path))?;
         }
         let lock = lock(directory)?;
@@ -84,6 +88,7 @@ impl Directory {
             services: read_services(&services)?,
             restarts: read_restarts(&restarts)?,
             volume_sets: read_json_files(&volume_sets)?,
+            locks: read_json_files(&locks)?,
             launches: launches.clone(),
             claims: read_claims(&directory.join("claims.json"))?,
         };
@@ -120,6 +125,14 @@ impl Directory {
 
     pub(super) fn save_claims(&self, ledger: &Ledger) -> Result<(), StoreError> {
         write_json(&self.directory.join("claims.json"), ledger)
+    }
+
+    pub(super) fn save_locks(&self, locks: &ActionLocks) -> Result<(), StoreError> {
+        let path = self.directory.join(format!("locks/{}.json", locks.key()));
+        if locks.is_empty() {
+            return remove(&path);
+        }
+        write_json(&path, locks)
     }
 
     pub(super) fn delete_service(&self, id: &str) -> Result<(), StoreError> {

@@ -8,6 +8,7 @@
 //! past/<id>/<version>   the *overflow version*: the last fully ready version, if `service/<id>` has no room for it
 //! task/<task id>        a launch: the record of a task
 //! home/<id>             the persistent volumes of an instance
+//! lock/<name>@<role>    the action locks of an installation
 //! restarts/<id>         the restart count of a service
 //! ```
 //!
@@ -26,6 +27,7 @@ use proffer_sdk::state::{Capacity, Entry, State, StateError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::action_locks::ActionLocks;
 use crate::claims::Ledger;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
@@ -39,12 +41,13 @@ pub(crate) const FRAMEWORK_ID: &str = "framework-id";
 const CLAIMS: &str = "claims";
 const SERVICE: &str = "service/";
 const OVERFLOW: &str = "past/";
+const LOCKS: &str = "lock/";
 const TASK: &str = "task/";
 const VOLUME_SET: &str = "home/";
 const RESTARTS: &str = "restarts/";
 
 const LAYOUT: Layout =
-    Layout::claiming(&[FRAMEWORK_ID, CLAIMS, SERVICE]).unclaimed(&[OVERFLOW, TASK, VOLUME_SET, RESTARTS]);
+    Layout::claiming(&[FRAMEWORK_ID, CLAIMS, SERVICE, LOCKS]).unclaimed(&[OVERFLOW, TASK, VOLUME_SET, RESTARTS]);
 
 /// The masters' size limit for a value.
 const VALUE_BYTES_MAX: usize = 1024 * 1024;
@@ -111,6 +114,7 @@ impl Replicated {
             recovered.volume_sets.push(parse_volume_set(entry, claimed_at)?);
         }
         recovered.launches = under(TASK).map(parse).collect::<Result<_, _>>()?;
+        recovered.locks = under(LOCKS).map(parse).collect::<Result<_, _>>()?;
         recovered.claims = under(CLAIMS).next().map(parse).transpose()?.unwrap_or_default();
         let id = under(FRAMEWORK_ID).next();
         recovered.framework_id = id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
@@ -137,6 +141,11 @@ impl Replicated {
 
     pub(super) async fn save_claims(&self, ledger: &Ledger) -> Result<(), StoreError> {
         Ok(self.store.put(CLAIMS, encode(ledger)).await?)
+    }
+
+    pub(super) async fn save_locks(&self, locks: &ActionLocks) -> Result<(), StoreError> {
+        let value = (!locks.is_empty()).then(|| encode(locks).into());
+        Ok(self.store.write(&[(format!("{LOCKS}{}", locks.key()), value)]).await?)
     }
 
     pub(super) async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {

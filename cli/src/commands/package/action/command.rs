@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::{Stream, StreamExt as _};
 
-use super::context::{Context, StepFailure, unless_interrupted};
+use super::context::{Context, Interruptions, StepFailure, unless_interrupted};
 use super::instances::{self, Instance};
 use crate::commands::exec::Signals;
 use crate::commands::package::backups::{Draft, FileReader, FileWriter, Location};
@@ -44,7 +44,7 @@ pub(super) struct CommandRun<'a> {
     pub(super) command: &'a Command,
     pub(super) outputs: &'a BTreeMap<String, String>,
     pub(super) sources: Option<&'a Sources<'a>>,
-    pub(super) signals: &'a mut Signals,
+    pub(super) interruptions: &'a mut Interruptions,
 }
 
 /// The destination of a program's standard output.
@@ -77,13 +77,13 @@ impl CommandRun<'_> {
     /// Runs the command in each selected instance, and returns the text for `output`.
     pub(super) async fn run(mut self, mut draft: Option<&mut Draft<'_>>) -> Result<String, StepFailure> {
         let (context, command, id) = (self.context, self.command, &self.command.service);
-        let service = unless_interrupted(self.signals, context.service(id)).await?;
+        let service = unless_interrupted(self.interruptions, context.service(id)).await?;
         let takes_one = matches!(command.instances, Selection::Ready | Selection::Running);
         let may_skip = takes_one || command.instances == Selection::Reachable;
         let mut texts = Vec::new();
         for instance in instances::select(id, &service, &command.instances, self.outputs)? {
             let index = instance.state.index;
-            let result = match unless_interrupted(self.signals, connect(context, id, &instance, may_skip)).await {
+            let result = match unless_interrupted(self.interruptions, connect(context, id, &instance, may_skip)).await {
                 Ok(Some(container)) => self.run_in(container, index, draft.as_deref_mut()).await,
                 Ok(None) => continue,
                 Err(failure) => Err(failure),
@@ -137,7 +137,7 @@ impl CommandRun<'_> {
             }
             Sink::File(mut writer) => {
                 if result.is_ok() {
-                    result = unless_interrupted(self.signals, writer.finish()).await;
+                    result = unless_interrupted(self.interruptions, writer.finish()).await;
                 }
                 if result.is_err() {
                     let _ = timeout(STOP_TIMEOUT, writer.abort()).await;
@@ -160,7 +160,7 @@ impl CommandRun<'_> {
             terminal: None,
         };
         let (session, mut messages) =
-            unless_interrupted(self.signals, Session::launch(agent, container, program)).await?;
+            unless_interrupted(self.interruptions, Session::launch(agent, container, program)).await?;
         let (calls, input_call) = session.input();
         let transfer = async {
             let failed_input = async {
@@ -177,11 +177,11 @@ impl CommandRun<'_> {
                 failure = failed_input => Err(failure.into()),
             }
         };
-        if let Err(failure) = unless_interrupted(self.signals, transfer).await {
+        if let Err(failure) = unless_interrupted(self.interruptions, transfer).await {
             stop(session, messages).await;
             return Err(failure);
         }
-        match unless_interrupted(self.signals, session.wait()).await? {
+        match unless_interrupted(self.interruptions, session.wait()).await? {
             0 => Ok(()),
             code => Err(StepFailure {
                 code,

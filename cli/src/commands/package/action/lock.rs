@@ -1,23 +1,26 @@
 //! The lock that keeps a backup from saving half of a restore, and an action from running twice at once.
 
-use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
 use proffer_packages::Action;
 use proffer_packages::steps::BackupAccess;
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::commands::service::path;
 use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The scheduler forgets a lock after 30 s.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
+/// The scheduler forgets a lock after 30 s. The action gets the difference to stop.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(25);
 const CONFLICT: u16 = 409;
 
 pub(super) struct Lock<'a> {
     client: &'a SchedulerClient,
+    service_path: String,
     path: String,
     query: String,
 }
@@ -28,58 +31,83 @@ impl<'a> Lock<'a> {
         let is_exclusive = action.backup == Some(BackupAccess::Read);
         Self {
             client,
+            service_path: path(service),
             path: format!("{}/locks/{run_id}", path(service)),
             query: format!("action={}&exclusive={is_exclusive}", action.name),
         }
     }
 
-    /// Waits for the lock, and holds it during the work.
-    pub(super) async fn during<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        match self.wait().await {
-            Ok(()) => {}
-            // The caller lacks `run`, or the scheduler is older.
-            Err(failure) if matches!(failure.kind, FailureKind::Rejected | FailureKind::NotFound) => {
-                eprintln!("warning: other backups and restores may run at the same time: {failure}");
+    /// Waits for the lock, and holds it during the work. If it is lost, the work gets the reason in `loss`, and must stop.
+    pub(super) async fn during<T>(
+        &self,
+        loss: watch::Sender<String>,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let taken_at = match self.wait().await {
+            Ok(taken_at) => taken_at,
+            Err(failure) if failure.kind == FailureKind::NotFound => {
+                self.client.request("GET", &self.service_path, None).await?;
+                eprintln!("warning: the scheduler is too old for locks; other actions may run at the same time");
                 return work.await;
             }
-            Err(failure) => return Err(failure),
-        }
-        let result = tokio::select! {
-            result = work => result,
-            never = self.renew() => match never {},
+            Err(failure) => {
+                return Err(Failure::new(
+                    failure.kind,
+                    format!("failed to take the action's lock: {failure}"),
+                ));
+            }
         };
-        // After a failure, the lock expires.
-        let _ = self.client.request("DELETE", &self.path, None).await;
-        result
+
+        let mut work = pin!(work);
+        let cause = tokio::select! {
+            biased;
+            cause = self.renew_until_lost(taken_at) => cause,
+            result = &mut work => {
+                // After a failure, the lock expires.
+                let _ = self.client.request("DELETE", &self.path, None).await;
+                return result;
+            }
+        };
+        loss.send_replace(cause);
+        work.await?;
+        Err(Failure::failed(
+            "the action has lost its lock, and may be incomplete; run it again",
+        ))
     }
 
-    async fn wait(&self) -> Result<(), Failure> {
+    /// Returns a time before the start of the lease.
+    async fn wait(&self) -> Result<Instant, Failure> {
         let mut printed = String::new();
-        while let Some(conflict) = self.take().await? {
+        loop {
+            let sent_at = Instant::now();
+            let Some(conflict) = self.take(false).await? else {
+                return Ok(sent_at);
+            };
             if conflict != printed {
                 eprintln!("waiting, because {conflict}");
                 printed = conflict;
             }
             sleep(RETRY_INTERVAL).await;
         }
-        Ok(())
     }
 
-    async fn renew(&self) -> Infallible {
-        let mut has_warned = false;
+    async fn renew_until_lost(&self, mut renewed_at: Instant) -> String {
         loop {
             sleep(RENEWAL_INTERVAL).await;
-            if let Ok(Some(conflict)) = self.take().await
-                && !std::mem::replace(&mut has_warned, true)
-            {
-                eprintln!("warning: the scheduler has lost this action's lock, and {conflict}");
+            let sent_at = Instant::now();
+            match timeout_at(renewed_at + RENEWAL_TIMEOUT, self.take(true)).await {
+                Ok(Ok(None)) => renewed_at = sent_at,
+                Ok(Ok(Some(conflict))) => return conflict,
+                Ok(Err(failure)) if failure.kind == FailureKind::Rejected => return failure.message,
+                Ok(Err(_)) if renewed_at.elapsed() < RENEWAL_TIMEOUT => {}
+                _ => return "the scheduler has not renewed the lock in time".to_owned(),
             }
         }
     }
 
     /// Returns the conflict, if there is one.
-    async fn take(&self) -> Result<Option<String>, Failure> {
-        let path = format!("{}?{}", self.path, self.query);
+    async fn take(&self, is_renewal: bool) -> Result<Option<String>, Failure> {
+        let path = format!("{}?{}&renew={is_renewal}", self.path, self.query);
         let response = self.client.request_bytes("PUT", &path, None).await?;
         let is_conflict = response.status() == CONFLICT;
         match response.bytes() {

@@ -86,7 +86,9 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RunArgs) -> Result<Exi
     let framework = framework_id(scheduler).await?;
     let framework =
         framework.ok_or_else(|| Failure::not_found(format!("no framework is named `{}`", scheduler.framework)))?;
+    let (report_loss, lock_loss) = tokio::sync::watch::channel(String::new());
     let context = Context {
+        lock_loss,
         scheduler,
         client: &client,
         name: &args.name,
@@ -101,7 +103,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RunArgs) -> Result<Exi
     match service {
         Some((id, _)) => {
             Lock::new(&client, id, action, &run_id(SystemTime::now()))
-                .during(work)
+                .during(report_loss, work)
                 .await
         }
         None => work.await,

@@ -8,7 +8,7 @@ use proffer_packages::steps::{Operation, Step};
 use proffer_units::format_bytes;
 
 use super::command::{CommandRun, Sources};
-use super::context::{Context, StepFailure, unless_interrupted};
+use super::context::{Context, Interruptions, StepFailure, unless_interrupted};
 use super::lifecycle::Lifecycle;
 use crate::commands::exec::Signals;
 use crate::commands::package::backups::Draft;
@@ -20,7 +20,7 @@ pub(super) struct Runner<'a> {
     sources: Option<Sources<'a>>,
     lifecycle: Lifecycle<'a>,
     outputs: BTreeMap<String, String>,
-    signals: Signals,
+    interruptions: Interruptions,
 }
 
 impl<'a> Runner<'a> {
@@ -31,7 +31,10 @@ impl<'a> Runner<'a> {
             sources,
             lifecycle: Lifecycle::new(context),
             outputs: BTreeMap::new(),
-            signals: Signals::new()?,
+            interruptions: Interruptions {
+                signals: Signals::new()?,
+                lock_loss: context.lock_loss.clone(),
+            },
         })
     }
 
@@ -75,12 +78,12 @@ impl<'a> Runner<'a> {
         &mut self,
         work: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
-        let result = unless_interrupted(&mut self.signals, work).await;
+        let result = unless_interrupted(&mut self.interruptions, work).await;
         result.map_err(|failure| Failure::failed(failure.message))
     }
 
     async fn step(&mut self, step: &Step, draft: Option<&mut Draft<'_>>) -> Result<(), StepFailure> {
-        let (outputs, signals, lifecycle) = (&self.outputs, &mut self.signals, &mut self.lifecycle);
+        let (outputs, interruptions, lifecycle) = (&self.outputs, &mut self.interruptions, &mut self.lifecycle);
         let output = step.operation.command().and_then(|command| command.output.clone());
         let is_empty = |name: &String| outputs.get(name).is_none_or(String::is_empty);
         if step.when.as_ref().is_some_and(is_empty) {
@@ -96,7 +99,7 @@ impl<'a> Runner<'a> {
                     command,
                     outputs,
                     sources: self.sources.as_ref(),
-                    signals,
+                    interruptions,
                 };
                 let text = run.run(draft).await?;
                 self.outputs.extend(output.map(|name| (name, text)));
@@ -106,11 +109,11 @@ impl<'a> Runner<'a> {
                 let options = options
                     .iter()
                     .map(|(key, value)| (key.clone(), value.resolve(outputs).to_owned()));
-                unless_interrupted(signals, lifecycle.set(options.collect())).await
+                unless_interrupted(interruptions, lifecycle.set(options.collect())).await
             }
-            Operation::Restart(subject) => unless_interrupted(signals, lifecycle.restart(subject, outputs)).await,
-            Operation::Kill(subject) => unless_interrupted(signals, lifecycle.kill(subject, outputs)).await,
-            Operation::Wait(subject) => unless_interrupted(signals, lifecycle.wait(subject, outputs)).await,
+            Operation::Restart(subject) => unless_interrupted(interruptions, lifecycle.restart(subject, outputs)).await,
+            Operation::Kill(subject) => unless_interrupted(interruptions, lifecycle.kill(subject, outputs)).await,
+            Operation::Wait(subject) => unless_interrupted(interruptions, lifecycle.wait(subject, outputs)).await,
         }
     }
 
