@@ -1,6 +1,7 @@
-//! Benchmark of services: scaling from 0 to 1,000 real instances on one machine, and replacing a killed instance.
+//! Benchmark of services: scaling from 0 to 1,000 real instances on one machine, replacing a killed instance, and
+//! the cost of one more service.
 //!
-//! `cargo bench -p proffer-tests --bench services-scale [-- --quick | --only=scale | --only=replace | --instances=N | --sidecars=N | --kills=N]`
+//! `cargo bench -p proffer-tests --bench services-scale [-- --quick | --only=scale | --only=replace | --only=create | --instances=N | --sidecars=N | --kills=N]`
 //!
 //! Masters, agents and the scheduler run as processes. Scaling is timed from the accepted request until the scheduler
 //! reports all instances as running. Replacement is timed from the SIGKILL until the scheduler reports a new instance
@@ -31,7 +32,63 @@ async fn main() -> anyhow::Result<()> {
     if bench::wants("replace") {
         replace(bench::number("--kills=")?.unwrap_or(if quick { 10 } else { 100 })).await?;
     }
+    if bench::wants("create") {
+        create(if quick { 60 } else { 300 }).await?;
+    }
     Ok(())
+}
+
+/// Measures the scheduler's CPU time for one `service run --wait`: the mean of the 20 around the 30th service, and of
+/// the 20 around the `last`.
+async fn create(last: usize) -> anyhow::Result<()> {
+    let mut bench = Bench::start(1, 1).await?;
+    let masters = bench.cluster.addresses();
+    let token = bench
+        .cluster
+        .masters()
+        .credential()?
+        .map(|credential| credential.token());
+    let user = proffer_tests::Caller::new("user", &masters, token.as_deref())?;
+    let scheduler = bench.services.pid().context("it runs")?;
+    let file = bench.cluster.local().directory().join("service.json");
+    let spec = |number: usize| {
+        let spec = json!({
+            "id": format!("s{number}"), "argv": ["/bin/sleep", "1000000"], "cpus": 0.01, "mem": 32,
+            "kill_grace_seconds": 1, "update": {"min_ready_seconds": 0},
+        });
+        spec.to_string()
+    };
+    let run = async |number: usize| {
+        std::fs::write(&file, spec(number))?;
+        user.succeed(&["service", "run", &file.to_string_lossy(), "--wait"])
+            .await
+    };
+
+    let mut count = 0;
+    let mut costs = Vec::new();
+    for middle in [30, last] {
+        for number in count..middle - 11 {
+            bench
+                .ask("PUT", &format!("/v1/services/s{number}"), &spec(number))
+                .await?;
+        }
+        run(middle - 11).await?;
+        count = middle + 10;
+
+        eprintln!("{BENCH}: measuring around service {middle}, in process {scheduler}");
+        let before = bench::processor_seconds(scheduler)?;
+        for number in middle - 10..count {
+            run(number).await?;
+        }
+        let cost = (bench::processor_seconds(scheduler)? - before) * 1_000.0 / 20.0;
+        bench::print(BENCH, &format!("create_service_{middle}_cpu_ms"), cost, "ms", 20);
+        costs.push(cost);
+    }
+    bench::print(BENCH, "create_service_cpu_ratio", costs[1] / costs[0], "x", 20);
+    for number in 0..count {
+        bench.request("DELETE", &format!("/v1/services/s{number}"), "").await?;
+    }
+    bench.stop().await
 }
 
 /// Measures scaling up from zero.

@@ -4,10 +4,11 @@
 mod availability;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use proffer_control_api::services::Details;
+use proffer_proto::internal::workload_secrets;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::subject::{Condition, Figure, Part};
 use proffer_sdk::Publisher;
@@ -37,30 +38,36 @@ const PARTS_MAX: usize = 5_000;
 /// Publishes each change until the catalogue's sender is dropped.
 pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher: Publisher) {
     let mut histories: BTreeMap<String, Availability> = BTreeMap::new();
+    let mut polled = BTreeSet::new();
+    let mut seen = None;
     loop {
         {
             let catalogue = catalogue.borrow_and_update();
-            histories.retain(|id, _| catalogue.services.contains_key(id));
-            // Skip a service if the scheduler's credential has no permission for its role, because the masters would
-            // reject the whole call.
-            let services = catalogue
-                .services
-                .iter()
-                .filter(|(_, service)| service.blocked_reason.is_none());
-            let workloads = services.map(|(id, service)| {
+            let all = || histories.keys().chain(catalogue.services.keys()).cloned().collect();
+            let mut ids = catalogue.changes_since(&mut seen).unwrap_or_else(all);
+            ids.append(&mut polled);
+            for id in ids {
+                // The masters would reject the whole call for a role in which the scheduler has no permission.
+                let service = catalogue.services.get(&id);
+                let Some(service) = service.filter(|service| service.blocked_reason.is_none()) else {
+                    histories.remove(&id);
+                    publisher.withdraw(KIND, &id);
+                    continue;
+                };
                 let availability = histories.entry(id.clone()).or_default();
                 availability.observe(Instant::now(), service);
-                availability.amend(to_workload(id, service))
-            });
-            publisher.publish_all(KIND, workloads);
+                let secrets = service.spec.secrets().filter(|_| !service.removed);
+                let workload = workload_secrets::declare(to_workload(&id, service), secrets);
+                publisher.publish(availability.amend(workload));
+                polled.extend(availability.needs_polling().then_some(id));
+            }
         }
         tokio::time::sleep(INTERVAL).await;
-        let needs_polling = histories.values().any(Availability::needs_polling);
         tokio::select! {
             changed = catalogue.changed() => if changed.is_err() {
                 return;
             },
-            () = tokio::time::sleep(POLL_INTERVAL), if needs_polling => {}
+            () = tokio::time::sleep(POLL_INTERVAL), if !polled.is_empty() => {}
         }
     }
 }

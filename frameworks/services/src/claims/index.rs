@@ -166,6 +166,11 @@ impl ClaimIndex {
         all.filter(move |holder| holder.role == role)
     }
 
+    /// The services with ignored labels.
+    pub(crate) fn restricted(&self) -> impl Iterator<Item = &String> {
+        self.notes.keys().chain(self.filtered.keys())
+    }
+
     /// Returns true if the service of a kept claim still has it.
     pub(crate) fn is_used(&self, kept: &Kept) -> bool {
         let service = self.services.get(&kept.service);

@@ -148,11 +148,22 @@ impl Directory {
     /// Updates from the catalogue, omitting instances on hosts that are still being resolved. Returns true if anything
     /// changed.
     pub fn update(&mut self, catalogue: &Catalogue, addresses: &Addresses) -> bool {
+        let ids = self.all.services.keys().chain(catalogue.services.keys());
+        self.update_services(catalogue, addresses, &ids.cloned().collect())
+    }
+
+    /// Like [`Self::update`], if only these services have changed.
+    pub(crate) fn update_services(
+        &mut self,
+        catalogue: &Catalogue,
+        addresses: &Addresses,
+        ids: &BTreeSet<String>,
+    ) -> bool {
         let next_index = self.index + 1;
         let ready = self
             .ready
-            .update(next_index, catalogue, addresses, |instance| instance.ready);
-        let all = self.all.update(next_index, catalogue, addresses, |_| true);
+            .update(next_index, catalogue, addresses, ids, |instance| instance.ready);
+        let all = self.all.update(next_index, catalogue, addresses, ids, |_| true);
         if ready || all {
             self.index = next_index;
             self.named = View::named(&self.ready, &self.all);
@@ -177,40 +188,37 @@ impl View {
         next_index: u64,
         catalogue: &Catalogue,
         addresses: &Addresses,
+        ids: &BTreeSet<String>,
         include: impl Fn(&Instance) -> bool,
     ) -> bool {
-        let before = self.services.len();
-        self.services.retain(|id, _| is_visible(catalogue, id));
-        let mut changed = self.services.len() != before;
-        if changed {
-            self.last_removal_index = next_index;
-        }
-        for (id, status) in &catalogue.services {
+        for id in ids {
+            let Some(status) = catalogue.services.get(id).filter(|status| is_visible(status)) else {
+                if self.services.remove(id).is_some() {
+                    self.index = next_index;
+                    self.last_removal_index = next_index;
+                }
+                continue;
+            };
             let discovered: Vec<_> = discoverable(status, addresses)
                 .filter(|(instance, _)| include(instance))
                 .collect();
             let filtered = catalogue.claims.index.filtered(id);
-            if !is_visible(catalogue, id)
-                || self
-                    .services
-                    .get(id)
-                    .is_some_and(|entry| entry.matches(status, filtered, &discovered))
-            {
-                continue;
+            match self.services.get(id) {
+                Some(entry) if entry.matches(status, filtered, &discovered) => continue,
+                Some(entry) if entry.role != status.role => self.last_removal_index = next_index,
+                _ => {}
             }
-            changed = true;
-            if self.services.get(id).is_some_and(|entry| entry.role != status.role) {
-                self.last_removal_index = next_index;
-            }
+
+            self.index = next_index;
+            self.roles.insert(status.role.clone());
             let entry = Entry::new(next_index, status, &discovered).with_labels(filtered);
             self.services.insert(id.clone(), Arc::new(entry));
         }
-        if changed {
-            self.index = next_index;
+        if self.last_removal_index == next_index {
             let roles: BTreeSet<&String> = self.services.values().map(|entry| &entry.role).collect();
             self.roles = roles.into_iter().cloned().collect();
         }
-        changed
+        self.index == next_index
     }
 
     /// Filters by role. Changes to instances of other roles do not affect the result's index.
@@ -370,9 +378,8 @@ fn publishes_unready(status: &ServiceStatus) -> bool {
 }
 
 /// A removed service stays listed while it has instances.
-fn is_visible(catalogue: &Catalogue, id: &str) -> bool {
-    let status = catalogue.services.get(id);
-    status.is_some_and(|status| !status.removed || !status.instances.is_empty())
+fn is_visible(status: &ServiceStatus) -> bool {
+    !status.removed || !status.instances.is_empty()
 }
 
 /// The instances that have a task and either their own addresses or a resolved host.

@@ -41,16 +41,23 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: wa
     // scheduler.
     let mut is_published = false;
     let mut connected_at = None;
+    let mut seen = None;
     loop {
         let changed = {
             let catalogue = catalogue.borrow_and_update();
             connected_at = catalogue.connected.then(|| connected_at.unwrap_or_else(Instant::now));
             let is_reconciled = |at: &mut Instant| catalogue.unreconciled == 0 || at.elapsed() >= RECONCILE_TIMEOUT;
-            hosts.start_lookups(&catalogue);
+            let changed_ids = catalogue.changes_since(&mut seen).filter(|_| is_published);
+            if changed_ids.as_ref().is_none_or(|ids| hosts.needs_scan(&catalogue, ids)) {
+                hosts.start_lookups(&catalogue);
+            }
             // The first publication also waits for the host lookups, because all hosts are new.
             let may_publish =
                 is_published || connected_at.as_mut().is_some_and(is_reconciled) && hosts.lookups.is_empty();
-            may_publish && (directory.update(&catalogue, &hosts.addresses) || !is_published)
+            match changed_ids {
+                Some(ids) => directory.update_services(&catalogue, &hosts.addresses, &ids),
+                None => may_publish && (directory.update(&catalogue, &hosts.addresses) || !is_published),
+            }
         };
         if changed {
             is_published = true;
@@ -62,6 +69,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, latest: wa
             Some(resolved) = hosts.lookups.join_next(), if !hosts.lookups.is_empty() => {
                 if let Ok((host, addresses)) = resolved {
                     hosts.record_lookup(host, addresses);
+                    seen = None;
                 }
             }
             () = tokio::time::sleep(Duration::from_secs(1)) => {}
@@ -81,10 +89,19 @@ fn first_index() -> u64 {
 struct HostCache {
     addresses: Addresses,
     last_lookup: BTreeMap<String, Instant>,
+    scanned_at: Option<Instant>,
     lookups: JoinSet<(String, Option<Vec<IpAddr>>)>,
 }
 
 impl HostCache {
+    /// Returns true if a lookup may have expired, or one of these services has a new host.
+    fn needs_scan(&self, catalogue: &Catalogue, ids: &BTreeSet<String>) -> bool {
+        let services = ids.iter().filter_map(|id| catalogue.services.get(id));
+        let mut instances = services.flat_map(|service| &service.instances);
+        self.scanned_at.is_none_or(|at| at.elapsed() >= RETRY_INTERVAL)
+            || instances.any(|instance| instance.task_id.is_some() && !self.addresses.contains_key(&instance.host))
+    }
+
     /// Starts lookups for new and expired hosts, and evicts unused ones.
     fn start_lookups(&mut self, catalogue: &Catalogue) {
         let instances = catalogue.services.values().flat_map(|service| &service.instances);
@@ -114,6 +131,7 @@ impl HostCache {
                 (host, addresses)
             });
         }
+        self.scanned_at = Some(Instant::now());
     }
 
     /// If a lookup fails, the host keeps its previous addresses.

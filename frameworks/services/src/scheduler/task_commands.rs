@@ -135,7 +135,8 @@ impl Services {
         let now = self.clock.now();
         let mut previous = std::mem::take(&mut self.commands);
         let (mut commands, mut has_failed) = (TaskCommands::default(), false);
-        for (id, service) in self.plan.services() {
+        for service in self.plan.active() {
+            let id = &service.spec.id;
             if let Some((gate, members)) = service.gate().zip(service.spec.members.as_ref()) {
                 let mut command = Command::resume(previous.gates.remove(id), gate.serial, GATE_BACKOFF_MAX);
                 let launch = service.slots.get(&gate.index).and_then(|slot| slot.task.as_ref());
