@@ -45,7 +45,7 @@ impl Proposal {
         let spec = &self.spec;
         let wanted = if spec.per_agent { 1 } else { spec.instances as usize };
         let reject = |reason: String| {
-            let accepted = "resources, ports and constraints within `proffer agents ls` and `proffer quota ls`";
+            let accepted = "resources, ports and constraints within `proffer agents` and `proffer quota ls`";
             Rejection::new("", format!("would not fit even in an idle cluster: {reason}"), accepted)
         };
         let with_volumes = volume_affinity::shape_with(&shape(spec), volumes_mib(spec));

@@ -37,6 +37,7 @@ mod master_restart;
 mod masters;
 mod mesos_go;
 mod mesos_json;
+mod mistakes;
 mod monitoring;
 mod networks;
 mod offer_timeouts;

@@ -164,7 +164,8 @@ fn import_from(api: &Api, volume: &QueryParameters, input: BodyReader) -> Result
         let (code, remedy) = match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => (
                 tonic::Code::FailedPrecondition,
-                "enlarge it with `proffer volumes grow`, and ",
+                "enlarge it with `proffer volumes grow`, or that of a service with \
+                 `proffer service update ID --set 'volumes[N].persistent.size=SIZE' --wait`, and ",
             ),
             io::ErrorKind::Other | io::ErrorKind::UnexpectedEof => (tonic::Code::InvalidArgument, ""),
             _ => (status.code(), ""),

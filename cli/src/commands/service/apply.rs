@@ -10,9 +10,9 @@ use super::manifests::{Manifests, Service, merge_failures};
 use super::rollout::{Rollout, wait};
 use super::run::Change;
 use super::{ChangeArgs, RoleArgs, path, plan};
-use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::flags::Verdict;
+use crate::commands::workload::{SchedulerArgs, decode};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 
@@ -157,7 +157,11 @@ pub(crate) async fn dry_run(client: &SchedulerClient, manifests: &Manifests) -> 
             path(&service.spec.id),
             companions(service, &manifests.services)
         );
-        match client.call::<Preview>("POST", &path, Some(body(service)?)).await {
+        match client
+            .change("POST", &path, Some(body(service)?))
+            .await
+            .and_then(decode::<Preview>)
+        {
             Ok(mut plan) => {
                 if plan.blocked.is_none() {
                     plan::complete_old_plan(&client.scheduler().cluster, &service.spec, &mut plan).await;

@@ -1,7 +1,7 @@
 //! `proffer service restart ID.N` and `proffer service replace ID.N`.
 
 use proffer_control_api::changes::{ChangeState, Verdict};
-use proffer_control_api::services::{self, Instance, InstanceAccepted, ServiceStatus, State, UpdateState};
+use proffer_control_api::services::{self, Instance, InstanceAccepted, ServiceStatus, UpdateState};
 use proffer_pages::text::plain;
 
 use super::rollout::{print_evidence, progress, watch};
@@ -114,10 +114,13 @@ pub(super) async fn wait(
     warn(id, &old.warnings);
     let Some(seconds) = seconds else { return Ok(()) };
     let mut last_status = ServiceStatus::default();
+    let mut had_ready_peers = None;
     let watched = watch(Wait::new(client, seconds), id, |service, document| {
         last_status = service.clone();
+        let mut peers = service.instances.iter().filter(|other| Some(other.index) != index);
+        let awaits_peers = *had_ready_peers.get_or_insert_with(|| peers.all(|peer| peer.ready && !peer.silent));
         progress(id, old.change.as_ref(), service, document, || {
-            judge(service, index, old)
+            judge(service, index, old, awaits_peers)
         })
     });
     let Err(failure) = watched.await else {
@@ -131,7 +134,7 @@ pub(super) async fn wait(
 }
 
 /// The verdict on a move, or on a request to a scheduler before 0.1.4. Neither has a stored change.
-fn judge(service: &ServiceStatus, index: Option<u32>, old: &InstanceAccepted) -> Verdict {
+fn judge(service: &ServiceStatus, index: Option<u32>, old: &InstanceAccepted, awaits_peers: bool) -> Verdict {
     let id = &service.spec.id;
     let indices = index
         .into_iter()
@@ -142,10 +145,7 @@ fn judge(service: &ServiceStatus, index: Option<u32>, old: &InstanceAccepted) ->
     }
 
     // The other members restart with the new member list, unless one of them must be repaired first.
-    let is_down = |other: &Instance| {
-        other.silent || other.held.is_some() || other.crash_looping || other.state == State::Unreachable
-    };
-    if service.update.state == UpdateState::Rolling && !service.instances.iter().any(is_down) {
+    if awaits_peers && service.update.state == UpdateState::Rolling {
         return service.judge(id);
     }
     Verdict::new(ChangeState::Done, "")

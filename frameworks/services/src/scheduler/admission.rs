@@ -194,12 +194,7 @@ impl Services {
     fn unknown_reference(&self, after: &Versions, companions: &[String]) -> Option<Rejection> {
         let spec = &after.current.spec;
         let exists = |ServicePort { service, port }: &ServicePort| {
-            let target = if *service == spec.id {
-                Some(after)
-            } else {
-                self.versions.get(service)
-            };
-            target.is_some_and(|target| {
+            self.versions.get(service).is_some_and(|target| {
                 let role = target.current.spec.role_or(self.roles.own());
                 let is_linked = after.visible_services.get(service).is_some_and(|linked| linked == role);
                 (is_linked || role == spec.role_or(self.roles.own())) && has_port(&target.current.spec, port)
@@ -224,7 +219,6 @@ impl Services {
                 references.any(|named| named.service == old.id && named.port == port.name)
                     && other.alive() > 0
                     && self.role_of(other) == old.role_or(self.roles.own())
-                    && **id != old.id
                     && !companions.contains(id)
             })?;
             let problem = format!("lacks `{}`, which the service `{user}` refers to", port.name);

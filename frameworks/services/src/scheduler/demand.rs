@@ -78,7 +78,7 @@ impl Services {
             // Only a declared workload can preempt for its guarantee.
             places = places.max(u32::from(!self.growth(&service.spec).scalars.is_empty()));
         }
-        let fallback = self.versions.get(id).and_then(Versions::fallback_spec);
+        let fallback = self.fallback_spec(id);
         for spec in fallback.into_iter().chain([&service.spec]) {
             demand.keep(self.role_of(service), id, &task::shape(spec), places);
         }
@@ -86,7 +86,7 @@ impl Services {
 
     /// Returns what an instance needs beyond the resources of the version that it is updated from.
     fn growth(&self, spec: &ServiceSpec) -> TaskShape {
-        let old = self.versions.get(&spec.id).and_then(Versions::fallback_spec);
+        let old = self.fallback_spec(&spec.id);
         old.map(|old| growth(spec, old)).unwrap_or_default()
     }
 

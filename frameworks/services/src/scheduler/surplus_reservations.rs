@@ -10,7 +10,7 @@ use proffer_proto::v1::offer::Operation;
 
 use super::Services;
 use crate::plan::{InstanceId, Launch, Service};
-use crate::versions::Versions;
+use crate::spec::ServiceSpec;
 
 pub(super) type SurplusReservations = BTreeMap<InstanceId, Surplus>;
 
@@ -22,8 +22,9 @@ pub(super) struct Surplus {
 }
 
 impl Services {
-    fn may_roll_back(&self, id: &str) -> bool {
-        self.versions.get(id).and_then(Versions::fallback_spec).is_some()
+    /// The specification whose resources a service keeps, until its update is done.
+    pub(super) fn fallback_spec(&self, id: &str) -> Option<&ServiceSpec> {
+        self.versions.get(id)?.fallback_spec()
     }
 
     /// Takes the release of the surplus out of the operations that precede a launch.
@@ -31,7 +32,7 @@ impl Services {
         let services = self.plan.services();
         self.surplus
             .retain(|instance, _| *instance != launch.instance && services.contains_key(&instance.service));
-        if !self.may_roll_back(&launch.instance.service) {
+        if self.fallback_spec(&launch.instance.service).is_none() {
             return;
         }
 
@@ -57,7 +58,9 @@ impl Services {
         self.surplus.iter().filter_map(|(instance, surplus)| {
             self.plan.slot_of(instance, &surplus.launch.task_id)?;
             let service = self.plan.services().get(&instance.service)?;
-            (!self.may_roll_back(&instance.service)).then_some((service, surplus))
+            self.fallback_spec(&instance.service)
+                .is_none()
+                .then_some((service, surplus))
         })
     }
 }

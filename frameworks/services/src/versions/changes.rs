@@ -80,3 +80,19 @@ impl Versions {
 fn subject_in(receipts: &BTreeMap<String, Receipt>, change: &str) -> Subject {
     receipts.get(change).map_or(Subject::Version, |receipt| receipt.subject)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_format_opens_whole() {
+        let stored: Value =
+            serde_json::from_str(include_str!("../../tests/fixtures/service-with-changes.json")).unwrap();
+        let versions = Versions::deserialize(&stored).unwrap();
+        assert_eq!(versions.subject_of("b"), Subject::Member(1));
+        for field in ["digests", "changes", "receipts"] {
+            assert_eq!(json!(versions)[field], stored[field]);
+        }
+    }
+}

@@ -805,7 +805,10 @@ async fn a_fenced_scheduler_changes_and_launches_nothing() {
         } else {
             let refused = services.remote().change("web", Change::Scale(2), None).await;
             let refused = format!("{:?}", refused.unwrap_err());
-            assert!(refused.contains("Fenced") || refused == "Ended", "{refused}");
+            assert!(
+                refused.contains("another scheduler is now active") || refused == "Stopped",
+                "{refused}"
+            );
         }
         let ended = tokio::time::timeout(Duration::from_secs(20), services.wait()).await;
         assert!(

@@ -30,7 +30,8 @@ impl<S> ServiceStatus<S> {
 
     /// Decides whether one instance is ready. `must_stop` returns true while it has yet to be restarted or replaced.
     pub fn judge_instance(&self, id: &str, index: u32, must_stop: impl Fn(&Instance) -> bool) -> Verdict {
-        let Some(instance) = self.instances.iter().find(|instance| instance.index == index) else {
+        let position = self.instances.binary_search_by_key(&index, |instance| instance.index);
+        let Ok(instance) = position.map(|position| &self.instances[position]) else {
             return Verdict::new(
                 ChangeState::Superseded,
                 format!("{id}.{index} was removed by a scale-down"),

@@ -1,0 +1,153 @@
+//! Ordinary mistakes in a change, for each kind of workload that they fit.
+//!
+//! An ordinary user makes each through the command, under traffic and in a full cluster. It must be refused with the old
+//! tasks untouched, or be rolled back without a person. The command must fail and name the cause.
+
+mod batch;
+mod regressions;
+mod runner;
+mod services;
+mod site;
+mod traffic;
+
+use Outcome::{Paused, Refused, RolledBack};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Stateless,
+    Volume,
+    Package,
+    Batch,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Refused,
+    RolledBack,
+    /// Rolled back before any task has stopped.
+    GivenUp,
+    Paused,
+}
+
+/// A mistake as some kinds of workload have it: the kinds, the edit, its outcome, and a part of the command's error.
+/// Each kind interprets its edits.
+type Case = (&'static [Kind], &'static str, Outcome, &'static str);
+
+const SERVICES: &[Kind] = &[Kind::Stateless, Kind::Volume, Kind::Package];
+const STATELESS: &[Kind] = &[Kind::Stateless];
+const STATEFUL: &[Kind] = &[Kind::Volume, Kind::Package];
+const TASKS: &[Kind] = &[Kind::Stateless, Kind::Volume, Kind::Package, Kind::Batch];
+
+#[rustfmt::skip]
+const MISTAKES: &[(&str, &[Case])] = &[
+    ("a mistyped secret", &[
+        (TASKS, "env: {KEY: '{{secret.shop/kye}}'}", Refused, "there is no secret `shop/kye`"),
+    ]),
+    ("another team's secret", &[
+        (TASKS, "env: {KEY: '{{secret.backlog/key}}'}", Refused, "may not use the secret"),
+    ]),
+    ("a missing secret in a file", &[
+        (TASKS, "files: [{path: tls.key, secret: shop/tls}]", Refused, "there is no secret `shop/tls`"),
+    ]),
+    ("a missing secret in a sidecar", &[
+        (SERVICES, "sidecars: [{name: log, command: x, env: {KEY: '{{secret.shop/log}}'}}]", Refused, "`shop/log`"),
+    ]),
+    ("more memory than any agent has", &[
+        (TASKS, "mem: 64GiB", Refused, "mem"),
+    ]),
+    ("more CPUs than any agent has", &[
+        (TASKS, "cpus: 50", Refused, "cpus"),
+    ]),
+    ("more disk than any agent has", &[
+        (TASKS, "disk: 100GiB", Refused, "disk"),
+    ]),
+    ("a GPU that no agent has", &[
+        (TASKS, "gpus: 1", Refused, "gpus"),
+    ]),
+    ("a mistyped custom resource", &[
+        (TASKS, "resources: {licences: 1}", Refused, "licences"),
+    ]),
+    ("more memory than the quota", &[
+        (TASKS, "mem: 3500", Refused, "the quota of role shop"),
+    ]),
+    ("a limit above the role's bound", &[
+        (TASKS, "limits: {mem: 9000}", Refused, "mem_limit_max"),
+    ]),
+    ("a constraint that no agent matches", &[
+        (TASKS, "constraints: [[rack, CLUSTER, r9]]", Refused, "rack"),
+    ]),
+    ("a constraint that leaves too few hosts", &[
+        (STATELESS, "constraints: [[hostname, UNIQUE]]", Refused, "UNIQUE"),
+    ]),
+    ("a fixed port that no agent offers", &[
+        (SERVICES, "ports: [{name: http, port: 81}]", Refused, "port 81"),
+    ]),
+    ("a mistyped network", &[
+        (SERVICES, "network: ofice", Refused, "ofice"),
+    ]),
+    ("a reference to a mistyped service", &[
+        (SERVICES, "env: {DB: '{{service.postgers.sql}}'}", Refused, "service.postgers.sql"),
+    ]),
+    ("a reference to a mistyped port", &[
+        (&[Kind::Package], "env: {CACHE: '{{service.shop-cache.htpp}}'}", Refused, "service.shop-cache.htpp"),
+        (SERVICES, "env: {LISTEN: '{{port.htpp}}'}", Refused, "port.htpp"),
+    ]),
+    ("a Unix user that the team may not use", &[
+        (TASKS, "user: postmaster", Refused, "postmaster"),
+    ]),
+    ("a mistyped field", &[
+        (TASKS, "memory: 128", Refused, "memory"),
+    ]),
+    ("a mistyped path of the data", &[
+        (STATEFUL, "volumes: [{path: dta, persistent: {size: 16}}]", Refused, "in place of the data at `data`"),
+    ]),
+    ("a volume larger than its agent", &[
+        (STATEFUL, "volumes: [{path: data, persistent: {size: 16GiB}}]", Refused, "disk"),
+    ]),
+    ("more CPUs than the full cluster has free", &[
+        (SERVICES, "cpus: 1.5", Outcome::GivenUp, "found no room"),
+    ]),
+    ("a mistyped command", &[
+        (SERVICES, "command: exec pyhton3 shop.py", RolledBack, "127"),
+    ]),
+    ("a mistyped path of the program", &[
+        (SERVICES, "command: exec python3 bin/shop.py", RolledBack, "bin/shop.py"),
+    ]),
+    ("a setting that the program rejects", &[
+        (SERVICES, "env: {BACKLOG: 8mb}", RolledBack, "8mb"),
+    ]),
+    ("an image that does not exist", &[
+        (SERVICES, "image: 'CLOSED_ADDRESS/shop:lastest'", RolledBack, "image"),
+    ]),
+    ("an artifact that does not exist", &[
+        (SERVICES, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "shop.tgz"),
+    ]),
+    ("a failing migration", &[
+        (SERVICES, "init: [{name: migrate, command: 'echo no table orders >&2; exit 3'}]", RolledBack, "no table orders"),
+    ]),
+    ("a check of the wrong path", &[
+        (SERVICES, "readiness: {http: {port: http, path: /helth}}", RolledBack, "404"),
+    ]),
+    ("a crash soon after the start", &[
+        (SERVICES, "command: timeout 2 python3 shop.py, update: {min_ready_seconds: 60}", RolledBack, "124"),
+    ]),
+    ("a crash together with a policy that deletes data", &[
+        (STATEFUL, "command: exit 7, persistence: {scale_down: delete}", RolledBack, "status 7"),
+    ]),
+    ("a crash where the specification asks for a pause", &[
+        (SERVICES, "command: exit 9, update: {on_failure: pause}", Paused, "status 9"),
+    ]),
+];
+
+/// The mistakes that fit a kind of workload.
+fn cases(kind: Kind) -> impl Iterator<Item = (&'static str, &'static Case)> {
+    let all = MISTAKES
+        .iter()
+        .flat_map(|(name, cases)| cases.iter().map(|case| (*name, case)));
+    all.filter(move |(_, (kinds, ..))| kinds.contains(&kind))
+}
+
+#[test]
+fn each_kind_of_service_meets_at_least_25_mistakes() {
+    assert!(SERVICES.iter().all(|kind| cases(*kind).count() >= 25));
+}
