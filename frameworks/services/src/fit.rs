@@ -8,7 +8,7 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::internal::never_fits;
 use proffer_sdk::offers::{TaskShape, is_dedicated};
 use proffer_sdk::unschedulable::Obstacle;
-use proffer_sdk::wait_reason::{ClusterSnapshot, WaitingTasks, free_offer};
+use proffer_sdk::wait_reason::{ClusterSnapshot, WaitCause, WaitingTasks, free_offer};
 use proffer_sdk::{RequestOptions, operations};
 use proffer_task_spec::constraints::first_violated;
 
@@ -46,7 +46,11 @@ impl Proposal {
         let wanted = if spec.per_agent { 1 } else { spec.instances as usize };
         let reject = |reason: String| {
             let accepted = "resources, ports and constraints within `proffer agents` and `proffer quota ls`";
-            Rejection::new("", format!("would not fit even in an idle cluster: {reason}"), accepted)
+            Rejection::new(
+                "instances",
+                format!("would not fit even in an idle cluster: {reason}"),
+                accepted,
+            )
         };
         let with_volumes = volume_affinity::shape_with(&shape(spec), volumes_mib(spec));
 
@@ -98,14 +102,13 @@ impl Proposal {
             let count = staying.iter().filter(|id| **id == agent_id(agent)).count();
             let mut alone = ClusterSnapshot::default();
             alone.agents.push((count > 0).then(|| agent.clone())?);
-            let reason = never_fits(
-                &alone,
-                &self.tasks(count, shape).rule(|agent| self.network_obstacle(agent)),
-            )?;
-            Some(format!(
-                "it must stay on {}, and there {reason}",
-                agent.agent_info.hostname
-            ))
+            let reason = alone.explain(&self.tasks(count, shape).rule(|agent| self.network_obstacle(agent)));
+            (reason.cause != WaitCause::Offer).then(|| {
+                format!(
+                    "an instance must stay on {}, and there {reason}",
+                    agent.agent_info.hostname
+                )
+            })
         })
     }
 
@@ -216,9 +219,12 @@ fn agent_id(agent: &Agent) -> &str {
 
 /// Frees the tasks, the volumes and the reservations of instances. An operator's reservations stay.
 fn make_idle(agent: &mut Agent) {
-    agent.active = true;
-    agent.deactivated = None;
-    agent.allocated_resources.clear();
+    *agent = Agent {
+        agent_info: std::mem::take(&mut agent.agent_info),
+        total_resources: std::mem::take(&mut agent.total_resources),
+        active: true,
+        ..Agent::default()
+    };
     for resource in &mut agent.total_resources {
         if operations::volume_id(resource).is_some() {
             resource.disk = None;

@@ -25,10 +25,10 @@ class ServicesTest(unittest.TestCase):
         (instance,) = first.wait(60)
         self.assertEqual((first.version, first.unchanged, instance.ready), (1, False, True))
         self.assertTrue(Service.apply(first.spec()).unchanged)
-        with self.assertRaisesRegex(ServiceError, "version 2 was reverted") as raised:
+        with self.assertRaisesRegex(ServiceError, "version 2 was rolled back") as raised:
             Service.apply(spec("echo no such table; exit 3")).wait(60)
         self.assertIn("no such table", raised.exception.output)
-        self.assertRaisesRegex(ServiceError, "version 2 was reverted", Service("worker").wait)
+        self.assertRaisesRegex(ServiceError, "version 2 was rolled back", Service("worker").wait)
         superseded = Service.apply(spec("exec sleep 2000"))
         Service.apply(spec("exec sleep 3000"))
         self.assertRaisesRegex(ServiceError, "superseded", superseded.wait)

@@ -90,10 +90,10 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ]),
     ("a reference to a mistyped port", &[
         (&[Kind::Package], "env: {CACHE: '{{service.shop-cache.htpp}}'}", Refused, "service.shop-cache.htpp"),
-        (SERVICES, "env: {LISTEN: '{{port.htpp}}'}", Refused, "port.htpp"),
+        (SERVICES, "env: {LISTEN: '{{port.htpp}}'}", Refused, "unknown port `htpp`"),
     ]),
-    ("a Unix user that the team may not use", &[
-        (TASKS, "user: postmaster", Refused, "postmaster"),
+    ("a role that the team may not use", &[
+        (&[Kind::Stateless, Kind::Volume, Kind::Batch], "role: billing", Refused, "billing"),
     ]),
     ("a mistyped field", &[
         (TASKS, "memory: 128", Refused, "memory"),
@@ -107,8 +107,11 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ("more CPUs than the full cluster has free", &[
         (SERVICES, "cpus: 1.5", Outcome::GivenUp, "found no room"),
     ]),
+    ("a mistyped Unix user", &[
+        (SERVICES, "user: postmaster", RolledBack, "`postmaster` does not exist"),
+    ]),
     ("a mistyped command", &[
-        (SERVICES, "command: exec pyhton3 shop.py", RolledBack, "127"),
+        (SERVICES, "command: exec pyhton3 shop.py", RolledBack, "code 127"),
     ]),
     ("a mistyped path of the program", &[
         (SERVICES, "command: exec python3 bin/shop.py", RolledBack, "bin/shop.py"),
@@ -116,11 +119,11 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ("a setting that the program rejects", &[
         (SERVICES, "env: {BACKLOG: 8mb}", RolledBack, "8mb"),
     ]),
-    ("an image that does not exist", &[
-        (SERVICES, "image: 'CLOSED_ADDRESS/shop:lastest'", RolledBack, "image"),
+    ("an image in the wrong registry", &[
+        (SERVICES, "image: 'CLOSED_ADDRESS/shop:main'", RolledBack, "image"),
     ]),
-    ("an artifact that does not exist", &[
-        (SERVICES, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "shop.tgz"),
+    ("an artifact on the wrong server", &[
+        (SERVICES, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "fetch"),
     ]),
     ("a failing migration", &[
         (SERVICES, "init: [{name: migrate, command: 'echo no table orders >&2; exit 3'}]", RolledBack, "no table orders"),
@@ -129,13 +132,13 @@ const MISTAKES: &[(&str, &[Case])] = &[
         (SERVICES, "readiness: {http: {port: http, path: /helth}}", RolledBack, "404"),
     ]),
     ("a crash soon after the start", &[
-        (SERVICES, "command: timeout 2 python3 shop.py, update: {min_ready_seconds: 60}", RolledBack, "124"),
+        (SERVICES, "command: timeout 4 python3 shop.py, update: {min_ready_seconds: 60}", RolledBack, "code 124"),
     ]),
     ("a crash together with a policy that deletes data", &[
-        (STATEFUL, "command: exit 7, persistence: {scale_down: delete}", RolledBack, "status 7"),
+        (STATEFUL, "command: exit 7, persistence: {scale_down: delete}", RolledBack, "code 7"),
     ]),
     ("a crash where the specification asks for a pause", &[
-        (SERVICES, "command: exit 9, update: {on_failure: pause}", Paused, "status 9"),
+        (SERVICES, "command: exit 9, update: {on_failure: pause}", Paused, "code 9"),
     ]),
 ];
 

@@ -5,7 +5,7 @@ use proffer_sdk::Context;
 use serde::de::DeserializeOwned;
 
 use super::{Message, Request, RequestError, Services};
-use crate::catalogue::{Instance, ServiceStatus};
+use crate::catalogue::{Instance, ServiceStatus, State};
 use crate::plan::Millis;
 use crate::versions::Subject;
 
@@ -133,11 +133,17 @@ impl Services {
             .iter()
             .filter(|instance| !instance.ready);
         unready.find_map(|instance| {
-            let check = instance
-                .check_error
-                .as_ref()
-                .map(|error| format!("its checks have not passed ({error})"));
-            let obstacle = check.or_else(|| instance.pending_reason.clone())?;
+            let obstacle = match instance.state {
+                State::Starting if instance.failures == 0 => {
+                    let progress = instance
+                        .progress
+                        .as_deref()
+                        .unwrap_or("it may be fetching its image or its artifacts");
+                    format!("it has not started on {} ({progress})", instance.host)
+                }
+                State::Running => format!("its checks have not passed ({})", instance.check_error.as_ref()?),
+                _ => instance.pending_reason.clone()?,
+            };
             Some(format!("; instance {}: {obstacle}", instance.index))
         })
     }

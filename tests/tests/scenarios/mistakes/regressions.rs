@@ -102,7 +102,10 @@ async fn an_instance_grows_in_place_only_when_its_room_is_reserved() -> anyhow::
         assert_eq!(site.tasks().await?, old);
 
         // The room is freed only once, so the waiting batch tasks must not get it.
-        until("a hold", async || Ok(site.run("why services").await?.contains("GANG"))).await?;
+        until("the demand", async || {
+            Ok(site.run("service show shop").await?.contains("room for its successor"))
+        })
+        .await?;
         let agent = site.get(STATUS).await?["instances"][0]["agent_id"].clone();
         let mut tasks = site.running().await?.into_iter();
         let neighbour = tasks.find(|task| agent == task.agent_id.value && !old.contains(&task.task_id.value));

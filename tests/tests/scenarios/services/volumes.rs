@@ -125,7 +125,8 @@ async fn wait_names_a_pending_growth_and_succeeds_without_one() -> anyhow::Resul
         )
         .await
     };
-    let pending = update("100TiB", "1").await?;
+    crate::administer(&masters, &["quota", "set", "db", "--limit", "disk:32"]).await?;
+    let pending = update("64MiB", "1").await?;
     let message = String::from_utf8_lossy(&pending.stderr);
     ensure!(
         pending.status.code() == Some(1) && message.contains("db.0 waits: its volume `data` has not grown"),
