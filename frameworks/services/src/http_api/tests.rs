@@ -475,7 +475,7 @@ async fn generated_values_are_kept_and_shown_only_with_run() {
 #[tokio::test]
 async fn a_changed_secret_restarts_only_the_services_that_watch_it() {
     let bench = Bench::start().await;
-    let secrets = crate::scheduler::secrets_client(bench.master.masters());
+    let secrets = proffer_sdk::state::State::of(bench.master.masters(), proffer_proto::secrets::NAMESPACE);
     secrets.put("a/key", "first").await.unwrap();
     let uses = "command: x, instances: 0, env: {KEY: '{{secret.a/key}}'}";
     let watches = format!("{uses}, on_secret_change: restart");

@@ -204,7 +204,7 @@ mod tests {
                     (restored.current.instance_version, &*restored.current.digests["app"]),
                     (1, "good")
                 );
-                pulled(change(&restored, update.clone()), "repaired");
+                pulled(change(&restored.marked_stable(), update.clone()), "repaired");
             }
         }
     }

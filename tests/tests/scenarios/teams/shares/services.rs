@@ -50,6 +50,13 @@ pub(super) const ROWS: &[Row] = &[
         },
     },
     Row {
+        limit: "changes and plans of services",
+        check: Check::Test {
+            file: "sdk/src/internal/tests.rs",
+            name: "a_team_at_its_share_waits_while_others_are_served",
+        },
+    },
+    Row {
         limit: "discovery watchers",
         check: Check::Test {
             file: "frameworks/services/src/discovery/http/tests.rs",
