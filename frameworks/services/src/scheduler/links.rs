@@ -41,16 +41,14 @@ impl Services {
     /// Links the references to a new service that its creator added before it existed.
     pub(super) fn link_pending_references(&mut self, caller: &Caller, target: &str, role: &str) {
         let pending = pending(caller);
-        for (id, versions) in self.versions.iter_mut() {
-            if let Some(link) = versions
-                .visible_services
-                .get_mut(target)
-                .filter(|link| **link == pending)
-            {
-                role.clone_into(link);
-                self.unsaved_versions.insert(id.clone());
+        self.versions.change_some(|versions| {
+            let is_waiting = versions.visible_services.get(target) == Some(&pending);
+            if is_waiting {
+                versions.visible_services.insert(target.to_owned(), role.to_owned());
+                self.unsaved_versions.insert(versions.current.spec.id.clone());
             }
-        }
+            is_waiting
+        });
     }
 
     /// Replaces the links to `all` roles, which version 0.1.2 stored, by links to the current role of their target.

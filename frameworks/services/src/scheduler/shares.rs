@@ -2,6 +2,8 @@
 //!
 //! Only growth is checked, so a service beyond a limit keeps running, restarts and shrinks.
 
+use std::collections::BTreeMap;
+
 use proffer_proto::Rejection;
 use proffer_proto::internal::shares::{Tenant, Usage, limit_for_share, share};
 use proffer_proto::permissions::ALL;
@@ -186,9 +188,13 @@ impl Services {
     }
 
     fn usage(&self, amount: &dyn Fn(&ServiceSpec) -> u64) -> Usage {
-        let mut usage = Usage::default();
+        let mut by_role: BTreeMap<&str, u64> = BTreeMap::new();
         for spec in self.versions.values().map(|stored| &stored.current.spec) {
-            usage.add(&Tenant::of_role(spec.role_or(self.roles.own())), amount(spec));
+            *by_role.entry(spec.role_or(self.roles.own())).or_default() += amount(spec);
+        }
+        let mut usage = Usage::default();
+        for (role, amount) in by_role {
+            usage.add(&Tenant::of_role(role), amount);
         }
         usage
     }
