@@ -15,8 +15,6 @@ use crate::task_resources::TaskResources;
 /// The timeout of a request, which blocks a scheduler's event loop.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-const REMEDY: &str = "or ask an administrator for `proffer quota set";
-
 /// The task bounds that are set, by role.
 #[derive(Debug, Default)]
 pub struct Bounds(pub BTreeMap<String, TaskBounds>);
@@ -72,11 +70,6 @@ impl Bounds {
             (role.as_str(), bounds)
         }))
     }
-}
-
-/// Returns true if a rejection comes from a check of [`Bounds`].
-pub fn is_exceeded(rejection: &Rejection) -> bool {
-    rejection.accepted.contains(REMEDY)
 }
 
 /// Rounds to the masters' precision.
