@@ -32,6 +32,8 @@ pub(super) fn to_task_update(mut status: TaskStatus, can_warn: bool) -> TaskUpda
             _ => to_observed_state(status.state()),
         },
         message: match to_observed_state(status.state()) {
+            // The master's answer to a reconciliation describes no progress.
+            ObservedState::Starting if status.reason() == Reason::Reconciliation => String::new(),
             ObservedState::Starting => status.message().to_owned(),
             _ => termination_message(&status),
         },
