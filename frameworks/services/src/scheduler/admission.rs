@@ -3,6 +3,8 @@
 //! An obstacle to the start of instances refuses a change that would stop running ones. Otherwise it is a warning, so
 //! that a service can be submitted before its secrets, its agents or its dependencies exist.
 
+use std::collections::BTreeMap;
+
 use proffer_proto::Rejection;
 use proffer_sdk::Context;
 use proffer_task_spec::bounds::Bounds;
@@ -11,6 +13,7 @@ use proffer_task_spec::task_resources::TaskResources;
 
 use super::change::changed_versions;
 use super::errors::{Transient, conflict, unknown_service};
+use super::installation_names::installation_of;
 use super::secret_changes::{SecretVersion, record_secret_versions};
 use super::{Message, Request, RequestError, Services};
 use crate::fit::{Misfit, Proposal};
@@ -31,7 +34,7 @@ pub(super) struct Draft {
 pub(crate) struct Facts {
     pub(super) version: Option<u64>,
     pub(super) secret_versions: Vec<SecretVersion>,
-    pub(super) unusable_secrets: Vec<Rejection>,
+    pub(super) unusable_secrets: BTreeMap<String, Rejection>,
     pub(super) misfit: Option<Misfit>,
     /// True if the masters did not respond.
     pub(super) is_incomplete: bool,
@@ -172,14 +175,19 @@ impl Services {
             return Err(Transient::NoMaster.into());
         }
 
-        let mut obstacles = facts.unusable_secrets;
+        // An upgrade of a package may not add an unusable secret, even to a service that has no instances.
+        let installed = before.filter(|before| installation_of(&before.spec).is_some());
+        let adds = |name: &String| installed.is_some_and(|before| before.spec.secrets().all(|used| used != name));
+        let is_harmful = stops_instances || facts.unusable_secrets.keys().any(adds);
+
+        let mut obstacles: Vec<Rejection> = facts.unusable_secrets.into_values().collect();
         obstacles.extend(self.unknown_reference(&review.after, &request.companions));
         if let Some(before) = before {
             obstacles.extend(self.removed_port(&before.spec, spec, &request.companions));
             obstacles.extend(self.renamed_volume(&before.spec, spec));
         }
         for obstacle in obstacles {
-            review.object(obstacle, stops_instances);
+            review.object(obstacle, is_harmful);
         }
         match facts.misfit {
             Some(Misfit::Successors(obstacle)) => review.object(obstacle, stops_instances && replaces),

@@ -125,7 +125,7 @@ impl Requests {
         );
         match (secrets, cluster) {
             (Ok(secrets), Ok(cluster)) => {
-                facts.unusable_secrets = secrets.into_values().collect();
+                facts.unusable_secrets = secrets;
                 facts.misfit = cluster.and_then(|cluster| proposal.find_misfit(cluster, |role| caller.lists_in(role)));
             }
             _ => facts.is_incomplete = true,
