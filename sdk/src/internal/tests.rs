@@ -110,6 +110,7 @@ fn a_busy_or_inactive_agent_counts_with_its_total_resources() {
         allocated_resources: vec![scalar("cpus", 2.0)],
         ..Agent::default()
     });
+    cluster.agents[0].agent_info.id = Some("a1".into());
     for (cpus, fits) in [(2.0, true), (3.0, false)] {
         let shape = TaskShape::default().cpus(cpus);
         assert_eq!(never_fits(&cluster, &WaitingTasks::new("web", &shape)).is_none(), fits);

@@ -9,6 +9,7 @@ pub(crate) mod python;
 mod results;
 mod scale;
 mod sweep;
+mod unconfirmed;
 
 use anyhow::{Context as _, ensure};
 use proffer_tests::cluster::Builder;
