@@ -141,6 +141,8 @@ async fn an_action_stays_within_the_privileges_and_services_of_its_installation(
     is_rejected(admin, &["run", "tool", "grow"], "the secret \"b/key\"").await?;
     is_rejected(admin, &["upgrade", "tool", "--set=secrets.KEY=b/key"], "the secret").await?;
     assert_eq!(spec(&teams, "tool").await?["mem"], 33.0);
+    is_rejected(bert, &["run", "tool", "grow"], "secret put b/key").await?;
+    assert_eq!(put_secret(&teams, bert, "b/key").await?, 0);
     admin
         .succeed(&["package", "run", "tool", "grow", "--allow-new-privileges"])
         .await?;
