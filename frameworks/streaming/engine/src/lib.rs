@@ -37,6 +37,8 @@ pub mod format;
 #[cfg(test)]
 #[path = "../../../../tests/imports.rs"]
 mod imports;
+#[doc(hidden)]
+pub mod internal;
 pub mod job_id;
 pub mod key;
 #[cfg(test)]

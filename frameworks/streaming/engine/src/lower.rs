@@ -455,3 +455,13 @@ fn assign(window: &Window, schema: SchemaRef) -> Option<Assign> {
         Window::Session { .. } | Window::Processing { .. } | Window::Global | Window::All => None,
     }
 }
+
+/// Probes a source with the columns and options that its vertex would have.
+pub(crate) fn probe_source(node: &Node, spec: &SourceSpec) -> Result<Option<String>, connect::ConnectError> {
+    let mut options = spec.options.clone();
+    options.remove(IDLE_OPTION);
+    if spec.may_delete(&node.schema) {
+        return connect::probe_source(&deletions::records(spec, &node.schema).0, &options);
+    }
+    connect::probe_source(&Columns::new(&spec.schema, &spec.used), &options)
+}

@@ -55,6 +55,11 @@ mod native {
         Ok(())
     }
 
+    /// Fails unless this process can create files in a directory.
+    pub(crate) fn check_writable(directory: &Path) -> io::Result<()> {
+        Ok(access(directory.join("."), Access::WRITE_OK | Access::EXEC_OK)?)
+    }
+
     /// Reads a clock that all processes of this host share.
     pub(crate) fn monotonic_ns() -> i64 {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
@@ -111,6 +116,11 @@ mod native {
     /// Files have no user id. If the directory is not writable, the first snapshot reports it.
     pub(crate) fn check_owner(_directory: &Path, _metadata: &Metadata) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Only a write shows what the access control list allows.
+    pub(crate) fn check_writable(directory: &Path) -> io::Result<()> {
+        directory.read_dir().map(drop)
     }
 
     /// Reads a clock that starts with its first use in this process.

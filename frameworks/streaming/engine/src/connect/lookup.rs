@@ -82,6 +82,10 @@ impl LookupConfig {
         (4 * limits.concurrency * limits.keys_per_request).max(ROWS_MAX / 4)
     }
 
+    pub(crate) fn probe(self) -> Result<(), ConnectError> {
+        self.backend.probe()
+    }
+
     /// Starts the client. `waker` is called for each response and each failure.
     pub(crate) fn open(self, waker: Waker) -> Result<LookupClient, ConnectError> {
         let limits = self.backend.limits();
@@ -102,6 +106,9 @@ pub(super) trait BackendConfig: fmt::Debug {
 
     /// Creates the backend, without network I/O.
     fn open(self: Box<Self>) -> Result<Arc<dyn Backend>, ConnectError>;
+
+    /// Runs the table's [probe](super::probe).
+    fn probe(self: Box<Self>) -> Result<(), ConnectError>;
 }
 
 pub(super) trait Backend: Send + Sync {

@@ -17,6 +17,7 @@ mod outbox;
 mod postgres;
 mod print;
 mod print_table;
+pub(crate) mod probe;
 mod registry;
 mod rejection;
 mod retry;
@@ -32,7 +33,7 @@ pub use self::blackhole::Blackhole;
 pub(crate) use self::files::parquet_fields;
 #[cfg(fuzzing)]
 pub use self::postgres::fuzzing as postgres_fuzzing;
-pub(crate) use self::registry::BuiltinConnectors;
+pub(crate) use self::registry::{BuiltinConnectors, invalid_options, probe_sink, probe_source};
 pub use self::registry::{check_sink, check_source, open_sink, open_source};
 use self::sink::SinkFactory;
 pub use self::sink::{Sink, SinkContext};

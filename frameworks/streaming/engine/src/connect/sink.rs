@@ -27,12 +27,19 @@ pub struct SinkContext {
 pub(super) trait SinkFactory {
     /// Opens the sink on a worker.
     fn open(self: Box<Self>, context: &SinkContext) -> Result<Box<dyn Sink>, ConnectError>;
+
+    /// Runs the sink's [probe](super::probe).
+    fn probe(self: Box<Self>) -> Result<(), ConnectError>;
 }
 
 /// A sink that needs no I/O to open is its own factory.
 impl<S: Sink + 'static> SinkFactory for S {
     fn open(self: Box<Self>, _: &SinkContext) -> Result<Box<dyn Sink>, ConnectError> {
         Ok(self)
+    }
+
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        Ok(())
     }
 }
 

@@ -68,6 +68,11 @@ impl Discovered {
 pub(super) trait SourceFactory {
     /// Opens the source on a worker.
     fn open(self: Box<Self>, context: &SourceContext) -> Result<Box<dyn Source>, ConnectError>;
+
+    /// Runs the source's [probe](super::probe). Returns a message if it works, but has no input.
+    fn probe(self: Box<Self>) -> Result<Option<String>, ConnectError> {
+        super::probe::discover(self)
+    }
 }
 
 /// One worker's instance of a source. Methods may block only about as long as disk I/O.

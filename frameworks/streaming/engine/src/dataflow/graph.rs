@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::migration::{Layouts, Migration, Resume};
+use super::readiness::Readiness;
 use super::watermark::Trigger;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::changes;
@@ -154,6 +156,7 @@ pub struct Graph {
     pub(crate) layouts: Layouts,
     pub(crate) resume: Resume,
     pub(crate) migration: Migration,
+    pub(crate) readiness: Arc<Readiness>,
 }
 
 impl Graph {

@@ -5,7 +5,6 @@
 //! epoch. So a migration takes effect at once or not at all, and a crash repeats it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +20,6 @@ pub const PROGRESS_PREFIX: &str = "migration of ";
 /// The snapshot participant that holds the descriptor. No step of a job can have this name.
 pub(crate) const DESCRIPTOR: &str = "/descriptor";
 
-const UPDATE_EPOCH_MAX: Duration = Duration::from_secs(1);
-
 /// For each step with state, by name: the names and types of its columns.
 pub(crate) type Layouts = BTreeMap<String, Vec<(String, String)>>;
 
@@ -37,6 +34,9 @@ pub struct Resume {
     pub reloads: BTreeMap<String, u64>,
     /// The script that wrote the snapshot, for a snapshot that has none.
     pub previous: Option<Script>,
+    /// True to take a snapshot every second until the job works, however long its epochs are.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub early_snapshot: bool,
     /// True if snapshots must not have the script, whose text can be confidential. The next run then needs `previous`.
     #[serde(skip)]
     pub omit_script: bool,
@@ -73,20 +73,11 @@ pub(crate) struct Migration {
     pub(crate) replays: Vec<(String, ReplayProgress)>,
     pub(crate) former_sinks: Vec<FormerSink>,
     pub(crate) allow_state_loss: bool,
-    /// True if the scheduler waits for the first snapshot of a new script.
-    pub(crate) is_update: bool,
+    /// True if the scheduler waits for the first snapshot, which must not wait for a long epoch to end.
+    pub(crate) needs_proof: bool,
 }
 
 impl Migration {
-    /// An update takes effect with its first snapshot, which should not wait for a long epoch to end.
-    pub(super) fn first_epoch(&self, epoch: Duration) -> Duration {
-        if self.is_update {
-            epoch.min(UPDATE_EPOCH_MAX)
-        } else {
-            epoch
-        }
-    }
-
     pub(super) fn pauses_sources(&self) -> bool {
         !self.reloads.is_empty() || !self.replays.is_empty()
     }

@@ -36,6 +36,7 @@ mod former_sinks;
 mod graph;
 mod metrics;
 mod migration;
+pub(crate) mod readiness;
 mod reopen;
 mod sink;
 mod snapshot_tracker;
@@ -49,7 +50,7 @@ mod watermark;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use timely::worker::Worker;
@@ -66,6 +67,7 @@ pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route
 pub use self::metrics::OperatorMetrics;
 pub(crate) use self::migration::{DESCRIPTOR, Layouts, Migration};
 pub use self::migration::{PROGRESS_PREFIX, Resume, Script};
+use self::readiness::Readiness;
 pub use self::reopen::retry_opening;
 use self::snapshot_tracker::SnapshotTracker;
 use self::source::SourceVertex;
@@ -161,6 +163,7 @@ pub enum End {
 
 const PARK_TIMEOUT: Duration = Duration::from_millis(10);
 const METRICS_INTERVAL: Duration = Duration::from_millis(500);
+const UNPROVEN_EPOCH_MAX: Duration = Duration::from_secs(1);
 const COMMIT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs this worker's share of a job to its end, and passes events to `on_event`. Unpark the thread after sending a
@@ -207,6 +210,7 @@ pub fn run(
         report_event: Rc::new(on_event),
     };
     shared.former_sinks.replace(FormerSinks::new(settings, &shared));
+    let readiness = Arc::clone(&graph.readiness);
     let built = build::build(worker, graph, settings, &shared);
     // The vertices have their state now, and the snapshot is about as large.
     drop(shared.restore.take());
@@ -224,10 +228,13 @@ pub fn run(
     let mut control = ControlLoop {
         settings,
         is_migrating: shared.migration.pauses_sources(),
-        epoch_deadline: Instant::now() + shared.migration.first_epoch(settings.epoch),
+        epoch_started_at: Instant::now(),
+        awaits_proof: shared.migration.needs_proof,
+        readiness,
         shared,
         sources,
         committed: restored,
+        first_commit: None,
         to_commit: None,
         commit_at: Instant::now(),
         stop_epoch: None,
@@ -235,6 +242,8 @@ pub fn run(
         reported_last: false,
     };
     control.report_migration();
+    // The first metrics show that the state is restored.
+    control.report_metrics();
     let mut last_wake_state = control.wake_state();
     let end = loop {
         worker.step_or_park(Some(PARK_TIMEOUT));
@@ -264,10 +273,15 @@ struct ControlLoop<'a> {
     shared: WorkerContext,
     sources: Vec<Rc<RefCell<SourceVertex>>>,
     committed: u64,
+    /// The first epoch that this attempt has committed.
+    first_commit: Option<u64>,
     /// The epoch up to which sinks must commit their staged output.
     to_commit: Option<u64>,
     commit_at: Instant,
-    epoch_deadline: Instant,
+    epoch_started_at: Instant,
+    /// True until a changed job has worked. Its epochs are short meanwhile, because the scheduler waits for that.
+    awaits_proof: bool,
+    readiness: Arc<Readiness>,
     /// The epoch after which the worker stops.
     stop_epoch: Option<u64>,
     metrics_reported_at: Instant,
@@ -296,6 +310,7 @@ impl ControlLoop<'_> {
             match commands.try_recv() {
                 Ok(WorkerCommand::Committed(epoch)) => {
                     self.committed = self.committed.max(epoch);
+                    self.first_commit.get_or_insert(epoch);
                     let sources = self.sources.iter();
                     sources.for_each(|source| source.borrow_mut().committed(self.committed));
                     self.to_commit = Some(self.committed);
@@ -320,7 +335,9 @@ impl ControlLoop<'_> {
         }
         self.commit();
         self.shared.alignment.exchange();
-        if self.metrics_reported_at.elapsed() >= METRICS_INTERVAL {
+        let are_metrics_due = self.metrics_reported_at.elapsed() >= METRICS_INTERVAL;
+        let has_readiness_changed = (are_metrics_due || !self.readiness.is_working()) && self.update_readiness();
+        if are_metrics_due || has_readiness_changed {
             self.report_metrics();
             self.report_migration();
             self.check_expiry();
@@ -339,6 +356,23 @@ impl ControlLoop<'_> {
         None
     }
 
+    /// Returns true if the readiness has changed.
+    fn update_readiness(&mut self) -> bool {
+        let sinks = self.shared.sinks.borrow();
+        let is_published = |first: u64| {
+            let mut staged = sinks.iter().filter_map(|sink| Some(sink.borrow().handles.first()?.0));
+            staged.all(|epoch| epoch > first)
+        };
+        if !self.first_commit.is_some_and(is_published) {
+            return false;
+        }
+
+        let is_working = self.sources.iter().all(|source| source.borrow().is_working())
+            && sinks.iter().all(|sink| !sink.borrow().is_failing);
+        self.awaits_proof &= !is_working;
+        self.readiness.record_publication(is_working)
+    }
+
     fn has_migrated(&self) -> bool {
         self.committed > self.shared.restored_epoch && self.to_commit.is_none()
     }
@@ -353,7 +387,12 @@ impl ControlLoop<'_> {
     fn end_epoch_if_due(&mut self) {
         let epoch = self.shared.epoch.get();
         let may_advance = epoch.saturating_sub(self.committed) <= self.settings.epochs_in_flight_max;
-        let is_over = Instant::now() >= self.epoch_deadline || self.shared.end_epoch_early.get();
+        let length = if self.awaits_proof {
+            self.settings.epoch.min(UNPROVEN_EPOCH_MAX)
+        } else {
+            self.settings.epoch
+        };
+        let is_over = self.epoch_started_at.elapsed() >= length || self.shared.end_epoch_early.get();
         if may_advance && self.stop_epoch.is_none() && is_over {
             self.end_through(epoch);
         }
@@ -363,7 +402,7 @@ impl ControlLoop<'_> {
         if self.shared.epoch.get() <= epoch {
             self.shared.epoch.set(epoch.saturating_add(1));
             self.shared.end_epoch_early.set(false);
-            self.epoch_deadline = Instant::now() + self.settings.epoch;
+            self.epoch_started_at = Instant::now();
         }
     }
 

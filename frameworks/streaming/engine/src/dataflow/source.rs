@@ -57,6 +57,8 @@ pub(super) struct SourceVertex {
     is_discovery_complete: bool,
     /// True after the first successful discovery.
     has_discovered: bool,
+    /// True once a split has returned records, or has reached its end.
+    has_reached_input: bool,
     discover_at: Instant,
     epoch: u64,
     source_index: usize,
@@ -179,6 +181,7 @@ impl SourceVertex {
             known_splits: HashSet::new(),
             is_discovery_complete: finished,
             has_discovered: finished,
+            has_reached_input: false,
             discover_at: Instant::now(),
             epoch: shared.epoch.get(),
             source_index,
@@ -358,6 +361,13 @@ impl SourceVertex {
             self.is_failing = false;
             self.shared.report_problem(&self.name, None);
         }
+    }
+
+    /// Returns true if the source has reached its input, and has no error. Input that is yet to arrive is none.
+    pub(super) fn is_working(&self) -> bool {
+        let has_error = self.is_discovery_failing || self.splits.iter().any(|split| split.retry_at.is_some());
+        let has_nothing_to_read = self.waiting_since.is_some() || self.splits.iter().all(SplitReader::is_finished);
+        self.has_discovered && !has_error && (self.has_reached_input || has_nothing_to_read)
     }
 
     /// Returns true once this worker has read the input that existed at the start of the job.
@@ -546,6 +556,7 @@ impl SourceVertex {
             Ok(progress) => {
                 let split = &mut self.splits[index];
                 split.record_progress(progress, &result);
+                self.has_reached_input |= result.has_records() || split.idle_since.is_some();
                 is_waiting = progress == Progress::Waiting;
                 split.drained = self.draining && is_waiting;
                 self.report_recovery();

@@ -260,6 +260,11 @@ impl Store {
     /// Garbage-collects a job's objects that are older than `manifest`, unless `manifest` or one of `kept` refers to
     /// them. Returns the number of removed objects.
     pub fn sweep(&self, manifest: &Manifest, kept: &[Manifest]) -> Result<usize, StoreError> {
+        self.sweep_from(0, manifest, kept)
+    }
+
+    /// Like [`Self::sweep`], but leaves all objects of the attempts before `first_attempt`.
+    pub fn sweep_from(&self, first_attempt: u64, manifest: &Manifest, kept: &[Manifest]) -> Result<usize, StoreError> {
         let paths: Vec<String> = kept.iter().map(Manifest::path).collect();
         let mut needed = manifest.objects();
         needed.extend(kept.iter().flat_map(Manifest::objects));
@@ -272,7 +277,8 @@ impl Store {
                 COMMIT_RECORD => u64::MAX,
                 _ => name.split(['-', '.']).next()?.parse().ok()?,
             };
-            Some((attempt.parse::<u64>().ok()?, epoch) < (manifest.attempt, manifest.epoch))
+            let attempt: u64 = attempt.parse().ok()?;
+            Some(attempt >= first_attempt && (attempt, epoch) < (manifest.attempt, manifest.epoch))
         };
         self.remove(&manifest.job, |path| {
             is_older(path) == Some(true) && !needed.contains(path)

@@ -126,7 +126,7 @@ impl Graph {
             descriptor.origin.take_if(|_| resume.omit_script);
             self.migration.descriptor = serde_json::to_vec(&descriptor).ok();
         }
-        self.migration.is_update = is_update;
+        self.migration.needs_proof = is_update || resume.early_snapshot;
         self.migration.allow_state_loss = resume.allow_state_loss;
         Ok(self)
     }

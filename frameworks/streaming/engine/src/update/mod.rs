@@ -65,7 +65,7 @@ pub fn captured_tables(plan: &Plan) -> Vec<String> {
     captured.map(|spec| spec.name.clone()).collect()
 }
 
-fn tables(plan: &Plan) -> impl Iterator<Item = &SourceSpec> {
+pub(crate) fn tables(plan: &Plan) -> impl Iterator<Item = &SourceSpec> {
     plan.nodes.iter().filter_map(|node| match &node.kind {
         Kind::Source(spec) if !spec.primary_key.is_empty() && !spec.has_option("lookup", "true") => Some(spec),
         _ => None,

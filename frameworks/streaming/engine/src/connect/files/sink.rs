@@ -86,6 +86,16 @@ impl SinkFactory for SinkConfig {
             has_directory: false,
         }))
     }
+
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        self.format.encoder()?;
+        let existing = self
+            .directory
+            .ancestors()
+            .find(|path| path.exists())
+            .unwrap_or(&self.directory);
+        crate::platform::check_writable(existing).map_err(|error| io_error("write to", &self.directory, error))
+    }
 }
 
 fn parse_mode(text: &str) -> Result<Mode, OptionError> {

@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use proffer_http::pool::{Client, LazyTls, RequestError};
 use proffer_http::proxy::Proxies;
 
-use crate::connect::network::parse_timeout;
+use crate::connect::network::{Address, parse_timeout};
 use crate::connect::retry::{BACKOFF_MAX, BACKOFF_MIN, Failure};
 use crate::connect::secret::Secret;
 use crate::connect::tls::Tls;
-use crate::connect::{ConnectError, OptionError, Options};
+use crate::connect::{ConnectError, OptionError, Options, probe};
 
 pub(super) const URL_SYNTAX: &str = "http://HOST:PORT/PATH or https://HOST:PORT/PATH";
 const HEADER_SYNTAX: &str = "a valid HTTP header name and value";
@@ -67,6 +67,13 @@ impl ClientConfig {
     pub(super) fn open(self) -> Result<HttpClient, ConnectError> {
         let session = Mutex::new(Some(Arc::new(self.session()?)));
         Ok(HttpClient { config: self, session })
+    }
+
+    /// Reads the credentials, and connects. Any request could have side effects.
+    pub(super) fn probe(&self, url: &Uri) -> Result<(), ConnectError> {
+        self.session()?;
+        let port = url.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        probe::connect(&Address::Tcp(format!("{}:{port}", url.host().unwrap_or_default())))
     }
 
     fn session(&self) -> Result<Session, ConnectError> {

@@ -88,6 +88,10 @@ impl BackendConfig for LookupConfig {
             codec: self.codec,
         }))
     }
+
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        self.client.probe(&self.codec.url.base)
+    }
 }
 
 struct HttpBackend {

@@ -87,6 +87,10 @@ impl SinkFactory for SinkConfig {
             _background: Background::start("http", sender.run(outgoing))?,
         }))
     }
+
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        self.client.probe(&self.url)
+    }
 }
 
 /// Removes `user:password@` from a URL. The URL of a stored job may contain it, but the sink has never sent it.

@@ -93,6 +93,17 @@ impl SinkFactory for SinkConfig {
             limits: None,
         }))
     }
+
+    /// Connects without transactions, whose ids would fence the running job.
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        let settings = Settings {
+            cluster: self.cluster,
+            topic: self.topic,
+            transactions: None,
+            compression: self.compression,
+        };
+        WriterHandle::start(settings).map(drop)
+    }
 }
 
 /// Encodes rows, and passes them to the producer thread.

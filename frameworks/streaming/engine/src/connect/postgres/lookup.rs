@@ -22,7 +22,7 @@ use crate::batch::{ROWS_MAX, RecordBatch, row_text};
 use crate::connect::lookup::{Backend, BackendConfig, Limits, LookupColumns, LookupResult};
 use crate::connect::network::parse_timeout;
 use crate::connect::retry::Failure;
-use crate::connect::{ConnectError, OptionError, Options};
+use crate::connect::{ConnectError, OptionError, Options, probe};
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::BatchBuilder;
 use crate::format::BATCH_BYTES_MAX;
@@ -105,6 +105,10 @@ impl BackendConfig for LookupConfig {
             config: *self,
             session: Mutex::new(None),
         }))
+    }
+
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        probe::block_on(async { Query::new(&self.database.client().await?, &self).await.map(drop) })
     }
 }
 

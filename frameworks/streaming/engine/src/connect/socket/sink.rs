@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::{Address, Background, Stream};
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory, probe};
 use crate::format::{Encoder, Encoding, Records};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -46,6 +46,10 @@ impl SinkFactory for SinkConfig {
             outbox,
             _background: Background::start("socket", sender.run(outgoing))?,
         }))
+    }
+
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        probe::connect(&self.address)
     }
 }
 

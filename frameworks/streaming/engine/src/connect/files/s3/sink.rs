@@ -22,7 +22,7 @@ use super::staging::{CommitHandle, StagedObject, Stager};
 use super::task::{Task, background};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
-use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
+use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory, probe};
 
 /// The default prefix of staged objects. Its leading underscore makes readers of the whole bucket skip them.
 const STAGING_PREFIX_DEFAULT: &str = "_staging";
@@ -101,6 +101,18 @@ impl SinkFactory for SinkConfig {
             sweeping: None,
             background: background()?,
         }))
+    }
+
+    /// Lists the staged objects, and deletes none.
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        self.format.encoder()?;
+        let stager = self.stager(&self.bucket)?;
+        let staging = self.staging;
+        let background = background()?;
+        let listing = Task::spawn(&background, |retrier| async move {
+            stager.sweep(&staging, |_| false, &retrier).await
+        });
+        listing.poll(probe::TIMEOUT)
     }
 }
 

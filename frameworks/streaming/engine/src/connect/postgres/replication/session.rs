@@ -94,6 +94,18 @@ pub(super) async fn run(config: Arc<SourceConfig>, mut output: Output, mut contr
     std::future::pending().await
 }
 
+/// Checks the login, the table and its types. It touches neither the slot nor the publication.
+pub(super) async fn probe(config: &SourceConfig) -> Result<(), ConnectError> {
+    let client = config.database.client().await?;
+    if config.replication.is_some() {
+        Walsender::connect(&config.database).await?.close().await;
+    }
+    let table = read_table(&client, config, false).await?;
+    // Without the option, the job's state decides the conversion.
+    let check_types = |default| RowBuffer::new(config, &table, config.conversion.unwrap_or(default)).map(drop);
+    check_types(Conversion::Exact).or_else(|error| check_types(Conversion::Legacy).map_err(|_| error))
+}
+
 impl<'a> Session<'a> {
     async fn open(
         config: &'a SourceConfig,

@@ -13,7 +13,7 @@ use super::position::Position;
 use super::session::{self, Control};
 use crate::connect::network::Background;
 use crate::connect::{
-    ConnectError, Discovered, Progress, ReadResult, Source, SourceContext, SourceFactory, Split, Waker,
+    ConnectError, Discovered, Progress, ReadResult, Source, SourceContext, SourceFactory, Split, Waker, probe,
 };
 
 #[derive(Debug)]
@@ -46,6 +46,10 @@ impl SourceFactory for SourceConfig {
             waker: context.waker.clone(),
             is_reload: false,
         }))
+    }
+
+    fn probe(self: Box<Self>) -> Result<Option<String>, ConnectError> {
+        probe::block_on(session::probe(&self)).map(|()| None)
     }
 }
 

@@ -33,7 +33,7 @@ use super::encode::wire_type;
 use crate::batch::{RecordBatch, SchemaRef, type_name};
 use crate::capabilities::{OPERATION_OPTION, PARALLEL_OPTION};
 use crate::connect::network::Background;
-use crate::connect::{ConnectError, OptionError, Options, Rejected, Sink, SinkContext, SinkFactory};
+use crate::connect::{ConnectError, OptionError, Options, Rejected, Sink, SinkContext, SinkFactory, probe};
 
 const COMMIT_TABLE: &str = "proffer_commits";
 /// Above this size of uncommitted rows, the sink accepts no more until its earlier epochs are committed.
@@ -116,6 +116,25 @@ impl SinkFactory for SinkConfig {
             opened_at: Instant::now(),
             _thread: Background::start("postgres-sink", writer.run(receiver))?,
         }))
+    }
+
+    fn probe(self: Box<Self>) -> Result<(), ConnectError> {
+        // Only commits use the context and the id.
+        let context = SinkContext {
+            job: String::new(),
+            attempt: 0,
+            sink: String::new(),
+            index: 0,
+            peers: 1,
+            restored: 0,
+        };
+        let writer = Writer {
+            database: self.database,
+            context,
+            id: String::new(),
+            has_progressed: Arc::default(),
+        };
+        probe::block_on(async { writer.check(&writer.database.client().await?, &self.target).await })
     }
 }
 

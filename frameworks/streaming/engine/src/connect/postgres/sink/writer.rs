@@ -108,9 +108,9 @@ impl Writer {
         Ok((client, rejected))
     }
 
-    /// Handles [`Request::Start`]. It runs the write statements without rows, so the server checks the types, the key
-    /// and the privileges before any row is in a snapshot.
-    async fn start(&self, client: &Client, target: &Target, has_dead_letters: bool) -> Result<(), ConnectError> {
+    /// Runs the write statements without rows, and rolls back. So the server checks the types, the key and the privileges
+    /// before any row is in a snapshot.
+    pub(super) async fn check(&self, client: &Client, target: &Target) -> Result<(), ConnectError> {
         let failed = |error| self.write_error(target, error);
         client.batch_execute(BEGIN).await.map_err(failed)?;
         let (statements, _) = self.statements(client, target).await?;
@@ -122,10 +122,14 @@ impl Writer {
             // closed at once, within the transaction, as a connection pooler requires.
             client.prepare(&statements.delete(&rows)).await.map_err(failed)?;
         }
-        client
-            .batch_execute(&format!("ROLLBACK; {BEGIN}"))
-            .await
-            .map_err(failed)?;
+        client.batch_execute("ROLLBACK").await.map_err(failed)
+    }
+
+    /// Handles [`Request::Start`].
+    async fn start(&self, client: &Client, target: &Target, has_dead_letters: bool) -> Result<(), ConnectError> {
+        let failed = |error| self.write_error(target, error);
+        self.check(client, target).await?;
+        client.batch_execute(BEGIN).await.map_err(failed)?;
         let commits = self.commit_table(client, &target.commit_table).await?;
         if has_dead_letters {
             commits.create_rejections().await?;
