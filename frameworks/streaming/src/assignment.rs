@@ -13,6 +13,9 @@
 
 use std::time::Duration;
 
+use proffer_stream_engine::dataflow::LAST;
+use proffer_stream_engine::plan::Plan;
+use proffer_stream_engine::sql::{self, SqlError};
 use serde::{Deserialize, Serialize};
 
 #[allow(deprecated)]
@@ -98,6 +101,17 @@ pub enum Program {
     Own,
 }
 
+impl Program {
+    /// Returns `None` for a Rust job.
+    pub(crate) fn plan(&self) -> Result<Option<Plan>, SqlError> {
+        match self {
+            Program::Sql(script) => sql::plan_at_end(script).map(Some),
+            Program::UpdatingSql(script) => sql::plan_accepted(script).map(Some),
+            Program::Own => Ok(None),
+        }
+    }
+}
+
 /// Advanced settings. Missing fields have their defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -145,6 +159,26 @@ pub struct CommitEntry {
     /// The final counters of each vertex.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub totals: Vec<VertexTotals>,
+}
+
+impl CommitEntry {
+    /// The entry with which its attempt can commit no more.
+    pub(crate) fn fenced(&self) -> Self {
+        Self {
+            attempt: self.attempt.saturating_add(1),
+            ..self.clone()
+        }
+    }
+
+    /// The latest snapshot, unless the job has read all its input.
+    pub(crate) fn resumable_snapshot(&self, at_ms: u64) -> Option<Savepoint> {
+        let manifest = self.manifest.clone().filter(|_| self.epoch != LAST)?;
+        Some(Savepoint {
+            epoch: self.epoch,
+            manifest,
+            at_ms,
+        })
+    }
 }
 
 /// The final counters of a vertex, for the last attempt.

@@ -23,6 +23,19 @@ pub struct Diagnostics {
     /// The need of the worker that needs the most.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory_need: Option<MemoryNeed>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) readiness: Option<Readiness>,
+}
+
+/// The evidence that workers do their job.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub(crate) struct Readiness {
+    /// True once the sinks have published a snapshot of this attempt.
+    pub(crate) has_published: bool,
+    /// True if, in addition, every source has reached its input, and no source or commit is failing.
+    pub(crate) is_working: bool,
 }
 
 /// The serialized form of [`DroppedRows`].
@@ -87,7 +100,12 @@ impl Diagnostics {
         }
         let dropped_rows = counters.take_changed().into_iter().flatten();
         let needs = workers.clone().filter_map(|worker| worker.memory_need.as_ref());
+        let readiness = || workers.clone().map(|worker| worker.readiness.unwrap_or_default());
         Diagnostics {
+            readiness: Some(Readiness {
+                has_published: readiness().all(|worker| worker.has_published),
+                is_working: readiness().all(|worker| worker.is_working),
+            }),
             dropped_rows: dropped_rows.map(DroppedCount::from).collect(),
             memory_need: needs.max_by_key(|need| need.bytes).cloned(),
             paused_sources: workers.flat_map(|worker| worker.paused_sources.clone()).collect(),

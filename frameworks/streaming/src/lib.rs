@@ -22,6 +22,7 @@ mod diagnostics;
 mod imports;
 mod metrics;
 mod platform;
+mod probes;
 mod program;
 mod redact;
 pub mod report;

@@ -5,6 +5,7 @@
 //! GET  /metrics        the same for Prometheus
 //! POST /v1/savepoint   ends the epoch and returns a Savepoint once committed                           worker 0 only
 //! POST /v1/stop        a StopRequest; returns 202 at once; CommitEntry::ended shows the result         worker 0 only
+//! POST /v1/probe       checks the connectors of another script; only for the scheduler
 //! ```
 //!
 //! Attempts and epochs are defined in [`crate::assignment`]. A POST needs the attempt's token, as `Authorization:
@@ -17,6 +18,9 @@ use serde::{Deserialize, Serialize};
 use crate::assignment::Savepoint;
 #[allow(deprecated)]
 pub use crate::deprecated::{LastWords, Trouble, last_words_key};
+
+/// The start of the text of the [`WorkerProblem`] that only reports a long download. That type has no code.
+pub(crate) const DOWNLOAD_PROGRESS: &str = "the snapshot is still being read";
 
 /// The status of a running job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -1,46 +1,55 @@
 //! Progress reports while the CLI waits for a streaming job to end, or for a change to the job to take effect.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use proffer_stream_engine::update::{Action, Update};
+use proffer_stream_engine::update::Update;
 use proffer_streaming::report::WorkerProblem;
 use proffer_streaming::scheduler::{JobPhase, JobResponse, JobStatus, Outcome};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
-use super::listing::print;
+use super::job_path;
+use super::listing::{print, read};
 use crate::commands::workload::client::SchedulerClient;
-use crate::exit::{Failure, FailureKind};
+use crate::commands::workload::wait::{Awaited, Progress, Wait};
+use crate::exit::Failure;
 use crate::output::printable;
 
-/// Polling interval for a job's status.
-const INTERVAL: Duration = Duration::from_millis(200);
-/// How long the scheduler may be unreachable before the command gives up on following the job.
-const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time after a rebuild within which the job's sources have opened, and reported their problems.
-const SOURCE_START: Duration = Duration::from_secs(2);
-/// A job with long epochs counts as recovered from a failure once an attempt has run for this long.
-const RECOVERY: Duration = Duration::from_secs(10);
 /// Timeout of a savepoint request.
 pub(super) const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// The response to a change. Only some changes have a review, and none of an older scheduler.
+/// The response to a change.
 #[derive(Debug, Deserialize)]
 pub(super) struct Accepted {
     version: u64,
+    change: Option<String>,
     #[serde(default)]
     pub(super) unchanged: bool,
+    #[serde(default)]
+    pub(super) created: bool,
     #[serde(flatten)]
-    pub(super) review: Option<Review>,
+    pub(super) review: Review,
 }
 
-/// The scheduler's review of a change.
-#[derive(Debug, Serialize, Deserialize)]
+/// The scheduler's review of a change. It is empty for some changes, and for all of an older scheduler.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Review {
     #[serde(flatten)]
-    pub(super) update: Update,
-    pub(super) warnings: Vec<String>,
+    pub(super) update: Option<Update>,
+    warnings: Vec<String>,
     pub(super) refusal: Option<String>,
+    /// The reasons for a refusal that no consent overrides.
+    pub(super) problems: Vec<String>,
+    pub(super) lacks_room: bool,
+}
+
+impl Review {
+    pub(super) fn print_warnings(&self) {
+        self.warnings
+            .iter()
+            .for_each(|warning| eprintln!("warning: {}", printable(warning)));
+    }
 }
 
 /// Prints progress until the job ends, and fails if the job failed. An interrupt stops only the display, not the job.
@@ -56,146 +65,104 @@ pub(super) async fn wait_for_end(client: &SchedulerClient, name: &str) -> Result
 }
 
 async fn show_progress(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
-    let (mut last_line, mut last_response) = (String::new(), Instant::now());
-    loop {
-        let (status, migration) = match status(client, name).await {
-            Ok(status) => status,
-            Err(failure) if client.is_denied(&failure).await => return Err(failure),
-            // Retry for a while, because a standby scheduler may be taking over.
-            Err(failure) if failure.kind != FailureKind::NotFound && last_response.elapsed() < SCHEDULER_TIMEOUT => {
-                tokio::time::sleep(INTERVAL).await;
-                continue;
-            }
-            Err(failure) => return Err(failure),
-        };
-        last_response = Instant::now();
-        let line = line(&status, migration.as_deref());
+    let mut last_line = String::new();
+    let check = |status| {
+        let job = read(&status)?;
+        let line = line(&job);
         if line != last_line {
             eprintln!("{}", printable(&line));
-            last_line = line;
+            last_line.clone_from(&line);
         }
-        if let Some(outcome) = &status.outcome {
-            return report_outcome(name, outcome);
-        }
-        tokio::time::sleep(INTERVAL).await;
-    }
+        Ok(job.status.outcome.map_or(Progress::Pending(line), Progress::Done))
+    };
+    report_outcome(
+        name,
+        &Wait::new(client, u64::MAX).until(name, &job_path(name), check).await?,
+    )
 }
 
-/// Prints the version of an accepted change, and with a timeout waits for it.
+/// Prints the version of an accepted change, and with a timeout waits for its verdict.
 pub(super) async fn wait_for_change(
     client: &SchedulerClient,
     name: &str,
     accepted: &Accepted,
     timeout: Option<u64>,
 ) -> Result<(), Failure> {
+    accepted.review.print_warnings();
     let note = if accepted.unchanged { ", unchanged" } else { "" };
-    print(&format!(
-        "{name}: version {}{note}
-",
-        accepted.version
-    ))?;
+    print(&format!("{name}: version {}{note}\n", accepted.version))?;
     let Some(timeout) = timeout else { return Ok(()) };
-    wait_until_settled(client, name, Some(accepted), timeout).await
+    wait_for_verdict(client, name, Some(accepted), timeout).await
 }
 
-/// Waits until the latest change has taken effect, including its rebuilds and reloads, or the job has ended.
-pub(super) async fn wait_until_settled(
+/// Waits for the verdict on a change, or else on the job's latest one.
+pub(super) async fn wait_for_verdict(
     client: &SchedulerClient,
     name: &str,
     accepted: Option<&Accepted>,
     timeout: u64,
 ) -> Result<(), Failure> {
-    let deadline = Instant::now() + Duration::from_secs(timeout);
-    // Rebuilt sinks are up to date only if the sources work.
-    let steps = accepted.and_then(|accepted| Some(&accepted.review.as_ref()?.update.steps));
-    let is_rebuild = steps.into_iter().flatten().any(|step| step.action == Action::Rebuild);
-    let mut settled: Option<Settled> = None;
-    loop {
-        let status = match status(client, name).await {
-            Err(failure) if failure.kind == FailureKind::NotFound || client.is_denied(&failure).await => {
-                return Err(failure);
+    let awaited = accepted.map_or(Awaited::Latest, |accepted| Awaited::of(accepted.change.clone()));
+    let mut reported = BTreeSet::new();
+    let check = |status| {
+        let job = read(&status)?;
+        for problem in current_problems(&job.status) {
+            // The counters and durations in a problem keep changing.
+            if reported.insert(problem.replace(|character: char| character.is_ascii_digit(), "")) {
+                eprintln!("warning: {}", printable(&problem));
             }
-            status => status,
+        }
+        let progress = match awaited.progress(name, &status)? {
+            Some(progress) => progress,
+            None => progress_without_verdict(&job, accepted)?,
         };
-        if let Ok((status, migration)) = &status {
-            if steps.is_some() && accepted.is_some_and(|accepted| is_replaced(status, accepted.version)) {
-                let text = format!("a later update of {name} has replaced this one, which may not have taken effect");
-                return Err(Failure::failed(text));
-            }
-            if let Some(outcome) = &status.outcome {
-                let is_abandoned = migration.is_some() && *outcome == Outcome::Stopped && steps.is_some();
-                return match is_abandoned {
-                    true => Err(Failure::failed(format!(
-                        "{name} was stopped before the change was done; `proffer stream restart {name}` repeats it"
-                    ))),
-                    false => report_outcome(name, outcome),
-                };
-            }
-            let is_done = is_settled(status) && migration.is_none();
-            settled = is_done.then(|| Settled::since(settled, status));
-            let has_started = settled.is_some_and(|settled| Instant::now() >= deadline.min(settled.at + SOURCE_START));
-            let has_recovered = settled.is_some_and(|settled| steps.is_none() || settled.has_recovered(status));
-            if has_recovered && (!is_rebuild || has_started && current_problems(status).next().is_none()) {
-                current_problems(status).for_each(|problem| eprintln!("warning: {}", printable(&problem)));
-                let gap = status.last_gap_ms.map(|gap| format!(", after a gap of {gap} ms"));
-                return print(&format!(
-                    "{name}: {} workers{}\n",
-                    status.workers(),
-                    gap.unwrap_or_default()
-                ));
-            }
+        Ok(match progress {
+            Progress::Pending(reason) => Progress::Pending(reason),
+            Progress::Done(_) => Progress::Done(job.status),
+        })
+    };
+
+    let job = Wait::new(client, timeout).until(name, &job_path(name), check).await?;
+    if let Some(outcome) = &job.outcome {
+        return report_outcome(name, outcome);
+    }
+    let gap = job.last_gap_ms.map(|gap| format!(", after a gap of {gap} ms"));
+    print(&format!(
+        "{name}: {} workers{}\n",
+        job.workers(),
+        gap.unwrap_or_default()
+    ))
+}
+
+/// The fallback for a scheduler before 0.1.4: a change is done when its workers have committed a snapshot.
+fn progress_without_verdict(response: &JobResponse, accepted: Option<&Accepted>) -> Result<Progress<String>, Failure> {
+    let job = &response.status;
+    let versions = &job.versions;
+    let is_migrating = response.migration().is_some();
+    if let Some(accepted) = accepted.filter(|accepted| accepted.review.update.is_some()) {
+        let mut history = versions.history.iter();
+        let is_replaced = history.any(|past| past.version == accepted.version && past.spec.sql != versions.spec.sql);
+        if is_replaced || is_migrating && job.outcome == Some(Outcome::Stopped) {
+            return Err(Failure::failed(format!(
+                "{}: version {} was superseded",
+                job.name(),
+                accepted.version
+            )));
         }
-        if Instant::now() >= deadline {
-            let text = match status {
-                Ok((status, migration)) => format!(
-                    "{name}: not done after {timeout} s: {}",
-                    line(&status, migration.as_deref())
-                ),
-                Err(failure) => failure.message,
-            };
-            return Err(Failure::failed(text));
-        }
-        tokio::time::sleep(INTERVAL).await;
-    }
-}
-
-/// The moment since which one attempt has been running with the latest change.
-#[derive(Debug, Clone, Copy)]
-struct Settled {
-    at: Instant,
-    attempt: Option<u64>,
-    committed: u64,
-}
-
-impl Settled {
-    fn since(earlier: Option<Settled>, status: &JobStatus) -> Settled {
-        let attempt = status.attempt.as_ref().map(|attempt| attempt.number);
-        earlier
-            .filter(|earlier| earlier.attempt == attempt)
-            .unwrap_or_else(|| Settled {
-                at: Instant::now(),
-                attempt,
-                committed: status.committed,
-            })
     }
 
-    /// A job whose cause of failure persists also runs for a moment, but commits nothing.
-    fn has_recovered(self, status: &JobStatus) -> bool {
-        status.last_failure.is_none() || status.committed > self.committed || self.at.elapsed() >= RECOVERY
-    }
-}
-
-/// Returns true if the job has another script than at `version`.
-fn is_replaced(status: &JobStatus, version: u64) -> bool {
-    let mut history = status.versions.history.iter();
-    history.any(|past| past.version == version && past.spec.sql != status.versions.spec.sql)
-}
-
-/// Returns true if the job runs its newest program version with all wanted workers, and is not being stopped.
-fn is_settled(status: &JobStatus) -> bool {
-    let attempt = status.attempt.as_ref();
-    let is_current_version = attempt.is_some_and(|attempt| attempt.program_version == status.versions.program_version);
-    status.phase == JobPhase::Running && is_current_version && !status.ends && status.workers() == status.workers_wanted
+    let is_current = job
+        .attempt
+        .as_ref()
+        .is_some_and(|attempt| attempt.program_version == versions.program_version);
+    let is_running = job.phase == JobPhase::Running && !job.ends && job.workers() == job.workers_wanted;
+    let has_committed = job.report.as_ref().is_none_or(|report| report.snapshot.is_some());
+    let is_done = job.outcome.is_some() || is_current && is_running && has_committed && !is_migrating;
+    Ok(if is_done {
+        Progress::Done(line(response))
+    } else {
+        Progress::Pending(line(response))
+    })
 }
 
 fn report_outcome(name: &str, outcome: &Outcome) -> Result<(), Failure> {
@@ -210,13 +177,6 @@ fn report_outcome(name: &str, outcome: &Outcome) -> Result<(), Failure> {
     }
 }
 
-/// Fetches a job's status, and the description of its [`migration`].
-async fn status(client: &SchedulerClient, name: &str) -> Result<(JobStatus, Option<String>), Failure> {
-    let response = super::status(client, name).await?;
-    let migration = migration(&response).map(|lines| lines.join("; "));
-    Ok((response.status, migration))
-}
-
 /// Describes the unfinished rebuild or reload in a job's status, with a line for each worker's progress.
 pub(super) fn migration(response: &JobResponse) -> Option<Vec<String>> {
     let (reloads, progress) = response.migration()?;
@@ -229,7 +189,8 @@ pub(super) fn migration(response: &JobResponse) -> Option<Vec<String>> {
 }
 
 /// Formats a job's status on one line.
-fn line(status: &JobStatus, migration: Option<&str>) -> String {
+fn line(response: &JobResponse) -> String {
+    let status = &response.status;
     let mut line = format!("{} {}", status.name(), phase(status.phase));
     if let Some(attempt) = &status.attempt {
         line.push_str(&format!(", attempt {}", attempt.number));
@@ -244,7 +205,7 @@ fn line(status: &JobStatus, migration: Option<&str>) -> String {
     if let Some(shortfall) = &status.shortfall {
         line.push_str(&format!("; missing {shortfall}"));
     }
-    if let Some(migration) = migration {
+    for migration in migration(response).into_iter().flatten() {
         line.push_str(&format!("; {migration}"));
     }
     for problem in current_problems(status) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_control_api::changes::{ChangeState, Verdicts};
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_streaming::scheduler::{JobPhase, JobResponse, JobStatus, Outcome};
 use proffer_units::{format_duration, unix_time};
@@ -182,6 +183,25 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         "version {planner}, to match the job's state; `run` without state uses the newest planner and its fixes"
     );
     line("planner", is_outdated.then_some(outdated));
+    let Verdicts { changes, .. } = decode(value.clone())?;
+    let unproven = changes
+        .iter()
+        .next_back()
+        .filter(|change| change.verdict.state != ChangeState::Done);
+    line(
+        "last change",
+        unproven.map(|change| {
+            let subject = if change.automatic {
+                "autoscaling of version"
+            } else {
+                "version"
+            };
+            format!(
+                "{subject} {}, {}: {}",
+                change.version, change.verdict.state, change.verdict.reason
+            )
+        }),
+    );
     line("waits for", job.waits_for.clone());
     line("missing", job.shortfall.clone());
     line("restarts", (job.restarts > 0).then(|| job.restarts.to_string()));

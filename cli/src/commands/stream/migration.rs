@@ -4,18 +4,22 @@
 //! job's status to tell the two apart. Their requests also have a form that an older scheduler rejects, in case it
 //! takes over in between.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proffer_stream_engine::sql;
-use proffer_stream_engine::update::Action;
-use proffer_streaming::scheduler::{JobDefinition, JobResponse, JobSpec};
+use proffer_stream_engine::update::{Action, StepChange};
+use proffer_streaming::scheduler::JobDefinition;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::follow::{self, Accepted, Review};
 use super::listing::{print, read};
+use super::resets::Resets;
+use super::spec::SpecArgs;
 use super::{StreamingArgs, WaitArgs, job_path, status};
 use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::decode;
 use crate::commands::workload::flags::Verdict;
 use crate::commands::workload::instances::framework_id;
 use crate::exit::{Failure, FailureKind};
@@ -36,13 +40,57 @@ pub(crate) struct MigrationArgs {
     wait: WaitArgs,
 }
 
-pub(super) async fn update(target: &StreamingArgs, job: &JobDefinition, args: &MigrationArgs) -> Result<(), Failure> {
-    let (client, name) = (target.find().await?, &job.spec.name);
+/// The new specification of a job, for `update` and `plan`.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct UpdateArgs {
+    #[command(flatten)]
+    spec: SpecArgs,
+    /// Keep the job's settings that neither the file nor a flag sets; by default they are reset. Repeat --set anyway.
+    #[arg(long)]
+    keep_flags: bool,
+    /// Do not check that the changed sources and sinks work, for input or servers that do not exist yet.
+    #[arg(long)]
+    no_probe: bool,
+}
+
+impl UpdateArgs {
+    /// Applies `--keep-flags`. Without it, returns the names of the settings that are reset.
+    fn complete(
+        &self,
+        job: &mut JobDefinition,
+        stated: &BTreeSet<String>,
+        current: Option<&Value>,
+    ) -> Result<Vec<String>, Failure> {
+        let Some(current) = current else { return Ok(Vec::new()) };
+        let resets = Resets::of(current, job, stated);
+        if !self.keep_flags {
+            return Ok(resets.names());
+        }
+        *job = resets.keep(job)?;
+        Ok(Vec::new())
+    }
+}
+
+pub(super) async fn update(target: &StreamingArgs, update: &UpdateArgs, args: &MigrationArgs) -> Result<(), Failure> {
+    let (mut job, stated) = update.spec.read_unchecked()?;
+    if !update.keep_flags {
+        update.spec.validate(&job)?;
+    }
+    let client = target.find().await?;
+    let name = &job.spec.name.clone();
     let current = find_job(&client, name).await?;
-    let reset = current.as_ref().map(|current| reset_fields(&current.spec, job));
-    let (method, path) = match current.map(|current| current.response) {
+    let resets = update.complete(&mut job, &stated, current.as_ref())?;
+    if !resets.is_empty() {
+        let resets = output::printable(&resets.join(", "));
+        eprintln!("warning: the update resets {resets} to the default; to keep the current settings, add --keep-flags");
+    }
+
+    let (method, path) = match current.as_ref().map(read).transpose()? {
         Some(current) if current.is_reviewed() => {
-            let query = format!("allow_state_loss={}", args.allow_state_loss);
+            let query = format!(
+                "allow_state_loss={}&no_probe={}",
+                args.allow_state_loss, update.no_probe
+            );
             ("POST", format!("{}/update?{query}", job_path(name)))
         }
         Some(current) if current.status.versions.spec.sql != job.spec.sql => {
@@ -51,26 +99,11 @@ pub(super) async fn update(target: &StreamingArgs, job: &JobDefinition, args: &M
         }
         _ => ("PUT", job_path(name)),
     };
-    let accepted = client.call(method, &path, Some(json!(job))).await?;
-    if let Some(reset) = reset.filter(|reset| !reset.is_empty()) {
-        eprintln!(
-            "warning: the update resets {} to the default; to keep a setting, repeat its flag or put it in the file",
-            reset.join(", ")
-        );
+    let accepted = decode(client.change(method, &path, Some(json!(job))).await?)?;
+    if current.is_none() {
+        eprintln!("warning: there was no job `{name}`, so it was created, and starts without state");
     }
     args.report(&client, name, &accepted, true).await
-}
-
-/// The fields of a job's current specification that an update sets back to their defaults. The scheduler keeps the role,
-/// the user and the store.
-fn reset_fields(current: &Value, job: &JobDefinition) -> Vec<String> {
-    let (new, defaults) = (json!(job), json!(JobSpec::sql("", "")));
-    let fields = current.as_object().into_iter().flatten();
-    let reset = fields.filter(|(name, value)| new[name] != **value && new[name] == defaults[name]);
-    let names = reset.map(|(name, _)| name.clone());
-    names
-        .filter(|name| !["role", "user", "store"].contains(&name.as_str()))
-        .collect()
 }
 
 pub(super) async fn restart(
@@ -90,9 +123,11 @@ pub(super) async fn restart(
             args.accept_unchecked()?;
         }
     }
-    let accepted = client
-        .call("POST", &format!("{}/restart", job_path(name)), body)
-        .await?;
+    let accepted = decode(
+        client
+            .change("POST", &format!("{}/restart", job_path(name)), body)
+            .await?,
+    )?;
     args.report(&client, name, &accepted, false).await
 }
 
@@ -108,41 +143,72 @@ pub(super) async fn reload(
         return Err(Failure::rejected(text));
     }
     let body = json!({ "tables": tables, "allow_state_loss": args.allow_state_loss });
-    let accepted = client
-        .call("POST", &format!("{}/reload", job_path(name)), Some(body))
-        .await?;
+    let accepted = decode(
+        client
+            .change("POST", &format!("{}/reload", job_path(name)), Some(body))
+            .await?,
+    )?;
     args.report(&client, name, &accepted, false).await
 }
 
 /// Prints the query plan of a script, and what an update would do if the cluster has a job of that name.
-pub(super) async fn plan(target: &StreamingArgs, job: &JobDefinition, format: Format) -> Result<Verdict, Failure> {
-    let Some(script) = &job.spec.sql else {
-        let text = "the job is a program, not a script, so its plan cannot be shown";
-        return Err(Failure::rejected(text));
-    };
-    let tree = sql::explain(script).map_err(Failure::rejected)?;
-    let name = &job.spec.name;
-    let planned = dry_run(target, job).await.unwrap_or_else(|failure| {
+pub(super) async fn plan(target: &StreamingArgs, update: &UpdateArgs, format: Format) -> Result<Verdict, Failure> {
+    let (job, stated) = update.spec.read_unchecked()?;
+    let tree = job
+        .spec
+        .sql
+        .as_deref()
+        .map(sql::explain)
+        .transpose()
+        .map_err(Failure::rejected)?;
+    let name = job.spec.name.clone();
+    let mut planned = dry_run(target, update, job, &stated).await.unwrap_or_else(|failure| {
         eprintln!("warning: the script was not compared with a job `{name}`: {failure}");
         None
     });
-    let is_unchanged = planned.as_ref().is_some_and(|planned| planned.unchanged);
-    let review = planned.and_then(|planned| planned.review);
-    let verdict = match &review {
-        _ if is_unchanged => Verdict::Unchanged,
-        Some(Review { refusal: Some(_), .. }) => Verdict::Blocked,
+    planned.iter().for_each(|(planned, _)| planned.review.print_warnings());
+    if let Some((new, _)) = planned.take_if(|(planned, _)| planned.created) {
+        new.review
+            .refusal
+            .iter()
+            .for_each(|refusal| eprintln!("warning: {}", output::printable(refusal)));
+    }
+    if tree.is_none() && planned.is_none() {
+        return Err(Failure::rejected(
+            "the job is a program, not a script, so its plan cannot be shown",
+        ));
+    }
+
+    let (planned, resets) = planned.unzip();
+    let resets = resets.unwrap_or_default();
+    let verdict = match &planned {
+        Some(planned) if planned.unchanged => Verdict::Unchanged,
+        Some(Accepted { review, .. }) if review.refusal.is_some() || review.lacks_room => Verdict::Blocked,
         _ => Verdict::Changed,
     };
+    let review = planned.map(|planned| planned.review);
     if format != Format::Table {
-        output::document(format, &json!({ "plan": tree, "update": review }))?;
+        output::document(format, &json!({ "plan": tree, "update": review, "resets": resets }))?;
         return Ok(verdict);
     }
-    print(&format!("{}\n", tree.trim_end()))?;
+
+    if let Some(tree) = tree {
+        print(&format!("{}\n", tree.trim_end()))?;
+    }
     let Some(review) = review else { return Ok(verdict) };
     print(&format!("\nAn update of the job `{name}`:\n"))?;
     review.print_steps()?;
-    print(match (&review.refusal, review.update.steps.is_empty()) {
-        _ if is_unchanged => "It changes nothing.\n",
+    for reset in resets {
+        print(&format!(
+            "It resets {reset} to the default, unless you add --keep-flags.\n"
+        ))?;
+    }
+    for problem in &review.problems {
+        print(&format!("It would be refused: {problem}\n"))?;
+    }
+    print(match (&review.refusal, review.steps().is_empty()) {
+        _ if verdict == Verdict::Unchanged => "It changes nothing.\n",
+        _ if !review.problems.is_empty() => "",
         (Some(_), false) => "It loses state, so it needs --allow-state-loss.\n",
         (Some(_), true) => "Its effect on the state cannot be checked, so it needs --allow-state-loss.\n",
         (None, false) => "It needs no consent.\n",
@@ -151,8 +217,13 @@ pub(super) async fn plan(target: &StreamingArgs, job: &JobDefinition, format: Fo
     Ok(verdict)
 }
 
-/// Returns the review of an update, or `None` if there is no cluster, scheduler or job.
-async fn dry_run(target: &StreamingArgs, job: &JobDefinition) -> Result<Option<Accepted>, Failure> {
+/// Returns the review of an update and the settings that it resets, or `None` if there is no scheduler to ask.
+async fn dry_run(
+    target: &StreamingArgs,
+    update: &UpdateArgs,
+    mut job: JobDefinition,
+    stated: &BTreeSet<String>,
+) -> Result<Option<(Accepted, Vec<String>)>, Failure> {
     if target.control.as_deref().is_none_or(str::is_empty) && !has_master(target).await {
         let cluster = &target.cluster;
         return match cluster.is_explicit || cluster.is_implicitly_remote() {
@@ -167,14 +238,24 @@ async fn dry_run(target: &StreamingArgs, job: &JobDefinition) -> Result<Option<A
         Err(failure) if failure.kind == FailureKind::NotFound && !has_framework(target).await => return Ok(None),
         client => client?,
     };
-    // The script may hold passwords, so it is sent only if the job exists.
-    match find_job(&client, &job.spec.name).await? {
-        None => Ok(None),
-        Some(current) if current.response.is_reviewed() => {
-            let path = format!("{}/plan", job_path(&job.spec.name));
-            client.call("POST", &path, Some(json!(job))).await
-        }
-        Some(_) => Err(Failure::rejected(OLDER_SCHEDULER)),
+    let current = find_job(&client, &job.spec.name).await?;
+    match &current {
+        // The script may hold passwords, so a new one is sent only to a cluster that the user has chosen.
+        None if !target.cluster.is_explicit && !target.cluster.is_implicitly_remote() => return Ok(None),
+        Some(current) if !read(current)?.is_reviewed() => return Err(Failure::rejected(OLDER_SCHEDULER)),
+        _ => {}
+    }
+
+    let resets = update.complete(&mut job, stated, current.as_ref())?;
+    let path = format!(
+        "{}/plan?create=true&no_probe={}",
+        job_path(&job.spec.name),
+        update.no_probe
+    );
+    match client.call("POST", &path, Some(json!(job))).await {
+        // An older scheduler plans no new job.
+        Err(failure) if failure.kind == FailureKind::NotFound => Ok(None),
+        planned => Ok(Some((planned?, resets))),
     }
 }
 
@@ -193,20 +274,11 @@ async fn has_framework(target: &StreamingArgs) -> bool {
     !matches!(framework_id(&target.scheduler()).await, Ok(None))
 }
 
-struct CurrentJob {
-    response: JobResponse,
-    /// The specification with the fields that [`JobSpec`] lacks.
-    spec: Value,
-}
-
-async fn find_job(client: &SchedulerClient, name: &str) -> Result<Option<CurrentJob>, Failure> {
-    let mut value = match client.request("GET", &job_path(name), None).await {
-        Err(failure) if failure.kind == FailureKind::NotFound => return Ok(None),
-        value => value?,
-    };
-    let response = read(&value)?;
-    let spec = value["spec"].take();
-    Ok(Some(CurrentJob { response, spec }))
+async fn find_job(client: &SchedulerClient, name: &str) -> Result<Option<Value>, Failure> {
+    match client.request("GET", &job_path(name), None).await {
+        Err(failure) if failure.kind == FailureKind::NotFound => Ok(None),
+        status => status.map(Some),
+    }
 }
 
 impl MigrationArgs {
@@ -228,14 +300,9 @@ impl MigrationArgs {
         accepted: &Accepted,
         is_update: bool,
     ) -> Result<(), Failure> {
-        if let Some(review) = &accepted.review {
-            if is_update && !accepted.unchanged || review.update.steps.iter().any(|step| step.action != Action::Keep) {
-                review.print_steps()?;
-            }
-            review
-                .warnings
-                .iter()
-                .for_each(|warning| eprintln!("warning: {warning}"));
+        let review = &accepted.review;
+        if is_update && !accepted.unchanged || review.steps().iter().any(|step| step.action != Action::Keep) {
+            review.print_steps()?;
         }
         follow::wait_for_change(client, name, accepted, self.wait.wait).await?;
         if self.wait.wait.is_none()
@@ -250,10 +317,14 @@ impl MigrationArgs {
 }
 
 impl Review {
+    fn steps(&self) -> &[StepChange] {
+        self.update.as_ref().map_or(&[], |update| &update.steps)
+    }
+
     fn print_steps(&self) -> Result<(), Failure> {
-        match self.update.steps.is_empty() {
-            true => Ok(()),
-            false => print(&format!("{}\n", self.update.to_string().trim_end())),
+        match self.update.as_ref().filter(|update| !update.steps.is_empty()) {
+            Some(update) => print(&format!("{}\n", update.to_string().trim_end())),
+            None => Ok(()),
         }
     }
 }

@@ -6,6 +6,7 @@ mod follow;
 mod listing;
 mod local;
 mod migration;
+mod resets;
 mod spec;
 mod summary;
 mod top;
@@ -24,7 +25,7 @@ use crate::commands::workload::{SchedulerArgs, decode, logs};
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format};
-use migration::MigrationArgs;
+use migration::{MigrationArgs, UpdateArgs};
 use spec::SpecArgs;
 
 #[derive(Debug, clap::Subcommand)]
@@ -38,7 +39,7 @@ pub(crate) enum StreamCommand {
         /// Return as soon as the job is accepted.
         #[arg(long, short)]
         detach: bool,
-        /// Return as soon as the job runs with all its workers, or fail after this long, such as 90s or 5m.
+        /// Return once the job has published a snapshot with all its workers, or fail after this long, such as 90s or 5m.
         #[arg(long, conflicts_with = "detach", value_name = "DURATION", num_args = 0..=1, default_missing_value = "none", value_parser = crate::times::parse_seconds)]
         wait: Option<u64>,
     },
@@ -47,7 +48,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         target: StreamingArgs,
         #[command(flatten)]
-        spec: SpecArgs,
+        update: UpdateArgs,
         #[command(flatten)]
         format: FormatArgs,
         #[command(flatten)]
@@ -87,7 +88,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         options: LogOptions,
     },
-    /// Wait until a job runs its current version with all its workers, or has ended.
+    /// Wait until a job's latest change is done, or the job has ended.
     Wait {
         #[command(flatten)]
         target: StreamingArgs,
@@ -144,7 +145,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         target: StreamingArgs,
         #[command(flatten)]
-        spec: SpecArgs,
+        update: UpdateArgs,
         #[command(flatten)]
         args: MigrationArgs,
     },
@@ -257,19 +258,21 @@ pub(crate) async fn run(command: StreamCommand) -> Result<ExitCode, Failure> {
             let job = spec.read()?;
             let client = target.find().await?;
             let path = format!("{}?new=true", job_path(&job.spec.name));
-            let accepted = client.call("PUT", &path, Some(json!(job))).await?;
-            match detach || wait.is_some() {
-                true => follow::wait_for_change(&client, &job.spec.name, &accepted, wait).await,
-                false => follow::wait_for_end(&client, &job.spec.name).await,
+            let accepted = decode(client.change("PUT", &path, Some(json!(job))).await?)?;
+            if detach || wait.is_some() {
+                follow::wait_for_change(&client, &job.spec.name, &accepted, wait).await
+            } else {
+                accepted.review.print_warnings();
+                follow::wait_for_end(&client, &job.spec.name).await
             }
         }
         StreamCommand::Plan {
             target,
-            spec,
+            update,
             format,
             exit_code,
         } => {
-            return Ok(exit_code.of(migration::plan(&target, &spec.read_unchecked()?, format.output).await?));
+            return Ok(exit_code.of(migration::plan(&target, &update, format.output).await?));
         }
         StreamCommand::Peek { input, options } => local::peek(&input, &options),
         StreamCommand::Try(args) => local::run(&args).await,
@@ -293,7 +296,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<ExitCode, Failure> {
             .await
         }
         StreamCommand::Wait { target, name, within } => {
-            follow::wait_until_settled(&target.find().await?, &name, None, within.within).await
+            follow::wait_for_verdict(&target.find().await?, &name, None, within.within).await
         }
         StreamCommand::Top { target, output, name } => top::run(&target.find().await?, &output, name.as_deref()).await,
         StreamCommand::Savepoints(ShowArgs { target, output, name }) => {
@@ -325,7 +328,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<ExitCode, Failure> {
             savepoint,
             args,
         } => migration::restart(&target, &name, savepoint, &args).await,
-        StreamCommand::Update { target, spec, args } => migration::update(&target, &spec.read()?, &args).await,
+        StreamCommand::Update { target, update, args } => migration::update(&target, &update, &args).await,
         StreamCommand::Reload {
             target,
             name,
@@ -337,7 +340,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<ExitCode, Failure> {
         StreamCommand::Cancel { target, name, forget } => {
             let (method, suffix) = if forget { ("DELETE", "") } else { ("POST", "/cancel") };
             let path = job_path(&name) + suffix;
-            target.scheduler().request(method, &path, None).await.map(drop)
+            target.find().await?.change(method, &path, None).await.map(drop)
         }
         StreamCommand::Rm { target, name, removal } => remove(&target.scheduler(), name, removal.wait).await,
     };
@@ -345,7 +348,10 @@ pub(crate) async fn run(command: StreamCommand) -> Result<ExitCode, Failure> {
 }
 
 async fn remove(scheduler: &SchedulerArgs, name: String, timeout: Option<u64>) -> Result<(), Failure> {
-    scheduler.request("DELETE", &job_path(&name), None).await?;
+    SchedulerClient::find(scheduler)
+        .await?
+        .change("DELETE", &job_path(&name), None)
+        .await?;
     listing::print(&format!("{name}: removed\n"))?;
     let Some(seconds) = timeout else { return Ok(()) };
     let (selector, sidecar) = (
@@ -392,9 +398,11 @@ async fn change(
     wait: &WaitArgs,
 ) -> Result<(), Failure> {
     let client = target.find().await?;
-    let accepted = client
-        .call("POST", &format!("{}/{action}", job_path(name)), body)
-        .await?;
+    let accepted = decode(
+        client
+            .change("POST", &format!("{}/{action}", job_path(name)), body)
+            .await?,
+    )?;
     follow::wait_for_change(&client, name, &accepted, wait.wait).await
 }
 

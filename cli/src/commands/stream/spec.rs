@@ -1,10 +1,12 @@
 //! Builds a job specification from a file and from flags, which override the file.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use proffer_stream_engine::sql::{self, SqlError};
 use proffer_streaming::scheduler::{JobDefinition, JobSpec};
 use proffer_task_spec::resources::parse_size;
+use serde::de::IgnoredAny;
 
 use crate::commands::{name_and_value, read_file_or_stdin};
 use crate::exit::Failure;
@@ -75,9 +77,37 @@ impl ParameterArgs {
 impl SpecArgs {
     /// Reads the specification and validates it for a cluster.
     pub(super) fn read(&self) -> Result<JobDefinition, Failure> {
-        let job = self.read_unchecked()?;
-        job.validate().map_err(|rejection| self.rejected(&rejection))?;
+        let (job, _) = self.read_unchecked()?;
+        self.validate(&job)?;
         Ok(job)
+    }
+
+    pub(super) fn validate(&self, job: &JobDefinition) -> Result<(), Failure> {
+        job.validate().map_err(|rejection| self.rejected(&rejection))
+    }
+
+    /// The fields that the flags and the file's text set, even if to their defaults.
+    fn stated_fields(&self, text: &str) -> BTreeSet<String> {
+        let flags = [
+            ("workers", self.workers.is_some()),
+            ("workers_min", self.workers_min.is_some()),
+            ("workers_max", self.workers_max.is_some()),
+            ("cpus", self.cpus.is_some()),
+            ("mem", self.mem.is_some()),
+            ("image", self.image.is_some()),
+            ("volumes", !self.volumes.is_empty()),
+            ("epoch_ms", self.epoch_ms.is_some()),
+        ];
+        let mut stated: BTreeSet<String> = flags
+            .iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(name, _)| (*name).to_owned())
+            .collect();
+        if !is_script(&self.file) {
+            let fields: BTreeMap<String, IgnoredAny> = proffer_sdk::yaml::from_str(text).unwrap_or_default();
+            stated.extend(fields.into_keys());
+        }
+        stated
     }
 
     fn rejected(&self, reason: &dyn std::fmt::Display) -> Failure {
@@ -85,9 +115,10 @@ impl SpecArgs {
     }
 
     /// Reads the file and applies the flags, without validating the result. `proffer stream plan` uses this, because
-    /// the planner accepts longer scripts than a cluster does.
-    pub(super) fn read_unchecked(&self) -> Result<JobDefinition, Failure> {
+    /// the planner accepts longer scripts than a cluster does. Also returns the [stated fields](Self::stated_fields).
+    pub(super) fn read_unchecked(&self) -> Result<(JobDefinition, BTreeSet<String>), Failure> {
         let text = text(&self.file)?;
+        let stated = self.stated_fields(&text);
         let rejected = |reason: &dyn std::fmt::Display| self.rejected(reason);
         let mut job = match is_script(&self.file) {
             true => JobSpec::sql(name_of(&self.file), text).into(),
@@ -116,7 +147,7 @@ impl SpecArgs {
             spec.env.insert(name.clone(), format!("{{{{secret.{secret}}}}}"));
         }
         spec.store = self.store.clone().or(spec.store.take());
-        Ok(job)
+        Ok((job, stated))
     }
 }
 

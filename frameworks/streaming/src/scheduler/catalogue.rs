@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use proffer_control_api::changes::Verdicts;
 use proffer_task_spec::task_resources::TaskResources;
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +69,7 @@ pub struct JobStatus {
     pub report: Option<Status>,
 }
 
-/// The details of all jobs, by name. They are published before the status, so they are never older than it.
+/// The details of all jobs, by name. The lock is held while a status is published, so a reader can get both of one time.
 pub(super) type DetailsByJob = Arc<Mutex<HashMap<String, JobDetails>>>;
 
 /// The parts of a job's status for which the frozen [`JobStatus`] has no room.
@@ -90,9 +91,11 @@ pub(super) struct JobDetails {
     /// The highest memory need of a worker, as a fraction of its limit.
     #[serde(skip)]
     pub(super) memory_ratio: Option<f64>,
-    /// A version of the job, and the step of its script that never emits. Planning is too slow for every update.
+    /// The failures that the job has caused since it last published a snapshot.
     #[serde(skip)]
-    blocking_step: Option<(u64, Option<String>)>,
+    pub(super) unresolved_failures: u32,
+    #[serde(flatten)]
+    pub(super) verdicts: Verdicts,
 }
 
 /// The findings for a worker that is close to its memory limit, and for a step that never emits.
@@ -100,14 +103,15 @@ pub(super) const MEMORY_FINDING: &str = "job-memory";
 pub(super) const NO_OUTPUT_FINDING: &str = "job-no-output";
 
 impl JobDetails {
-    pub(super) fn of(job: &Job, previous: Option<JobDetails>) -> Self {
-        let (record, versions) = (job.record(), &job.record().versions);
-        let known = previous.and_then(|previous| previous.blocking_step);
-        let known = known.filter(|(version, _)| *version == versions.version);
-        let is_endless = !job.has_ended() && record.wish != DesiredState::Drain;
-        let plan = || (versions.version, script::blocking_step(versions));
-        let blocking_step = is_endless.then(|| known.unwrap_or_else(plan));
-        let no_output = blocking_step.as_ref().and_then(|(_, step)| step.as_ref());
+    pub(super) fn of(job: &Job) -> Self {
+        let verdict = job.verdict();
+        let mut changes = job.rollout().changes.clone();
+        if verdict.is_pending() {
+            changes.decide(&verdict);
+        }
+
+        let is_endless = !job.has_ended() && job.record().wish != DesiredState::Drain;
+        let no_output = job.facts().blocking_step.as_ref().filter(|_| is_endless);
         let no_output = no_output.map(|step| format!("{step}. {}", script::DRAIN_REMEDY));
         let warnings = [(MEMORY_FINDING, job.memory_warning()), (NO_OUTPUT_FINDING, no_output)].into_iter();
         Self {
@@ -118,13 +122,17 @@ impl JobDetails {
                 .filter_map(|(finding, text)| Some((finding.to_owned(), text?)))
                 .collect(),
             memory_ratio: job.memory_ratio(),
-            blocking_step,
+            unresolved_failures: job.unresolved_failures(),
+            verdicts: Verdicts {
+                verdict: Some(verdict),
+                changes,
+            },
         }
     }
 }
 
 impl JobStatus {
-    pub(super) fn of(job: &Job, now: Millis, shortfall: Option<&str>) -> Self {
+    pub(super) fn of(job: &Job, now: Millis) -> Self {
         let record = job.record();
         let attempt = record.attempt.clone().map(|attempt| Attempt {
             token: String::new(),
@@ -142,7 +150,7 @@ impl JobStatus {
             phase: job.phase(),
             workers_wanted: record.workers,
             ends: record.wish != DesiredState::Run,
-            shortfall: waits_for.as_ref().and(shortfall).map(str::to_owned),
+            shortfall: waits_for.as_ref().and(job.shortfall.clone()),
             trouble: job.problem().map(str::to_owned),
             waits_for,
             attempt,

@@ -43,29 +43,27 @@ pub(super) struct Cleanup {
     task: Option<TaskId>,
 }
 
-/// Returns true if an ended job may have left transactions open.
-fn is_needed(record: &Record, now: Millis) -> bool {
+/// Returns true if a job has ended, and its transactions could still be open.
+pub(super) fn may_be_needed(record: &Record, now: Millis) -> bool {
     let is_recent = record
         .ended_ms
         .is_some_and(|ended| now.saturating_sub(ended) < TIMEOUT_MS);
     let has_run = record.attempt.is_some() && record.outcome != Some(Outcome::Finished);
-    is_recent && has_run && record.spec().sql.as_deref().is_none_or(super::script::needs_cleanup)
+    is_recent && has_run
 }
 
 impl Streaming {
     /// Schedules the cleanup of a job, if it has ended and needs one.
     pub(super) async fn schedule_cleanup(&mut self, context: &mut Context<Message>, name: &str) {
         let now = self.now();
-        let Some((record, options)) = self
-            .jobs
-            .get(name)
-            .map(|job| (job.record().clone(), job.options().clone()))
-        else {
+        let Some(job) = self.jobs.get(name).filter(|job| may_be_needed(job.record(), now)) else {
             return;
         };
-        if !is_needed(&record, now) {
+        if job.record().spec().sql.is_some() && !job.facts().needs_cleanup {
             return;
         }
+        let record = job.record().clone();
+        let options = job.options().clone();
         let last = record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let next = |commit_entry: &CommitEntry| {
             // The scheduler cannot see whether a Rust program uses transactions. A program that has never committed a

@@ -103,21 +103,16 @@ impl Streaming {
     }
 
     /// Declares the jobs that have not ended, so that each attempt gets the resources of the one before. A changed job
-    /// also keeps those of its last working version, until the new one has committed a snapshot.
-    fn workloads(&mut self) -> Demand {
+    /// also keeps those of its last working version, until the new one is proven.
+    fn workloads(&self) -> Demand {
         let mut demand = Demand::new();
-        self.proven_sizes
-            .retain(|name, _| self.jobs.get(name).is_some_and(|job| !job.has_ended()));
         for (name, job) in self.jobs.iter().filter(|(_, job)| !job.has_ended()) {
-            let spec = job.record().spec();
-            let role = spec.role_or(&self.config.role);
-            let shape = worker::shape(spec, job.options(), &self.config.role);
-            let workers = job.record().workers as u32;
-            demand.keep(role, name, &shape, workers);
-            if job.has_proven_version() {
-                self.proven_sizes.insert(name.clone(), (shape, workers));
-            } else if let Some((shape, workers)) = self.proven_sizes.get(name) {
-                demand.keep(role, name, shape, *workers);
+            let desired = (job.record().spec(), job.options(), job.record().workers);
+            let fallback = job.rollout().fallback();
+            let fallback = fallback.map(|fallback| (&fallback.spec, &fallback.options, fallback.workers));
+            for (spec, options, workers) in [desired].into_iter().chain(fallback) {
+                let shape = worker::shape(spec, options, &self.config.role);
+                demand.keep(spec.role_or(&self.config.role), name, &shape, workers as u32);
             }
         }
         demand

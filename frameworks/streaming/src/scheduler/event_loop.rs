@@ -9,29 +9,29 @@ use std::time::{Duration, Instant};
 
 use proffer_sdk::agent_avoidance::AgentAvoidance;
 use proffer_sdk::clock::Clock;
-use proffer_sdk::offers::TaskShape;
+use proffer_sdk::internal::{self, Admission};
 use proffer_sdk::proto::v1::scheduler::Call;
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
 use proffer_sdk::state::Capacity;
 use proffer_sdk::wait_reason::ClusterSnapshot;
-use proffer_sdk::{CallError, Caller, Context, Framework, KnownTask, Offers, Roles, Scheduler};
+use proffer_sdk::{CallError, Context, Framework, KnownTask, Offers, Roles, Scheduler};
 use proffer_stream_engine::job_id;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use super::catalogue::{Catalogue, DetailsByJob, JobDetails, JobStatus};
-use super::change::{Change, ChangeOptions, Reviewed};
-use super::cleanup::Cleanup;
+use super::cleanup::{self, Cleanup};
+use super::control::Control;
 use super::failures::{Failure, Fault};
 use super::job::{Effect, Job, ProbeResult, TaskEvent};
 use super::launching::request_id;
 use super::monitors::{self, Monitor};
-use super::permissions::RequestError;
 use super::placement::Search;
 use super::record::Millis;
+use super::script::{Plans, ScriptFacts};
 use super::store::{Recovered, Store, StoreError};
 use super::supervision::AttemptMonitors;
-use super::worker::{WorkerClient, kill_now};
+use super::worker::kill_now;
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
 use crate::diagnostics::Diagnostics;
@@ -46,15 +46,7 @@ const ENDED_JOBS_MAX: usize = 100;
 /// A message to the scheduler.
 #[derive(Debug)]
 pub enum Message {
-    Change {
-        name: String,
-        change: Change,
-        options: Box<ChangeOptions>,
-        caller: Caller,
-        reply: oneshot::Sender<Result<Reviewed, RequestError>>,
-    },
-    /// Requests an HTTP client for the coordinator of the named job.
-    GetCoordinatorClient(String, oneshot::Sender<Option<WorkerClient>>),
+    Call(internal::Call<Streaming>),
     /// A job's commit entry has changed.
     Committed {
         id: String,
@@ -64,7 +56,10 @@ pub enum Message {
         diagnostics: Diagnostics,
     },
     /// A worker has reported a fatal error.
-    WorkerError { id: String, error: WorkerError },
+    WorkerError {
+        id: String,
+        error: WorkerError,
+    },
     StatusReport {
         name: String,
         status: Box<Status>,
@@ -79,17 +74,28 @@ pub enum Message {
         probe: ProbeResult,
     },
     /// An attempt's snapshots are not visible in the directory `place` on the scheduler's host.
-    SnapshotNotVisible { name: String, attempt: u64, place: String },
+    SnapshotNotVisible {
+        name: String,
+        attempt: u64,
+        place: String,
+    },
     /// The state of the cluster, which is polled while jobs wait.
     Cluster(Box<Result<ClusterSnapshot, CallError>>),
     /// Tries to place the jobs that are waiting for resources.
     Place,
 }
 
+impl From<internal::Call<Streaming>> for Message {
+    fn from(call: internal::Call<Streaming>) -> Self {
+        Self::Call(call)
+    }
+}
+
 /// The scheduler of all jobs.
 #[derive(Debug)]
 pub struct Streaming {
     pub(super) config: Config,
+    pub(super) control: Control,
     pub(super) store: Store,
     pub(super) capacity: Capacity,
     clock: Clock,
@@ -113,13 +119,9 @@ pub struct Streaming {
     pub(super) reserved_offers: HashMap<String, Vec<OfferId>>,
     /// The state of each declared request, by its id.
     pub(super) searches: HashMap<String, Search>,
-    /// The shape and the number of the workers with which each job has last committed a snapshot.
-    pub(super) proven_sizes: HashMap<String, (TaskShape, u32)>,
     pub(super) is_placing: bool,
     /// It records no successes, so it pauses no job on an agent: one worker's crash says little about its peers' agents.
     pub(super) avoidance: AgentAvoidance,
-    /// The reason why each waiting job cannot be placed.
-    pub(super) shortfalls: HashMap<String, String>,
     pub(super) cluster_poll: Option<Monitor>,
     /// Draining agents, with their unanswered inverse offers.
     pub(super) draining: BTreeMap<String, Vec<OfferId>>,
@@ -141,24 +143,35 @@ impl Streaming {
         let clock = Clock::start();
         let mut known_tasks = Vec::new();
         let mut jobs = BTreeMap::new();
-        for (mut record, options, lineage) in recovered.jobs {
+        for mut stored in recovered.jobs {
             let mut placements = Vec::new();
             if recovered.framework_id.is_none() {
                 // The framework was removed, and all its tasks with it.
-                record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
+                stored.record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
             } else {
-                for recorded in record.attempt.iter().flat_map(|attempt| &attempt.workers) {
+                let (spec, options) = stored.launched();
+                for recorded in stored.record.attempt.iter().flat_map(|attempt| &attempt.workers) {
                     let agent = Some(recorded.agent_id.as_str().into());
                     known_tasks.push(KnownTask::new(recorded.task_id.as_str().into(), agent));
-                    placements.push(worker::place(record.spec(), &options, &config.role, recorded));
+                    placements.push(worker::place(spec, options, &config.role, recorded));
                 }
             }
-            let name = record.name().to_owned();
-            let mut job = Job::recovered(record, placements, clock.now()).with_options(options);
-            job.set_lineage(lineage);
-            jobs.insert(name, job);
+            let record = &stored.record;
+            let mut facts = ScriptFacts::default();
+            if record.outcome.is_none() || cleanup::may_be_needed(record, clock.now()) {
+                facts = Plans::default().facts(&record.versions);
+            }
+            jobs.insert(
+                record.name().to_owned(),
+                Job::from_stored(stored, facts, placements, clock.now()),
+            );
         }
         let streaming = Self {
+            control: Control::new(
+                Admission::new(config.masters.clone()),
+                store.state().clone(),
+                &config.role,
+            ),
             roles: Roles::new(&config.role, framework, config.masters.clone()),
             config,
             store,
@@ -177,11 +190,9 @@ impl Streaming {
             offers_held_since: Instant::now(),
             reserved_offers: HashMap::new(),
             searches: HashMap::new(),
-            proven_sizes: HashMap::new(),
             is_placing: false,
             avoidance: AgentAvoidance::default(),
             cluster_poll: None,
-            shortfalls: HashMap::new(),
             draining: BTreeMap::new(),
             requires_tls: false,
         };
@@ -214,6 +225,14 @@ impl Streaming {
         let mut effects = Vec::new();
         let (before, had_problem) = (job.phase(), job.problem().is_some());
         event(job, now, &mut effects);
+        job.judge(now, &mut effects);
+        let rolled_back = self
+            .roll_back_if_due(context, name)
+            .await
+            .map(|more| effects.extend(more));
+        self.check_write(context, rolled_back, "failed to store the rollback of a job; retrying");
+
+        let job = &self.jobs[name];
         let phase = job.phase();
         if phase != before {
             let redacted = |why| redact::failure_of(job.record(), why);
@@ -274,7 +293,7 @@ impl Streaming {
         }
         if needs_save && let Some(job) = self.jobs.get(name) {
             // A lost write is harmless, because the state is rediscovered.
-            let result = self.store.save(job.record(), job.options(), job.lineage()).await;
+            let result = self.store.save(&job.stored()).await;
             self.check_write(context, result, "failed to store the state of a job");
         }
     }
@@ -303,13 +322,11 @@ impl Streaming {
     }
 
     pub(super) fn publish(&self, name: &str) {
-        let shortfall = self.shortfalls.get(name).map(String::as_str);
         let job = self.jobs.get(name);
         let mut details = self.details.lock();
-        let previous = details.remove(name);
-        details.extend(job.map(|job| (name.to_owned(), JobDetails::of(job, previous))));
-        drop(details);
-        let status = job.map(|job| JobStatus::of(job, self.now(), shortfall));
+        details.remove(name);
+        details.extend(job.map(|job| (name.to_owned(), JobDetails::of(job))));
+        let status = job.map(|job| JobStatus::of(job, self.now()));
         self.catalogue.send_if_modified(|catalogue| {
             if catalogue.jobs.get(name).map(|published| &**published) == status.as_ref() {
                 return false;
@@ -382,7 +399,6 @@ impl Streaming {
             self.jobs.remove(name);
             self.commit_entries.remove(name);
             self.monitors.remove(name);
-            self.shortfalls.remove(name);
             self.publish(name);
         }
         forgotten
@@ -439,7 +455,8 @@ impl Scheduler for Streaming {
                     kill_now(context, &worker.task_id.as_str().into());
                 }
             }
-            self.update_monitors(context, &name);
+            // This starts its monitors, and the deadline of a pending change.
+            self.step(context, &name, |_, _, _| {}).await;
             self.schedule_cleanup(context, &name).await;
         }
         self.schedule_placement(context);
@@ -536,12 +553,19 @@ impl Scheduler for Streaming {
             self.draining.entry(agent_id.value.clone()).or_default();
             self.set_draining(context, &agent_id.value, true).await;
         }
-        if let Some(event) = event {
+        if let Some(mut event) = event {
             if event == TaskEvent::NoRoom {
                 self.exclude_stuck_agents(context, &name);
             }
             self.step(context, &name, |job, now, effects| {
-                job.on_task_event(now, task_id, event, effects)
+                if let (TaskEvent::Lost(failure), Reason::ContainerLimitationMemory) = (&mut event, status.reason()) {
+                    failure.text = format!("{}; {}", failure.text, job.memory_advice());
+                }
+                let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
+                if let Some(digest) = labels.find(|label| label.key == "image_digest") {
+                    job.on_image_digest(digest.value(), effects);
+                }
+                job.on_task_event(now, task_id, event, effects);
             })
             .await;
         }
@@ -549,23 +573,7 @@ impl Scheduler for Streaming {
 
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
         match message {
-            Message::Change {
-                name,
-                mut change,
-                options,
-                caller,
-                reply,
-            } => {
-                let changed = match self.authorize(context, &caller, &name, &mut change).await {
-                    Ok(()) => self
-                        .change(context, &name, change, *options)
-                        .await
-                        .map_err(RequestError::from),
-                    Err(refusal) => Err(refusal),
-                };
-                let _ = reply.send(changed);
-            }
-            Message::GetCoordinatorClient(name, reply) => drop(reply.send(self.coordinator_client(&name))),
+            Message::Call(call) => call.run(self, context).await,
             Message::Committed {
                 id,
                 commit_entry,
@@ -610,9 +618,13 @@ impl Scheduler for Streaming {
                 self.step(context, &name, |job, now, effects| {
                     job.on_progress(status.attempt, progress);
                     job.on_diagnostics(status.attempt, diagnostics);
-                    job.on_status(now, status, effects);
+                    job.on_report(now, status, effects);
                 })
                 .await;
+                let now = self.now();
+                if let Some(workers) = self.jobs.get_mut(&name).and_then(|job| job.autoscale(now)) {
+                    self.autoscale(context, &name, workers);
+                }
             }
             Message::Probed {
                 name,
@@ -648,7 +660,10 @@ impl Scheduler for Streaming {
         if !context.is_connected() {
             self.jobs.values_mut().for_each(|job| job.on_disconnected(now));
         }
-        let due = self.jobs.iter().filter(|(_, job)| job.is_due(now));
+        let due = self
+            .jobs
+            .iter()
+            .filter(|(_, job)| job.is_due(now) || job.is_change_due(now));
         let names: Vec<String> = due.map(|(name, _)| name.clone()).collect();
         for name in names {
             self.step(context, &name, |job, now, effects| job.tick(now, effects))

@@ -6,7 +6,7 @@ use super::record::Millis;
 use super::spec::RestartPolicy;
 use crate::report::{Exit, WorkerError};
 
-/// The count of consecutive failures is reset if an attempt has run for this long.
+/// The count of consecutive failures is reset if an attempt has run for this long, and has published a snapshot.
 const HEALTHY_MS: Millis = 10_000;
 
 /// The length limit of a stored worker error.
@@ -76,6 +76,8 @@ pub struct Failures {
     /// Attempts that failed before they started processing data.
     failed_starts: u32,
     last: Option<LastFailure>,
+    /// The latest error that a worker has reported itself.
+    worker_error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -100,6 +102,7 @@ impl Failures {
     pub fn record(&mut self, attempt: u64, failure: &Failure, ran_ms: Option<Millis>) {
         if ran_ms.is_some_and(|ran| ran >= HEALTHY_MS) {
             self.own = 0;
+            self.worker_error = None;
         }
         self.failed_starts = if ran_ms.is_some() { 0 } else { self.failed_starts + 1 };
         self.own += u32::from(is_job_fault(failure.fault));
@@ -117,11 +120,20 @@ impl Failures {
             return false;
         }
         last.has_worker_error = true;
+        self.worker_error = Some(failure.text.clone());
         if is_job_fault(failure.fault) && !is_job_fault(last.fault) {
             self.own += 1;
             last.fault = failure.fault;
         }
         true
+    }
+
+    /// The text that explains the failures best. A worker's error may arrive after its exit code, or its peer's.
+    pub(super) fn most_specific<'a>(&'a self, latest: &'a Failure) -> &'a str {
+        self.worker_error
+            .as_deref()
+            .filter(|_| latest.fault != Fault::Hopeless)
+            .unwrap_or(&latest.text)
     }
 
     /// The restart delay. It is zero after the first failure, and after a running attempt that failed through no fault

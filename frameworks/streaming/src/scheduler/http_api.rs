@@ -6,7 +6,7 @@
 //! PUT    /v1/jobs/{name}               a specification, JSON or YAML: creates or updates the job; ?new=true starts it without state
 //! DELETE /v1/jobs/{name}               cancels and removes it
 //! POST   /v1/jobs/{name}/update        the same as PUT, but unknown to schedulers that do not review changes
-//! POST   /v1/jobs/{name}/plan          a specification: reviews the update, and changes nothing
+//! POST   /v1/jobs/{name}/plan          a specification: checks the update, and changes nothing; ?create=true accepts an unknown job
 //! POST   /v1/jobs/{name}/reload        {"tables": ["orders"]}
 //! POST   /v1/jobs/{name}/rescale       {"workers": 3}
 //! POST   /v1/jobs/{name}/restart       restarts it; {"savepoint": EPOCH} selects a savepoint
@@ -22,11 +22,11 @@
 //! 409. So does one that would lose state, unless it has `allow_state_loss`: in the query with a specification, and
 //! otherwise in the body.
 //!
+//! A change with the parameter `request_id` is safe to repeat. The job's `changes` has its verdict.
+//!
 //! Each request is authorized by the role of its job. A job that the caller may not list appears not to exist.
 
-use std::collections::HashMap;
-use std::convert::Infallible;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -37,22 +37,20 @@ use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use parking_lot::Mutex;
-use proffer_errors::with_causes;
 use proffer_sdk::Caller;
-use proffer_sdk::http_api::{error_response, field_error_response, health_response, reject_cross_site, rejected};
+use proffer_sdk::http_api::reject_cross_site;
+use proffer_sdk::internal::{RequestError, RequestId};
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::permissions::ALL;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
+use crate::assignment::Savepoint;
 use crate::scheduler::catalogue::JobDetails;
-use crate::scheduler::change::ChangeOptions;
-use crate::scheduler::{Change, ChangeError, JobDefinition, JobResponse, JobSpec, JobStatus, Remote, RequestError};
-use crate::scheduler::{metrics, redact};
+use crate::scheduler::request::{Action, Request, Reviewed};
+use crate::scheduler::{JobDefinition, JobResponse, JobStatus, Remote, metrics, redact};
 
 /// The size limit of a specification.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
@@ -65,36 +63,28 @@ struct Api {
     remote: Remote,
     /// The role of stored jobs whose specification has no role.
     default_role: Arc<str>,
-    /// A lock for each principal with a change in progress.
-    changing: Arc<Mutex<HashMap<String, Weak<AsyncMutex<()>>>>>,
 }
 
-impl Api {
-    /// Waits for a principal's earlier changes. The event loop plans each script, so it must not queue many of one caller.
-    async fn lock_for(&self, principal: &str) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut changing = self.changing.lock();
-            changing.retain(|_, lock| lock.strong_count() > 0);
-            let lock = changing.get(principal).and_then(Weak::upgrade).unwrap_or_default();
-            changing.insert(principal.to_owned(), Arc::downgrade(&lock));
-            lock
-        };
-        lock.lock_owned().await
-    }
-}
-
-/// The jobs as one caller sees them.
+/// The jobs as the caller of one request sees them.
 struct Jobs {
     api: Api,
     caller: Caller,
+    request_id: RequestId,
 }
 
-impl FromRequestParts<Api> for Jobs {
-    type Rejection = Infallible;
+type Reply = Result<Json<Reviewed>, RequestError>;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Infallible> {
-        let (api, caller) = (api.clone(), Caller::from_request_parts(parts, &()).await?);
-        Ok(Self { api, caller })
+impl FromRequestParts<Api> for Jobs {
+    type Rejection = RequestError;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, RequestError> {
+        let Ok(caller) = Caller::from_request_parts(parts, &()).await;
+        let request_id = RequestId::from_request_parts(parts, &()).await?;
+        Ok(Self {
+            api: api.clone(),
+            caller,
+            request_id,
+        })
     }
 }
 
@@ -124,144 +114,121 @@ impl Jobs {
     }
 
     /// Returns a job as JSON, redacted unless the caller has the `read` permission.
-    fn to_json(&self, job: &JobStatus) -> serde_json::Value {
-        let redacted = (!self.caller.reads_in(self.role(job))).then(|| redact::job(job));
-        let mut details = self.details(job);
-        if redacted.is_some() {
-            details.diagnostics.redact();
+    fn to_json(&self, name: &str) -> Option<serde_json::Value> {
+        let all_details = self.api.remote.details.lock();
+        let job = self.find(name)?;
+        let mut details = all_details.get(name)?.clone();
+        drop(all_details);
+
+        if self.caller.reads_in(self.role(&job)) {
+            return Some(json!(JobResponse::new((*job).clone(), details)));
         }
-        json!(JobResponse::new(redacted.unwrap_or_else(|| job.clone()), details))
+        redact::details(name, &mut details);
+        Some(json!(JobResponse::new(redact::job(&job), details)))
     }
 
-    async fn change(&self, name: &str, change: Change) -> Response {
-        self.change_with(name, change, ChangeOptions::default()).await
+    fn request(&self, name: &str, action: Action, body: &[u8]) -> Request {
+        Request {
+            caller: self.caller.clone(),
+            id: self.request_id.clone().with_body(body),
+            ..Request::new(name, action)
+        }
     }
 
-    async fn change_with(&self, name: &str, change: Change, mut options: ChangeOptions) -> Response {
-        if let Some(principal) = self.caller.name() {
+    async fn submit(&self, request: Request) -> Reply {
+        if self.caller.name().is_some() {
             // Wait until the scheduler has subscribed. Authorizing the job's Unix user requires the framework's user
             // from the masters, and a scheduler that has just started has not registered its framework yet.
             let subscribed = self.api.remote.wait_for(|catalogue| catalogue.connected);
             let _ = tokio::time::timeout(SUBSCRIPTION_TIMEOUT, subscribed).await;
-            options.caller_lock = Some(self.api.lock_for(principal).await);
         }
-        let changed = match self
-            .api
-            .remote
-            .change_as(self.caller.clone(), name, change, options)
-            .await
-        {
-            Ok(changed) => changed,
-            Err(stopped) => return unavailable(&stopped),
-        };
-        match changed {
-            Ok(accepted) => Json(accepted).into_response(),
-            Err(error @ (RequestError::Forbidden(_) | RequestError::SchedulerForbidden(_))) => {
-                error_response(StatusCode::FORBIDDEN, &error.to_string())
-            }
-            Err(RequestError::Change(ChangeError::Rejected(rejection))) => rejected(&rejection),
-            Err(RequestError::Change(ChangeError::Unknown(name))) => self.not_found(&name),
-            Err(RequestError::Change(ChangeError::Conflict(text))) => error_response(StatusCode::CONFLICT, &text),
-            Err(error @ (RequestError::Masters(_) | RequestError::Change(ChangeError::Store(_)))) => {
-                unavailable(&error)
-            }
+        let name = request.name.clone();
+        match self.api.remote.submit(request).await {
+            Err(RequestError::NotFound { .. }) => Err(self.not_found(&name)),
+            result => result.map(Json),
         }
     }
 
-    fn not_found(&self, name: &str) -> Response {
+    fn not_found(&self, name: &str) -> RequestError {
         let listed = self.visible();
         let names: Vec<&str> = listed.iter().take(20).map(|job| job.name()).collect();
-        let error = match names.is_empty() {
+        let message = match names.is_empty() {
             true => format!("no job `{name}`; there are no jobs"),
             false => format!("no job `{name}`; existing jobs: {}", names.join(", ")),
         };
-        field_error_response(StatusCode::NOT_FOUND, &error, "name")
+        RequestError::NotFound {
+            message,
+            field: Some("name"),
+        }
     }
 }
 
 /// The routes of the active scheduler.
 pub(crate) fn router(remote: Remote, default_role: String) -> Router {
     let default_role = default_role.into();
-    let apply =
-        |change: Change| move |jobs: Jobs, Path(name): Path<String>| async move { jobs.change(&name, change).await };
+    let apply = |action: Action| {
+        move |jobs: Jobs, Path(name): Path<String>| async move { jobs.submit(jobs.request(&name, action, b"")).await }
+    };
     Router::new()
         .route("/v1/jobs", get(list))
-        .route("/v1/jobs/{name}", get(job).put(put).delete(apply(Change::Forget)))
+        .route("/v1/jobs/{name}", get(job).put(put).delete(apply(Action::Remove)))
         .route("/v1/jobs/{name}/update", post(put))
         .route("/v1/jobs/{name}/plan", post(plan))
         .route("/v1/jobs/{name}/reload", post(reload))
         .route("/v1/jobs/{name}/rescale", post(rescale))
         .route("/v1/jobs/{name}/restart", post(restart))
         .route("/v1/jobs/{name}/savepoint", post(savepoint))
-        .route("/v1/jobs/{name}/drain", post(apply(Change::Drain)))
-        .route("/v1/jobs/{name}/stop", post(apply(Change::Stop)))
-        .route("/v1/jobs/{name}/cancel", post(apply(Change::Cancel)))
+        .route("/v1/jobs/{name}/drain", post(apply(Action::Drain)))
+        .route("/v1/jobs/{name}/stop", post(apply(Action::Stop)))
+        .route("/v1/jobs/{name}/cancel", post(apply(Action::Cancel)))
         .route("/metrics", get(show_metrics))
         .route("/health", get(health))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn(reject_cross_site))
-        .with_state(Api {
-            remote,
-            default_role,
-            changing: Arc::default(),
-        })
+        .with_state(Api { remote, default_role })
 }
 
 async fn list(jobs: Jobs) -> Response {
     let listed = jobs.visible();
-    let entries = listed.iter().map(|job| (job.name().to_owned(), jobs.to_json(job)));
+    let entries = listed
+        .iter()
+        .filter_map(|job| Some((job.name().to_owned(), jobs.to_json(job.name())?)));
     Json(entries.collect::<serde_json::Map<_, _>>()).into_response()
 }
 
-async fn job(jobs: Jobs, Path(name): Path<String>) -> Response {
-    match jobs.find(&name) {
-        Some(job) => Json(jobs.to_json(&job)).into_response(),
-        None => jobs.not_found(&name),
-    }
+async fn job(jobs: Jobs, Path(name): Path<String>) -> Result<Json<serde_json::Value>, RequestError> {
+    jobs.to_json(&name).map(Json).ok_or_else(|| jobs.not_found(&name))
 }
 
-/// The query parameters of a PUT.
-#[derive(Deserialize)]
-struct PutParams {
+/// The query parameters of a request whose body is a specification.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SpecParams {
     /// Start without state.
-    #[serde(default)]
     new: bool,
-    #[serde(default)]
+    /// Plan a job that does not exist, too.
+    create: bool,
     allow_state_loss: bool,
+    no_probe: bool,
 }
 
-async fn put(jobs: Jobs, Path(name): Path<String>, Query(params): Query<PutParams>, body: Bytes) -> Response {
-    let options = ChangeOptions {
-        allow_state_loss: params.allow_state_loss,
-        ..ChangeOptions::default()
-    };
-    let change = if params.new { Change::Run } else { Change::Update };
-    submit(&jobs, &name, &body, change, options).await
+async fn put(jobs: Jobs, Path(name): Path<String>, Query(params): Query<SpecParams>, body: Bytes) -> Reply {
+    let action = if params.new { Action::Run } else { Action::Update };
+    let mut request = jobs.request(&name, action(parse_definition(&name, &body)?), &body);
+    request.allow_state_loss = params.allow_state_loss;
+    request.skips_probes = params.no_probe;
+    jobs.submit(request).await
 }
 
-async fn plan(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
-    let options = ChangeOptions {
-        is_dry_run: true,
-        ..ChangeOptions::default()
-    };
-    submit(&jobs, &name, &body, Change::Update, options).await
-}
-
-/// Handles a request whose body is a specification.
-async fn submit(
-    jobs: &Jobs,
-    name: &str,
-    body: &[u8],
-    change: fn(Box<JobSpec>) -> Change,
-    options: ChangeOptions,
-) -> Response {
-    match parse_definition(name, body) {
-        Ok(JobDefinition { spec, options: workers }) => {
-            let options = ChangeOptions { workers, ..options };
-            jobs.change_with(name, change(Box::new(spec)), options).await
-        }
-        Err(rejection) => rejected(&rejection),
+async fn plan(jobs: Jobs, Path(name): Path<String>, Query(params): Query<SpecParams>, body: Bytes) -> Reply {
+    let mut request = jobs.request(&name, Action::Update(parse_definition(&name, &body)?), &body);
+    request.is_dry_run = true;
+    request.skips_probes = params.no_probe;
+    let planned = jobs.submit(request).await?;
+    if planned.created && !params.create {
+        return Err(jobs.not_found(&name));
     }
+    Ok(planned)
 }
 
 #[derive(Deserialize)]
@@ -273,19 +240,17 @@ struct ReloadBody {
     allow_state_loss: bool,
 }
 
-async fn reload(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
-    match parse_body::<ReloadBody>(&body, "{\"tables\": [NAME]}") {
-        Ok(body) if body.tables.is_empty() => rejected(&Rejection::new("tables", "is empty", "one or more names")),
-        Ok(body) => {
-            let options = ChangeOptions {
-                allow_state_loss: body.allow_state_loss,
-                reloads: body.tables,
-                ..ChangeOptions::default()
-            };
-            jobs.change_with(&name, Change::Restart(None), options).await
-        }
-        Err(rejection) => rejected(&rejection),
+async fn reload(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Reply {
+    let ReloadBody {
+        tables,
+        allow_state_loss,
+    } = parse_body(&body, "{\"tables\": [NAME]}")?;
+    if tables.is_empty() {
+        return Err(Rejection::new("tables", "is empty", "one or more names").into());
     }
+    let mut request = jobs.request(&name, Action::Reload(tables), &body);
+    request.allow_state_loss = allow_state_loss;
+    jobs.submit(request).await
 }
 
 #[derive(Deserialize)]
@@ -295,11 +260,9 @@ struct RescaleBody {
     workers: usize,
 }
 
-async fn rescale(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
-    match parse_body::<RescaleBody>(&body, "{\"workers\": N}") {
-        Ok(RescaleBody { workers }) => jobs.change(&name, Change::Rescale(workers)).await,
-        Err(rejection) => rejected(&rejection),
-    }
+async fn rescale(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Reply {
+    let RescaleBody { workers } = parse_body(&body, "{\"workers\": N}")?;
+    jobs.submit(jobs.request(&name, Action::Rescale(workers), &body)).await
 }
 
 #[derive(Deserialize)]
@@ -311,42 +274,28 @@ struct RestartBody {
     allow_state_loss: bool,
 }
 
-async fn restart(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
+async fn restart(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Reply {
     let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
-    match parse_body::<RestartBody>(body, "an empty body, or {\"savepoint\": EPOCH}") {
-        Ok(body) => {
-            let options = ChangeOptions {
-                allow_state_loss: body.allow_state_loss,
-                ..ChangeOptions::default()
-            };
-            jobs.change_with(&name, Change::Restart(body.savepoint), options).await
-        }
-        Err(rejection) => rejected(&rejection),
-    }
+    let RestartBody {
+        savepoint,
+        allow_state_loss,
+    } = parse_body(body, "an empty body, or {\"savepoint\": EPOCH}")?;
+    let mut request = jobs.request(&name, Action::Restart(savepoint), body);
+    request.allow_state_loss = allow_state_loss;
+    jobs.submit(request).await
 }
 
-async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
+async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Result<Json<Savepoint>, RequestError> {
     // The contact comes first, so that it cannot belong to a job that took the name after the check.
     let contact = jobs.api.remote.contact(&name).await;
-    let Some(job) = jobs.find(&name) else {
-        return jobs.not_found(&name);
-    };
+    let job = jobs.find(&name).ok_or_else(|| jobs.not_found(&name))?;
     jobs.caller.record_change(&name, jobs.role(&job));
-    if let Err(forbidden) = jobs.caller.require(Right::Run, jobs.role(&job)) {
-        return forbidden.into_response();
-    }
-    let contact = match contact {
-        Ok(Some(contact)) => contact,
-        Ok(None) => {
-            let message = format!("cannot take a savepoint of `{name}` because it is not running");
-            return error_response(StatusCode::CONFLICT, &message);
-        }
-        Err(stopped) => return unavailable(&stopped),
-    };
-    match contact.savepoint().await {
-        Ok(savepoint) => Json(savepoint).into_response(),
-        Err(error) => unavailable(&error),
-    }
+    jobs.caller.require(Right::Run, jobs.role(&job))?;
+
+    let not_running =
+        || RequestError::conflict(format!("cannot take a savepoint of `{name}` because it is not running"));
+    let contact = contact.map_err(RequestError::unavailable)?.ok_or_else(not_running)?;
+    contact.savepoint().await.map(Json).map_err(RequestError::unavailable)
 }
 
 async fn show_metrics(jobs: Jobs) -> Response {
@@ -358,14 +307,20 @@ async fn show_metrics(jobs: Jobs) -> Response {
 }
 
 async fn health(State(api): State<Api>) -> Response {
-    health_response(api.remote.catalogue().connected)
+    let connected = api.remote.catalogue().connected;
+    let status = if connected {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (status, Json(json!({ "connected": connected, "request_ids": true }))).into_response()
 }
 
-fn parse_definition(name: &str, body: &[u8]) -> Result<JobDefinition, Rejection> {
+fn parse_definition(name: &str, body: &[u8]) -> Result<Box<JobDefinition>, Rejection> {
     let text = std::str::from_utf8(body).map_err(|_| Rejection::new("", "is not UTF-8", "one job in YAML or JSON"))?;
     let definition = JobDefinition::from_yaml(text)?;
     match definition.spec.name == name {
-        true => Ok(definition),
+        true => Ok(Box::new(definition)),
         false => {
             let accepted = format!("the name in the path, {name:?}");
             Err(Rejection::new(
@@ -379,10 +334,6 @@ fn parse_definition(name: &str, body: &[u8]) -> Result<JobDefinition, Rejection>
 
 fn parse_body<T: DeserializeOwned>(body: &[u8], accepted: &str) -> Result<T, Rejection> {
     serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not valid ({error})"), accepted))
-}
-
-fn unavailable(error: &dyn std::error::Error) -> Response {
-    error_response(StatusCode::SERVICE_UNAVAILABLE, &with_causes(error))
 }
 
 #[cfg(test)]

@@ -16,23 +16,28 @@
 //! it can, and starts on them as soon as the old tasks terminate.
 //!
 //! `desired_state` handles requests from users and drains of agents, `events` handles reports, and `timeouts` handles
-//! timers. `migration` tracks rebuilds and reloads.
+//! timers. `migration` tracks rebuilds and reloads, and `verdict` decides whether a change works.
 
+mod autoscaling;
 mod desired_state;
 mod diagnostics;
 mod events;
 mod migration;
 mod timeouts;
+mod verdict;
 
 use std::collections::BTreeSet;
 
 use proffer_sdk::offers::Placement;
 
 pub(super) use self::migration::MigrationStatus;
+use self::verdict::Blocked;
 use super::failures::{Failure, Failures, Fault};
 use super::lineage::Lineage;
 use super::record::{Attempt, DesiredState, Millis, Outcome, Record};
 use super::scaling::Scaler;
+use super::script::ScriptFacts;
+use super::stored_job::{Rollout, StoredJob};
 use super::worker_options::WorkerOptions;
 use crate::assignment::CommitEntry;
 #[allow(deprecated)]
@@ -115,6 +120,16 @@ pub struct Job {
     record: Record,
     options: WorkerOptions,
     lineage: Lineage,
+    rollout: Rollout,
+    facts: ScriptFacts,
+    blocked: Option<Blocked>,
+    /// Set from the failure of a change until its rollback is stored.
+    rollback_reason: Option<String>,
+    /// The reason why the job's workers cannot be placed.
+    pub(super) shortfall: Option<String>,
+    /// When the latest published snapshot was committed or, without one, when the job first had workers.
+    published_at: Option<Millis>,
+    next_autoscale_at: Millis,
     stage: Stage,
     failures: Failures,
     /// The start of the job's current downtime.
@@ -130,8 +145,8 @@ pub struct Job {
     status: Option<Box<Status>>,
     diagnostics: Diagnostics,
     commit_entry: CommitEntry,
-    /// The epoch of a savepoint that was taken only for a rescale or move, and can be dropped.
-    temporary_savepoint: Option<u64>,
+    /// The manifest of a savepoint that was taken only for a rescale or move, and can be dropped.
+    temporary_savepoint: Option<String>,
 }
 
 #[derive(Debug)]
@@ -160,8 +175,10 @@ struct Active {
     launched_at: Millis,
     /// True if the current specification needs different resources.
     shape_changed: bool,
-    /// True if the desired workers would not fit even in place of the running ones, which therefore keep running.
-    lacks_room: bool,
+    /// True if the desired workers are known to fit in place of the running ones.
+    has_room: bool,
+    /// The epoch from which the attempt started; 0 after a failover.
+    start_epoch: u64,
     /// True if the attempt was launched on a draining agent, because no other had capacity.
     is_last_resort: bool,
     /// When all tasks were running.
@@ -222,6 +239,13 @@ impl Job {
             record,
             options: WorkerOptions::default(),
             lineage: Lineage::default(),
+            rollout: Rollout::default(),
+            facts: ScriptFacts::default(),
+            blocked: None,
+            rollback_reason: None,
+            shortfall: None,
+            published_at: None,
+            next_autoscale_at: 0,
             stage,
             failures: Failures::default(),
             interrupted_at: None,
@@ -249,8 +273,37 @@ impl Job {
         job
     }
 
-    pub(super) fn with_options(self, options: WorkerOptions) -> Self {
-        Self { options, ..self }
+    /// Like [`Self::recovered`], with the private parts.
+    pub(super) fn from_stored(stored: StoredJob, facts: ScriptFacts, placements: Vec<Placement>, now: Millis) -> Self {
+        Self {
+            options: stored.options,
+            lineage: stored.lineage,
+            rollout: stored.rollout,
+            facts,
+            ..Self::recovered(stored.record, placements, now)
+        }
+    }
+
+    pub(super) fn stored(&self) -> StoredJob {
+        StoredJob {
+            record: self.record.clone(),
+            options: self.options.clone(),
+            lineage: self.lineage.clone(),
+            rollout: self.rollout.clone(),
+        }
+    }
+
+    pub(super) fn rollout(&self) -> &Rollout {
+        &self.rollout
+    }
+
+    pub(super) fn facts(&self) -> &ScriptFacts {
+        &self.facts
+    }
+
+    /// The agents and resources of the current attempt.
+    pub(super) fn placements(&self) -> &[Placement] {
+        self.active().map_or(&[], |active| &active.placements)
     }
 
     pub(super) fn options(&self) -> &WorkerOptions {
@@ -391,12 +444,12 @@ impl Job {
     /// Fails the attempt. The next one avoids the agents of the `lost` workers.
     fn fail(&mut self, now: Millis, failure: Failure, lost: &[usize], effects: &mut Vec<Effect>) {
         let number = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
-        let is_migrating = self.is_migrating();
+        let has_published = self.has_published() && !self.is_migrating();
         let Stage::Active(active) = &mut self.stage else { return };
-        // A migration that fails has achieved nothing, however long it ran. So it does not reset the count of failures.
+        // An attempt without a published snapshot has achieved nothing, however long it ran. So the failures add up.
         let ran_ms = active
             .processing_since
-            .map(|since| if is_migrating { 0 } else { now.saturating_sub(since) });
+            .map(|since| if has_published { now.saturating_sub(since) } else { 0 });
         let lost_agents: BTreeSet<String> = active.agents_of(lost).collect();
         let worker_count = active.placements.len();
         let reshaped = active.shape_changed;
@@ -425,6 +478,9 @@ impl Job {
     /// Ends the job after a permanent failure or too many consecutive failures that the job itself caused. Returns true
     /// if the job has ended.
     fn give_up(&mut self, now: Millis, failure: &Failure, effects: &mut Vec<Effect>) -> bool {
+        if self.blame_change(failure) {
+            return false;
+        }
         let restart = &self.record.spec().restart;
         let reason = match failure.fault {
             Fault::Hopeless => failure.text.clone(),
@@ -457,6 +513,7 @@ impl Job {
         self.kill(effects);
         self.stage = Stage::Ended;
         self.interrupted_at = None;
+        self.published_at = None;
         self.record.outcome = Some(outcome);
         self.record.ended_ms = Some(now);
         effects.push(Effect::Keep);

@@ -19,10 +19,11 @@ use super::event_loop::{Message, Streaming};
 use super::job::{Job, JobPhase, NextAttempt, PlacementNeed};
 use super::placement::WorkerRequest;
 use super::record::{Attempt, Millis, Record, Worker};
-use super::{StoreError, script, worker};
+use super::stored_job::StoredJob;
+use super::{JobSpec, StoreError, script, worker};
 use crate::assignment::{Assignment, CommitEntry, REQUIRE_TLS_VARIABLE, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::worker_error_key;
-use crate::resume;
+use crate::{probes, resume};
 
 /// The time that an attempt waits for its predecessor's tasks to free their resources.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -166,18 +167,36 @@ impl Streaming {
         if job.record().begin.is_some() && job.record().attempt.is_some() {
             record.reset_version = version;
         }
-        let mut lineage = job.lineage().clone();
+        let mut stored = StoredJob { record, ..job.stored() };
         let previous = job.record().attempt.as_ref().map(|attempt| attempt.number);
-        lineage.record_launch(&commit_entry, previous, &script::program(&record.versions));
-        if let Err(error) = self.store.save(&record, job.options(), &lineage).await {
+        // A rollback needs the script of its snapshot, as a savepoint does.
+        let mut needed = commit_entry.clone();
+        needed
+            .savepoints
+            .extend(stored.rollout.fallback().and_then(|fallback| fallback.snapshot.clone()));
+        stored
+            .lineage
+            .record_launch(&needed, previous, &script::program(&stored.record.versions));
+        if let Err(error) = self.store.save(&stored).await {
             return self.postpone(context, name, offers, Err(error));
         }
-        let spec = record.spec();
+
+        let StoredJob {
+            record,
+            lineage,
+            rollout,
+            ..
+        } = stored;
+        let spec = &with_pinned_image(record.spec(), rollout.image_digest);
+        let trial = rollout.trial.filter(|trial| !trial.has_committed(&commit_entry));
+        let probes = serde_json::json!(trial.unwrap_or_default().probes).to_string();
         let mut assignment = self.assignment(&record, Some(&attempt), commit_entry.clone(), version);
         if lineage.needs_migration(&commit_entry, &assignment.program) {
             resume::add_guard(&mut assignment.program);
         }
-        let resume = serde_json::to_string(&lineage.resume(&commit_entry)).expect("a resume is serializable");
+        let mut resume = lineage.resume(&commit_entry);
+        resume.early_snapshot = job.wants_early_snapshot();
+        let resume = serde_json::to_string(&resume).expect("a resume is serializable");
         let role = spec.role_or(&self.config.role);
         let mut gang = Gang::new(format!("{name}.{}", attempt.number))
             .role(role)
@@ -195,6 +214,7 @@ impl Streaming {
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             let task = worker::with_secret(task, resume::VARIABLE, &resume);
+            let task = worker::with_secret(task, probes::VARIABLE, &probes);
             let task = worker::with_secret(task, REQUIRE_TLS_VARIABLE, &self.requires_tls.to_string());
             gang = gang.info(worker::with_credential(task, spec, credential.as_deref()));
         }
@@ -259,6 +279,14 @@ impl Streaming {
 /// The id of a job's gang request. It changes with the program, so offers and failures of an earlier one do not count.
 pub(super) fn request_id(record: &Record) -> String {
     format!("{}.{}", record.name(), record.versions.program_version)
+}
+
+fn with_pinned_image(spec: &JobSpec, digest: Option<String>) -> JobSpec {
+    let mut spec = spec.clone();
+    if let Some((image, digest)) = spec.image.as_mut().filter(|image| !image.contains('@')).zip(digest) {
+        *image = format!("{image}@{digest}");
+    }
+    spec
 }
 
 fn new_attempt(name: &str, number: u64, program_version: u64, now: Millis, placements: &[Placement]) -> Attempt {

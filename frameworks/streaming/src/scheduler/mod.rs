@@ -4,15 +4,18 @@
 //! | module | contents |
 //! |---|---|
 //! | [`spec`], `definition`, `worker_options`, [`script`] | pure: the job specification and its validation |
-//! | [`record`] | pure: the persistent record of a job |
+//! | [`record`], `stored_job` | pure: the persistent record of a job |
 //! | `lineage`, `review` | pure: the scripts that wrote a job's snapshots; the effect of a change on its state |
 //! | [`job`], [`failures`], [`scaling`] | pure: the job state machine, restarts and autoscaling |
 //! | `placement` | pure: the choice of offers, and the agents to avoid |
 //! | `task_updates`, `worker` | status updates; worker tasks and the client of worker 0 |
-//! | `event_loop`, `launching`, `supervision`, `monitors`, `change` | the SDK event loop and its Tokio tasks |
+//! | `event_loop`, `launching`, `supervision`, `monitors` | the SDK event loop and its Tokio tasks |
+//! | `request`, `change` | a request to change a job, and its released form |
+//! | `control`, `draft`, `rollback` | the path of a change; pure: its result; the return from a failed one |
+//! | `admission`, `connector_changes`, `state_size` | the checks of a change, while the old version runs |
 //! | `demand`, `wait_reasons` | gang requests and held offers; the reasons why jobs wait |
 //! | `cleanup` | tasks that end the transactions of cancelled and failed jobs |
-//! | `permissions`, `admission`, `redact` | authorization, the teams' shares, and redaction |
+//! | `permissions`, `shares`, `redact` | authorization, the teams' shares, and redaction |
 //! | `store` | persistent state |
 //! | [`catalogue`], `http_api`, `metrics` | the status of all jobs, and the HTTP API |
 //! | `web_ui`, `audit_events` | the data that the masters' web UI and `proffer events` show |
@@ -24,8 +27,11 @@ mod audit_events;
 pub mod catalogue;
 mod change;
 mod cleanup;
+mod connector_changes;
+mod control;
 mod definition;
 mod demand;
+mod draft;
 mod event_loop;
 pub mod failures;
 mod http_api;
@@ -39,15 +45,20 @@ mod placement;
 mod program;
 pub mod record;
 mod redact;
+mod request;
 mod response;
 mod review;
+mod rollback;
 pub mod scaling;
 pub mod script;
+mod shares;
 pub mod shortfall;
 pub mod silence;
 pub mod spec;
 mod startup;
+mod state_size;
 mod store;
+mod stored_job;
 mod supervision;
 mod task_updates;
 mod wait_reasons;
@@ -67,7 +78,6 @@ pub use self::catalogue::{Catalogue, JobStatus};
 pub use self::change::{Accepted, Change, ChangeError};
 pub use self::definition::JobDefinition;
 pub use self::job::JobPhase;
-pub(crate) use self::permissions::RequestError;
 pub use self::program::{Args, main_with};
 pub use self::record::Outcome;
 pub use self::response::JobResponse;

@@ -4,30 +4,14 @@
 //! use the job's role and Unix user, after it has filled in their defaults.
 
 use proffer_errors::with_causes;
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::roles;
-use proffer_sdk::{CallError, Caller, Context, Forbidden};
+use proffer_sdk::{Caller, Context, Forbidden};
 
-use super::change::{Change, ChangeError};
 use super::event_loop::{Message, Streaming};
+use super::request::Action;
 use super::spec::JobSpec;
-
-/// The reason why a change was denied or failed.
-#[derive(Debug, thiserror::Error)]
-pub enum RequestError {
-    /// The caller lacks a permission.
-    #[error(transparent)]
-    Forbidden(#[from] Forbidden),
-    /// The scheduler's own credential lacks a permission.
-    #[error("the scheduler cannot run this job: {0}")]
-    SchedulerForbidden(Forbidden),
-    /// The request for the framework's user failed.
-    #[error("failed to get the scheduler's user from the masters: {}", with_causes(.0))]
-    Masters(CallError),
-    /// The change was permitted, but failed.
-    #[error(transparent)]
-    Change(#[from] ChangeError),
-}
 
 impl Streaming {
     /// Checks a change, and fills in the role and the user of its specification.
@@ -36,7 +20,7 @@ impl Streaming {
         context: &mut Context<Message>,
         caller: &Caller,
         name: &str,
-        change: &mut Change,
+        action: &mut Action,
     ) -> Result<(), RequestError> {
         let default_role = self.config.role.clone();
         let existing = self.jobs.get(name).map(|job| job.record().spec().clone());
@@ -47,30 +31,31 @@ impl Streaming {
             caller.record_change(name, existing.role_or(&default_role));
             caller.require(Right::Run, existing.role_or(&default_role))?;
         }
-        let spec: &JobSpec = match (change, &existing) {
-            (Change::Run(spec) | Change::Update(spec), _) => {
-                spec.validate().map_err(ChangeError::from)?;
+        let spec: &JobSpec = match (action, &existing) {
+            (Action::Run(definition) | Action::Update(definition), _) => {
+                let spec = &mut definition.spec;
+                spec.validate()?;
                 let inherited = self.inherited_user(context, caller, spec).await?;
                 fill_in_role_and_user(spec, existing.as_ref(), caller, &default_role, inherited.as_deref())?;
                 caller.record_change(name, spec.role_or(&default_role));
                 if is_taken && existing.is_none() {
-                    return Err(
-                        ChangeError::Conflict(format!("the name `{name}` is taken; choose another one")).into(),
-                    );
+                    return Err(RequestError::conflict(format!(
+                        "the name `{name}` is taken; choose another one"
+                    )));
                 }
                 spec
             }
-            (_, None) => return Err(ChangeError::Unknown(name.to_owned()).into()),
-            (Change::Restart(_) | Change::Rescale(_), Some(existing)) => {
+            (_, None) => return Err(RequestError::not_found(name)),
+            (Action::Restart(_) | Action::Reload(_) | Action::Rescale(_) | Action::Autoscale(_), Some(existing)) => {
                 let inherited = self.inherited_user(context, caller, existing).await?;
                 check_kept_user(existing, caller, &default_role, inherited.as_deref())?;
                 existing
             }
-            (Change::Drain | Change::Stop | Change::Cancel | Change::Forget, Some(_)) => return Ok(()),
+            (Action::Drain | Action::Stop | Action::Cancel | Action::Remove, Some(_)) => return Ok(()),
         };
         let user = spec.user.as_deref().filter(|_| spec.image.is_none());
         let authorized = self.roles.authorize(spec.role_or(&default_role), user).await;
-        authorized.map_err(RequestError::SchedulerForbidden)
+        authorized.map_err(|why| RequestError::Forbidden(format!("the scheduler cannot run this job: {why}")))
     }
 
     /// Returns the framework's user, or `None` if the job's user needs no check. A caller without a name is the
@@ -82,7 +67,10 @@ impl Streaming {
         spec: &JobSpec,
     ) -> Result<Option<String>, RequestError> {
         match caller.name() {
-            Some(_) if spec.image.is_none() => self.roles.user(context).await.map(Some).map_err(RequestError::Masters),
+            Some(_) if spec.image.is_none() => self.roles.user(context).await.map(Some).map_err(|error| {
+                let cause = with_causes(&error);
+                RequestError::unavailable(format!("failed to get the scheduler's user from the masters: {cause}"))
+            }),
             _ => Ok(None),
         }
     }
@@ -100,7 +88,7 @@ fn fill_in_role_and_user(
     inherited: Option<&str>,
 ) -> Result<(), RequestError> {
     match (&spec.role, existing) {
-        (Some(role), _) => roles::check(role, "role").map_err(ChangeError::from)?,
+        (Some(role), _) => roles::check(role, "role")?,
         (None, Some(existing)) => spec.role.clone_from(&existing.role),
         (None, None) => spec.role = Some(caller.default_role(default_role).to_owned()),
     }

@@ -15,6 +15,8 @@ use proffer_task_spec::constraints::{Constraint, first_violated};
 use proffer_task_spec::offer_constraints::role_constraints;
 
 use super::record::Millis;
+use super::stored_job::StoredJob;
+use super::{state_size, worker};
 
 /// The time after which a skipped agent is considered again.
 const SKIP_MS: Millis = 60_000;
@@ -123,6 +125,18 @@ impl Search {
 }
 
 impl WorkerRequest {
+    /// The fewest workers with which a job starts.
+    pub(super) fn smallest(job: &StoredJob, default_role: &str) -> Self {
+        let spec = job.record.spec();
+        Self {
+            role: spec.role_or(default_role).to_owned(),
+            shape: worker::shape(spec, &job.options, default_role),
+            constraints: job.options.constraints.clone(),
+            least: state_size::least_workers(&job.record, &job.options, job.rollout.state_bytes),
+            ..Self::default()
+        }
+    }
+
     /// The names that its dedicated offers carry. Those for the workers beyond the minimum have the workload's.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.id.as_str()).chain(self.workload.as_deref())

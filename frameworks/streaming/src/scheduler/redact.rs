@@ -3,9 +3,11 @@
 //! A worker's error can quote a URL with its password, a statement or a row, so its text is replaced entirely. The web
 //! UI, events and the scheduler's log get only redacted texts.
 
+use proffer_control_api::changes::{ChangeState, Verdicts};
 use proffer_sdk::HIDDEN;
 
 use crate::redact::{redacted_error_text, report, savepoints};
+use crate::scheduler::catalogue::JobDetails;
 use crate::scheduler::record::Record;
 use crate::scheduler::{JobSpec, JobStatus, Outcome};
 
@@ -26,6 +28,18 @@ pub(crate) fn job(job: &JobStatus) -> JobStatus {
     savepoints(&mut job.savepoints);
     job.report.iter_mut().for_each(report);
     job
+}
+
+/// Removes the texts that can quote a worker's error or a row.
+pub(super) fn details(name: &str, details: &mut JobDetails) {
+    details.diagnostics.redact();
+    let Verdicts { verdict, changes } = &mut details.verdicts;
+    changes.iter_mut().for_each(|change| change.checksum = 0);
+    for verdict in changes.iter_mut().map(|change| &mut change.verdict).chain(verdict) {
+        if !matches!(verdict.state, ChangeState::Done | ChangeState::Superseded) {
+            verdict.reason = format!("`proffer stream show {name}` has the reason, with the `read` permission");
+        }
+    }
 }
 
 /// Redacts a failure text of the job, which may quote a worker's error.

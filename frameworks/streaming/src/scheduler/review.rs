@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 
 use proffer_sdk::proto::Rejection;
+use proffer_stream_engine::internal::stores_table;
 use proffer_stream_engine::plan::Plan;
-use proffer_stream_engine::update::{self, Update};
+use proffer_stream_engine::update::{self, Action, StepChange, Update};
 use serde::Serialize;
 
+use super::admission::Findings;
 use super::lineage::{Lineage, Migration};
 use super::record::{Millis, Record, StartPoint};
-use super::script;
+use super::script::{self, Plans};
 use crate::assignment::{CommitEntry, Program};
 
 /// A change that restarts a job's workers with their state.
@@ -46,12 +48,20 @@ struct Steps {
 pub(super) struct Review {
     /// The effect on each step. Empty if the job has no state, or if there are no two scripts to compare.
     #[serde(flatten)]
-    #[cfg_attr(test, schemars(with = "Steps"))]
-    update: Update,
+    #[cfg_attr(test, schemars(with = "Option<Steps>"))]
+    update: Option<Update>,
     /// Consequences that the steps do not show.
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
     /// The reason why the change is refused.
     refusal: Option<String>,
+    /// In a plan: the reasons for a refusal that no consent overrides.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(default))]
+    problems: Vec<String>,
+    /// In a plan: true if the change would have to wait for resources.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, schemars(default))]
+    lacks_room: bool,
     #[serde(skip)]
     pub(super) migration: Option<Migration>,
     /// True if a further commit of the last attempt would invalidate this review.
@@ -60,17 +70,45 @@ pub(super) struct Review {
 }
 
 impl Review {
+    /// Adds the results of admission to a plan.
+    pub(super) fn add(&mut self, findings: Findings) {
+        self.problems.extend(findings.problems.iter().map(Rejection::to_string));
+        self.refusal = self.problems.first().cloned().or(self.refusal.take());
+        self.warnings.extend(findings.warnings);
+        self.lacks_room = findings.lacks_room;
+    }
+
+    fn steps(&self) -> &[StepChange] {
+        self.update.as_ref().map_or(&[], |update| &update.steps)
+    }
+
+    /// Returns true if it is known that every step continues with its state.
+    pub(super) fn keeps_all_steps(&self) -> bool {
+        let steps = self.steps();
+        !steps.is_empty()
+            && steps
+                .iter()
+                .all(|step| step.action == Action::Keep && !step.loses_state)
+    }
+
+    /// Returns true if the state may be much smaller after the change.
+    pub(super) fn frees_state(&self) -> bool {
+        self.steps()
+            .iter()
+            .any(|step| step.loses_state || step.action == Action::Drop)
+    }
+
     /// The error message of a refused change.
     pub(super) fn refusal_text(&self) -> Option<String> {
         let refusal = self.refusal.as_ref()?;
-        Some(match self.update.loses_state() {
-            false => refusal.clone(),
-            true => format!("{refusal}\n{}", self.update.to_string().trim_end()),
+        Some(match self.update.as_ref().filter(|update| update.loses_state()) {
+            None => refusal.clone(),
+            Some(update) => format!("{refusal}\n{}", update.to_string().trim_end()),
         })
     }
 
     /// Records a reason to refuse the change. The first one is reported.
-    fn refuse(&mut self, reason: String) {
+    pub(super) fn refuse(&mut self, reason: String) {
         self.refusal.get_or_insert(reason);
     }
 }
@@ -78,7 +116,7 @@ impl Review {
 impl Proposal<'_> {
     /// # Errors
     /// The script cannot be planned for the state, or has no table to reload by one of the requested names.
-    pub(super) fn review(&self) -> Result<Review, Rejection> {
+    pub(super) fn review(&self, plans: &mut Plans) -> Result<Review, Rejection> {
         let name = self.after.name();
         let new = script::program(&self.after.versions);
         let start = match &self.after.begin {
@@ -99,29 +137,29 @@ impl Proposal<'_> {
         let has_consent = self.allow_state_loss || continued.is_some_and(|migration| migration.allow_state_loss);
         let changes_script = start.is_some() && old.map_or(!keeps_script && !stays_program, |old| *old != new);
 
-        let plan = match script::plan(&new) {
+        let plan = match plans.plan(&new) {
             // An unchanged restart is left to the workers, which may have connectors that the scheduler lacks.
             Err(_) if keeps_script && !changes_script && self.reloads.is_empty() => None,
             plan => plan?,
         };
-        let old_plan = old.and_then(|old| match *old == new {
-            true => plan.clone(),
-            false => script::plan(old).ok().flatten(),
-        });
-        let mut review = Review::default();
+        let old_plan = old.and_then(|old| plans.plan(old).ok().flatten());
+        let mut review = Review {
+            update: Some(Update::default()),
+            ..Review::default()
+        };
         let mut reloads = pending.map(|migration| migration.reloads.clone()).unwrap_or_default();
         if let (Some(epoch), Some(plan)) = (self.savepoint, &plan) {
             let tables = update::captured_tables(plan);
             if start == self.entry.manifest.as_deref() {
                 review.needs_fence = !tables.is_empty();
             } else if !tables.is_empty() {
-                self.review_outdated_savepoint(epoch, &tables, old_plan.as_ref(), &mut review);
+                self.review_outdated_savepoint(epoch, &tables, old_plan.as_deref(), &mut review);
                 reloads.extend(self.numbered(&tables));
             }
         }
         if let Some((old_plan, plan)) = old_plan.as_ref().zip(plan.as_ref()) {
-            review.update = update::compare(old_plan, plan);
-            if review.update.loses_state() && !has_consent {
+            let update = review.update.insert(update::compare(old_plan, plan));
+            if update.loses_state() && !has_consent {
                 review.refuse(format!(
                     "`{name}` was not changed, because it would lose state; to accept that, add --allow-state-loss"
                 ));
@@ -133,7 +171,7 @@ impl Proposal<'_> {
                 false => review.refuse(self.unknown_script_refusal(reason)),
             }
         }
-        self.review_reloads(plan.as_ref(), has_consent, &mut reloads, &mut review)?;
+        self.review_reloads(plan.as_deref(), has_consent, &mut reloads, &mut review)?;
 
         let last_attempt = self.before.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let running = self.lineage.script_of(last_attempt);
@@ -199,20 +237,24 @@ impl Proposal<'_> {
                 false => Err(rejected("cannot be reloaded, because the job is a program".to_owned())),
             };
         };
-        reloads.retain(|table, _| update::check_reload(plan, table, true).is_ok());
-        for table in self.reloads {
-            update::check_reload(plan, table, true).map_err(|why| rejected(format!("cannot be reloaded: {why}")))?;
-        }
         reloads.extend(self.numbered(self.reloads));
-        for table in reloads.keys() {
-            let has_consent = if self.reloads.contains(table) {
+        for (table, number) in std::mem::take(reloads) {
+            let is_requested = self.reloads.contains(&table);
+            let has_consent = if is_requested {
                 self.allow_state_loss
             } else {
                 has_consent
             };
-            if let Err(why) = update::check_reload(plan, table, has_consent) {
-                review.refuse(format!("`{}` was not changed: {why}", self.after.name()));
+            match update::check_reload(plan, &table, has_consent) {
+                Ok(()) => {}
+                Err(why) if stores_table(plan, &table) => {
+                    review.refuse(format!("`{}` was not changed: {why}", self.after.name()))
+                }
+                Err(why) if is_requested => return Err(rejected(format!("cannot be reloaded: {why}"))),
+                // The new script has dropped the table.
+                Err(_) => continue,
             }
+            reloads.insert(table, number);
         }
         Ok(())
     }

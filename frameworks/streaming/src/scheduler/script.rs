@@ -3,10 +3,14 @@
 //! A job's *planner version* is the version of the SQL planner that determines the layout of its state. The job keeps
 //! it as long as it keeps its state.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::connect;
-use proffer_stream_engine::plan::{Kind, Node, Plan};
+use proffer_stream_engine::plan::{Kind, Plan};
 use proffer_stream_engine::sql::{self, PlanVersion};
+use serde::{Deserialize, Serialize};
 
 use super::record::Versions;
 use super::spec::JobSpec;
@@ -33,7 +37,7 @@ pub fn check(spec: &JobSpec) -> Result<(), Rejection> {
 
 /// Like [`check`], and also returns the planner version that the job gets. `state_version` is the planner version of
 /// the job's existing state, or `None` if it has no state.
-pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u32, Rejection> {
+fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u32, Rejection> {
     let check = || {
         let Some(script) = &spec.sql else { return Ok(()) };
         let plan = sql::plan(script).map_err(|error| rejected(&error))?;
@@ -51,31 +55,114 @@ pub(super) fn check_for(spec: &JobSpec, state_version: Option<u32>) -> Result<u3
     checked.map(|()| version.number())
 }
 
-/// Describes the first step of a job's script that emits nothing until the job is drained, unless the script declares
-/// that as intended.
-pub(super) fn blocking_step(versions: &Versions) -> Option<String> {
-    let plan = plan(&program(versions)).ok()??;
-    let step = plan.endless().into_iter().next();
-    step.filter(|_| !plan.emits_on_drain()).map(|step| step.to_string())
+/// The plans of one request. Planning can take seconds, so the event loop gets them ready-made.
+#[derive(Debug, Default)]
+pub(super) struct Plans {
+    /// The results of [`check_for`] for the request's specification.
+    checked: BTreeMap<Option<u32>, Result<u32, Rejection>>,
+    planned: Vec<(Program, Planned)>,
 }
 
-/// Rejects a job with a [blocking step](blocking_step).
-pub(super) fn check_emits(versions: &Versions) -> Result<(), Rejection> {
-    let Some(step) = blocking_step(versions) else {
-        return Ok(());
-    };
-    let problem = format!("would never emit: {step}. {DRAIN_REMEDY}");
-    Err(Rejection::new("sql", problem, "queries that emit while the job runs"))
+/// `None` for a Rust job.
+type Planned = Result<Option<Arc<Plan>>, Rejection>;
+
+impl Plans {
+    /// See [`check_for`].
+    pub(super) fn check(&mut self, spec: &JobSpec, state_version: Option<u32>) -> Result<u32, Rejection> {
+        self.checked
+            .entry(state_version)
+            .or_insert_with(|| check_for(spec, state_version))
+            .clone()
+    }
+
+    /// Plans a program as its workers do.
+    pub(super) fn plan(&mut self, program: &Program) -> Planned {
+        if let Some((_, planned)) = self.planned.iter().find(|(known, _)| known == program) {
+            return planned.clone();
+        }
+        let planned = program
+            .plan()
+            .map(|plan| plan.map(Arc::new))
+            .map_err(|error| rejected(&error));
+        self.planned.push((program.clone(), planned.clone()));
+        planned
+    }
+
+    pub(super) fn facts(&mut self, versions: &Versions) -> ScriptFacts {
+        let mut facts = ScriptFacts::default();
+        let Ok(Some(plan)) = self.plan(&program(versions)) else {
+            return facts;
+        };
+        if !plan.emits_on_drain() {
+            facts.blocking_step = plan.endless().first().map(ToString::to_string);
+        }
+        for node in &plan.nodes {
+            let Kind::Sink(sink) = &node.kind else { continue };
+            facts.needs_cleanup |= connect::needs_cleanup(&sink.options);
+            facts.sinks.extend(
+                targets(&sink.options)
+                    .into_iter()
+                    .map(|target| (target, node.name.clone())),
+            );
+        }
+        facts
+    }
 }
 
-/// Plans a program as its workers do. Returns `None` for a Rust job.
-pub(super) fn plan(program: &Program) -> Result<Option<Plan>, Rejection> {
-    let plan = match program {
-        Program::Sql(script) => sql::plan_at_end(script),
-        Program::UpdatingSql(script) => sql::plan_accepted(script),
-        Program::Own => return Ok(None),
-    };
-    plan.map(Some).map_err(|error| rejected(&error))
+/// What the event loop needs to know about a script.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ScriptFacts {
+    /// The first step that emits nothing until the job is drained, unless the script declares that as intended.
+    pub(super) blocking_step: Option<String>,
+    /// True if a sink's staged output needs a cleanup.
+    pub(super) needs_cleanup: bool,
+    /// The names of the sinks, by their [`targets`].
+    sinks: BTreeMap<String, String>,
+}
+
+impl ScriptFacts {
+    /// Rejects a script with a blocking step.
+    pub(super) fn check_emits(&self) -> Result<(), Rejection> {
+        let Some(step) = &self.blocking_step else { return Ok(()) };
+        let problem = format!("would never emit: {step}. {DRAIN_REMEDY}");
+        Err(Rejection::new("sql", problem, "queries that emit while the job runs"))
+    }
+
+    /// The name of a sink that writes to the same place as one of `other`.
+    pub(super) fn sink_shared_with(&self, other: &Self) -> Option<&String> {
+        self.sinks
+            .iter()
+            .find_map(|(target, name)| other.sinks.contains_key(target).then_some(name))
+    }
+}
+
+/// The names of the place to which a sink writes, without the usual differences in spelling. A topic has one for each
+/// broker.
+fn targets(options: &BTreeMap<String, String>) -> Vec<String> {
+    let option = |key: &str| options.get(key).map_or("", String::as_str);
+    let host = |text: &str| text.trim().to_ascii_lowercase().replace("localhost", "127.0.0.1");
+    match option("connector") {
+        "blackhole" | "print" => Vec::new(),
+        "kafka" => option("brokers")
+            .split(',')
+            .map(|broker| format!("{} {}", host(broker), option("topic")))
+            .collect(),
+        "postgres" => {
+            let port = options.get("port").map_or("5432", String::as_str);
+            let table = option("table").replace('"', "").to_lowercase();
+            let table = table.trim_start_matches("public.");
+            vec![format!(
+                "{}:{port} {} {table}",
+                host(option("host")),
+                option("database")
+            )]
+        }
+        _ => {
+            let place = ["s3.endpoint", "path", "url", "address"].map(option).join("/");
+            vec![Vec::from_iter(place.split('/').filter(|part| !matches!(*part, "" | "."))).join("/")]
+        }
+    }
 }
 
 fn rejected(error: &dyn std::fmt::Display) -> Rejection {
@@ -97,15 +184,6 @@ pub(super) fn program(versions: &Versions) -> Program {
     }
 }
 
-/// Returns true if a script has a sink whose staged output needs a cleanup.
-pub(super) fn needs_cleanup(script: &str) -> bool {
-    let has_staged_output =
-        |node: &Node| matches!(&node.kind, Kind::Sink(sink) if connect::needs_cleanup(&sink.options));
-    sql::plan_accepted(script)
-        .or_else(|_| sql::plan(script))
-        .is_ok_and(|plan| plan.nodes.iter().any(has_staged_output))
-}
-
 #[cfg(all(test, feature = "kafka", feature = "s3"))]
 mod tests {
     use super::*;
@@ -123,7 +201,8 @@ mod tests {
                 "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
                  CREATE SINK o WITH ({sink}) AS SELECT n FROM s;"
             );
-            assert_eq!(needs_cleanup(&script), expected, "{sink}");
+            let facts = Plans::default().facts(&Versions::first(JobSpec::sql("job", script), 1, 0));
+            assert_eq!(facts.needs_cleanup, expected, "{sink}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Each team's share of the stored jobs and of the scheduler's roles, and its task bounds.
+//! Each team's share of the stored jobs and of the scheduler's roles.
 //!
 //! A share refuses only a new job, a larger specification and a new role. Any other change of a team at its share drops
 //! the job's oldest versions instead.
@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 use proffer_sdk::Context;
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::internal::shares::{ShareExceeded, TASK_STATE_BYTES_MAX, Tenant, Usage, limit_for_share};
-use proffer_task_spec::bounds::Bounds;
 
 use super::event_loop::{Message, Streaming};
-use super::lineage::Lineage;
 use super::record::Record;
+use super::stored_job::StoredJob;
 use super::worker_options::WorkerOptions;
 
 /// The most that the jobs of one team may count.
@@ -26,15 +25,10 @@ const RECORD_BYTES_MAX: u64 = 640 << 10;
 const BLOCK_BYTES: usize = 4 << 10;
 
 impl Streaming {
-    /// Checks that a job's team may store `record`, and drops as many of its earlier versions as that needs.
-    pub(super) fn admit(
-        &self,
-        context: &Context<Message>,
-        record: &mut Record,
-        options: &WorkerOptions,
-        lineage: &Lineage,
-    ) -> Result<(), Rejection> {
-        let (name, role) = (record.name().to_owned(), self.role_of(record).to_owned());
+    /// Checks that a team may store a job, and drops as many of its earlier versions as that needs.
+    pub(super) fn check_shares(&self, context: &Context<Message>, changed: &mut StoredJob) -> Result<(), Rejection> {
+        let name = changed.record.name().to_owned();
+        let role = self.role_of(&changed.record).to_owned();
         let team = Tenant::of_role(&role);
         let refuse = |field: &str, limit: &str, problem: String| {
             let accepted = "jobs within the team's share; `proffer stream rm NAME` removes one";
@@ -59,43 +53,28 @@ impl Streaming {
         }
         let grows = former.is_none_or(|job| {
             Tenant::of_role(self.role_of(job.record())) != team
-                || blocks(record, options) > blocks(job.record(), job.options())
+                || blocks(&changed.record, &changed.options) > blocks(job.record(), job.options())
         });
         loop {
-            let bytes = self.store.bytes_of(record, options, lineage);
+            let bytes = self.store.bytes_of(changed);
             let charged = bytes + TASK_STATE_BYTES_MAX;
             let checked = check(&usage, self.capacity.bytes(), TEAM_BYTES_MAX, &team, charged);
             let fits = checked.is_ok() || !grows && bytes <= self.store.stored_bytes(&name);
             if fits && bytes <= RECORD_BYTES_MAX {
                 return Ok(());
             }
-            if record.versions.history.is_empty() {
+            if changed.record.versions.history.is_empty() {
                 let Some(exceeded) = checked.err().filter(|_| grows) else {
                     return Ok(());
                 };
                 let problem = format!("{exceeded} bytes, and this job needs {charged}");
                 return Err(refuse("", "the stored streaming jobs", problem));
             }
-            record.versions.history.remove(0);
+            changed.record.versions.history.remove(0);
         }
     }
 
-    /// Rejects workers that the masters would refuse for their role's task bounds.
-    pub(super) async fn check_bounds(
-        &mut self,
-        context: &mut Context<Message>,
-        record: &Record,
-        options: &WorkerOptions,
-    ) -> Result<(), Rejection> {
-        if !context.is_connected() {
-            return Ok(());
-        }
-        let mut operator = Bounds::client(self.config.masters.clone());
-        let bounds = Bounds::fetch(&mut operator).await;
-        bounds.check(self.role_of(record), &options.resources(record.spec()))
-    }
-
-    fn role_of<'a>(&'a self, record: &'a Record) -> &'a str {
+    pub(super) fn role_of<'a>(&'a self, record: &'a Record) -> &'a str {
         record.spec().role_or(&self.config.role)
     }
 }

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_sdk::internal::{self, RequestError};
 use proffer_sdk::program::{self, AllowPlaintext, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::restore::WriteCache;
-use proffer_sdk::{Caller, Driver, Options, Sender};
-use tokio::sync::{oneshot, watch};
+use proffer_sdk::{Driver, Options, Publisher, Sender};
+use tokio::sync::watch;
 
 use super::catalogue::{Catalogue, DetailsByJob};
-use super::change::{Accepted, Change, ChangeError, ChangeOptions, Reviewed};
+use super::change::{Accepted, Change, ChangeError};
+use super::control::Control;
 use super::event_loop::{Message, Streaming, TICK};
 use super::http_api;
-use super::permissions::RequestError;
+use super::request::{Request, Reviewed};
 use super::store::Store;
 use super::worker::WorkerClient;
 use super::{Config, Error, web_ui};
@@ -90,6 +92,7 @@ impl Program for StreamingProgram {
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let worker_summaries = streaming.worker_summaries.clone();
         let details = streaming.details.clone();
+        let control = streaming.control.clone();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();
         term.spawn(web_ui::follow(
@@ -100,6 +103,8 @@ impl Program for StreamingProgram {
             self.config.role.clone(),
         ));
         let remote = Remote {
+            control,
+            publisher: driver.publisher(),
             sender,
             catalogue,
             details,
@@ -116,6 +121,8 @@ impl Program for StreamingProgram {
 /// A handle for requests to a running scheduler. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Remote {
+    control: Control,
+    publisher: Publisher,
     sender: Sender<Message>,
     catalogue: watch::Receiver<Arc<Catalogue>>,
     pub(super) details: DetailsByJob,
@@ -136,31 +143,22 @@ impl Remote {
     /// # Errors
     /// The outer error means that the scheduler has stopped, the inner one that the change failed.
     pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, SchedulerStopped> {
-        let options = ChangeOptions::default();
-        let changed = self.change_as(Caller::unrestricted(), name, change, options).await?;
-        Ok(changed.map(|reviewed| reviewed.accepted).map_err(|error| match error {
-            RequestError::Change(error) => error,
-            error => ChangeError::Conflict(error.to_string()),
-        }))
+        let error = match self.submit(Request::new(name, change.into())).await {
+            Ok(reviewed) => return Ok(Ok(reviewed.accepted)),
+            Err(RequestError::Stopped) => return Err(SchedulerStopped),
+            Err(RequestError::Rejected(rejection)) => ChangeError::Rejected(rejection),
+            Err(RequestError::NotFound { .. }) => ChangeError::Unknown(name.to_owned()),
+            Err(RequestError::Unavailable(cause)) => match cause.downcast() {
+                Ok(error) => ChangeError::Store(*error),
+                Err(other) => ChangeError::Conflict(other.to_string()),
+            },
+            Err(other) => ChangeError::Conflict(other.to_string()),
+        };
+        Ok(Err(error))
     }
 
-    /// Changes a job with the permissions of a caller.
-    pub(crate) async fn change_as(
-        &self,
-        caller: Caller,
-        name: &str,
-        change: Change,
-        options: ChangeOptions,
-    ) -> Result<Result<Reviewed, RequestError>, SchedulerStopped> {
-        let name = name.to_owned();
-        self.call(|reply| Message::Change {
-            name,
-            change,
-            options: Box::new(options),
-            caller,
-            reply,
-        })
-        .await
+    pub(super) async fn submit(&self, request: Request) -> Result<Reviewed, RequestError> {
+        self.control.submit(&self.sender, &self.publisher, request).await
     }
 
     /// The address and token of worker 0, if the job has an attempt.
@@ -168,8 +166,11 @@ impl Remote {
     /// # Errors
     /// The scheduler has stopped.
     pub async fn contact(&self, name: &str) -> Result<Option<WorkerClient>, SchedulerStopped> {
-        self.call(|reply| Message::GetCoordinatorClient(name.to_owned(), reply))
-            .await
+        let name = name.to_owned();
+        let client = internal::read(&self.sender, move |streaming: &Streaming| {
+            Ok(streaming.coordinator_client(&name))
+        });
+        client.await.map_err(|_| SchedulerStopped)
     }
 
     /// The current catalogue.
@@ -188,12 +189,5 @@ impl Remote {
         let mut catalogue = self.catalogue.clone();
         let found = catalogue.wait_for(|catalogue| predicate(catalogue)).await;
         found.map(|found| Arc::clone(&found)).map_err(|_| SchedulerStopped)
-    }
-
-    async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> Message) -> Result<T, SchedulerStopped> {
-        let (reply, response) = oneshot::channel();
-        let sent = self.sender.send_bounded(message(reply)).await;
-        sent.map_err(|_| SchedulerStopped)?;
-        response.await.map_err(|_| SchedulerStopped)
     }
 }

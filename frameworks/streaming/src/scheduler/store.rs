@@ -3,7 +3,7 @@
 //! ```text
 //! leader                the active scheduler
 //! framework-id
-//! job/<name>            the job's specification, desired state and tasks (a `Record`), id, worker options and lineage
+//! job/<name>            the job's specification, desired state and tasks (a `Record`), id and other parts of a `StoredJob`
 //! snapshot/<id>         the commit entry, which names the latest snapshot; workers and the scheduler both write it
 //! last-words/<id>       the last fatal error that a worker has reported
 //! snapshot/<name>       a marker that blocks older schedulers (see below), if the id differs from the name
@@ -24,6 +24,7 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use proffer_sdk::CallError;
 use proffer_sdk::fenced_store::{self, FencedStore, Layout};
+use proffer_sdk::internal::RequestError;
 use proffer_sdk::leadership::{self, Fence, LeadershipError};
 use proffer_sdk::restore::WriteCache;
 use proffer_sdk::state::{Entry, Outcome, State, StateError};
@@ -33,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lineage::Lineage;
 use super::record::Record;
+use super::stored_job::{Rollout, StoredJob};
 use super::worker_options::WorkerOptions;
 use crate::assignment::{CommitEntry, SNAPSHOT_PREFIX, snapshot_key};
 use crate::report::worker_error_key;
@@ -100,15 +102,21 @@ impl From<fenced_store::StoreError> for StoreError {
     }
 }
 
+impl From<StoreError> for RequestError {
+    fn from(error: StoreError) -> Self {
+        Self::unavailable(error)
+    }
+}
+
 /// The state that a previous scheduler stored.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
     pub(super) framework_id: Option<String>,
-    pub(super) jobs: Vec<(Record, WorkerOptions, Lineage)>,
+    pub(super) jobs: Vec<StoredJob>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct StoredJob<R> {
+struct EncodedJob<R> {
     #[serde(flatten)]
     record: R,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -117,6 +125,8 @@ struct StoredJob<R> {
     worker_options: WorkerOptions,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lineage: Option<Lineage>,
+    #[serde(default, skip_serializing_if = "Rollout::is_empty")]
+    rollout: Rollout,
 }
 
 #[derive(Debug)]
@@ -139,11 +149,12 @@ impl Store {
                 recovered.framework_id = Some(String::from_utf8_lossy(&entry.value).into_owned());
                 continue;
             }
-            let StoredJob::<Record> {
+            let EncodedJob::<Record> {
                 record,
                 mut id,
                 worker_options,
                 lineage,
+                rollout,
             } = parse(entry)?;
             if id.is_none() {
                 let key = snapshot_key(record.name());
@@ -153,7 +164,12 @@ impl Store {
             ids.extend(id.map(|id| (record.name().to_owned(), id)));
             let lineage = lineage.unwrap_or_else(|| Lineage::derive(&record));
             sizes.insert(record.name().to_owned(), entry.value.len() as u64);
-            recovered.jobs.push((record, worker_options, lineage));
+            recovered.jobs.push(StoredJob {
+                record,
+                options: worker_options,
+                lineage,
+                rollout,
+            });
         }
         let sizes = Mutex::new(sizes);
         Ok((Self { keys, ids, sizes }, recovered))
@@ -178,23 +194,15 @@ impl Store {
     }
 
     /// Stores a new job with a new id.
-    pub(super) async fn create(&mut self, record: &Record, options: &WorkerOptions) -> Result<(), StoreError> {
+    pub(super) async fn create(&mut self, job: &StoredJob) -> Result<(), StoreError> {
+        let record = &job.record;
         // Each half of a UUID has a few fixed bits.
         let halves = [(); 2].map(|()| uuid::Uuid::new_v4().as_u64_pair());
         let id = job_id::new(record.name(), halves.map(|(high, low)| high ^ low));
         let guard = encode(&format!("{GUARD}{id}"));
         self.keys.put(snapshot_key(record.name()), guard).await?;
         self.ids.insert(record.name().to_owned(), id);
-        self.save(record, options, &Lineage::default()).await
-    }
-
-    /// Reads a job's commit entry and its version from the masters.
-    pub(super) async fn commit_entry(&self, name: &str) -> Result<(CommitEntry, u64), StoreError> {
-        let key = snapshot_key(self.id(name));
-        match self.state().get(&key).await.map_err(state_error("get", &key))? {
-            Some(entry) => Ok((parse(&entry)?, entry.version)),
-            None => Ok(Default::default()),
-        }
+        self.save(job).await
     }
 
     /// Caches a commit entry that a worker wrote.
@@ -205,31 +213,28 @@ impl Store {
     }
 
     /// Stores a job durably.
-    pub(super) async fn save(
-        &self,
-        record: &Record,
-        options: &WorkerOptions,
-        lineage: &Lineage,
-    ) -> Result<(), StoreError> {
-        let value = self.encode_job(record, options, lineage);
+    pub(super) async fn save(&self, job: &StoredJob) -> Result<(), StoreError> {
+        let name = job.record.name();
+        let value = self.encode_job(job);
         let size = value.len() as u64;
-        self.keys.put(format!("{JOB}{}", record.name()), value).await?;
-        self.sizes.lock().insert(record.name().to_owned(), size);
+        self.keys.put(format!("{JOB}{name}"), value).await?;
+        self.sizes.lock().insert(name.to_owned(), size);
         Ok(())
     }
 
-    fn encode_job(&self, record: &Record, options: &WorkerOptions, lineage: &Lineage) -> Vec<u8> {
-        encode(&StoredJob {
-            record,
-            id: self.ids.get(record.name()).cloned(),
-            worker_options: options.clone(),
-            lineage: (!lineage.is_empty()).then(|| lineage.clone()),
+    fn encode_job(&self, job: &StoredJob) -> Vec<u8> {
+        encode(&EncodedJob {
+            record: &job.record,
+            id: self.ids.get(job.record.name()).cloned(),
+            worker_options: job.options.clone(),
+            lineage: (!job.lineage.is_empty()).then(|| job.lineage.clone()),
+            rollout: job.rollout.clone(),
         })
     }
 
     /// The size that [`Self::save`] would store.
-    pub(super) fn bytes_of(&self, record: &Record, options: &WorkerOptions, lineage: &Lineage) -> u64 {
-        self.encode_job(record, options, lineage).len() as u64
+    pub(super) fn bytes_of(&self, job: &StoredJob) -> u64 {
+        self.encode_job(job).len() as u64
     }
 
     /// The size of a job as it was last stored.
@@ -291,6 +296,15 @@ impl Store {
     }
 }
 
+/// Reads a job's commit entry and its version from the masters.
+pub(super) async fn read_commit_entry(state: &State, job_id: &str) -> Result<(CommitEntry, u64), StoreError> {
+    let key = snapshot_key(job_id);
+    match state.get(&key).await.map_err(state_error("get", &key))? {
+        Some(entry) => Ok((parse(&entry)?, entry.version)),
+        None => Ok(Default::default()),
+    }
+}
+
 /// Returns true if a value that the masters have restored from a backup must be overwritten.
 fn is_stale(key: &str, stored: &[u8], cached: &[u8]) -> bool {
     let progress = |value: &[u8]| {
@@ -341,28 +355,22 @@ mod tests {
         let state = State::of(master.masters(), "streaming/x");
         let opened = Store::open(state, lease.fence(), cache.clone());
         let (store, recovered) = opened.await.unwrap();
-        let names = recovered.jobs.iter().map(|(record, ..)| record.name().to_owned());
+        let names = recovered.jobs.iter().map(|job| job.record.name().to_owned());
         (store, names.collect())
     }
 
-    fn record(name: &str) -> Record {
-        Record::new(JobSpec::sql(name, "x"), 1, 0)
+    fn record(name: &str) -> StoredJob {
+        Record::new(JobSpec::sql(name, "x"), 1, 0).into()
     }
 
     #[tokio::test]
     async fn an_id_is_never_reused_and_survives_an_older_scheduler() {
         let master = FakeMaster::start().await;
         let (mut store, _) = open(&master, &WriteCache::default()).await;
-        store
-            .create(&record("clicks"), &WorkerOptions::default())
-            .await
-            .unwrap();
+        store.create(&record("clicks")).await.unwrap();
         let removed = store.id("clicks").to_owned();
         store.forget("clicks").await.unwrap();
-        store
-            .create(&record("clicks"), &WorkerOptions::default())
-            .await
-            .unwrap();
+        store.create(&record("clicks")).await.unwrap();
         let id = store.id("clicks").to_owned();
         assert!(id != removed && id != "clicks" && job_id::name(&id) == "clicks", "{id}");
         assert_eq!(open(&master, &WriteCache::default()).await.0.id("clicks"), id);
@@ -377,12 +385,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_replaced_scheduler_never_writes() {
-        let (master, options) = (FakeMaster::start().await, WorkerOptions::default());
+        let master = FakeMaster::start().await;
         let mut changed = record("clicks");
-        changed.restarts = 1;
+        changed.record.restarts = 1;
         for write in 0..5 {
             let (mut old, _) = open(&master, &WriteCache::default()).await;
-            old.create(&record("clicks"), &options).await.unwrap();
+            old.create(&record("clicks")).await.unwrap();
             let (new, _) = open(&master, &WriteCache::default()).await;
             let contents = async || {
                 let entries = new.state().list("").await.unwrap().into_iter();
@@ -392,8 +400,8 @@ mod tests {
             let before = contents().await;
             let result = match write {
                 // The retry of a write whose response was lost. It finds its own value, under the successor's claim.
-                0 => old.save(&record("clicks"), &options, &Lineage::default()).await,
-                1 => old.create(&record("other"), &options).await,
+                0 => old.save(&record("clicks")).await,
+                1 => old.create(&record("other")).await,
                 2 => old.forget("clicks").await,
                 3 => old.save_framework_id("old").await.map(drop),
                 _ => {
@@ -402,16 +410,16 @@ mod tests {
                 }
             };
             assert!(matches!(result, Err(StoreError::Overtaken)), "{write}: {result:?}");
-            assert!(old.save(&changed, &options, &Lineage::default()).await.is_err());
+            assert!(old.save(&changed).await.is_err());
             assert_eq!(contents().await, before);
-            new.save(&changed, &options, &Lineage::default()).await.unwrap();
+            new.save(&changed).await.unwrap();
         }
     }
 
     #[test]
     fn stored_worker_options_open_whole_and_older_schedulers_ignore_them() {
         let text = include_str!("../../tests/fixtures/job-with-worker-options.json");
-        let stored: StoredJob<Record> = serde_json::from_str(text).unwrap();
+        let stored: EncodedJob<Record> = serde_json::from_str(text).unwrap();
         let resources = stored.worker_options.resources(stored.record.spec());
         assert_eq!(resources.to_text(0), "cpus:0.5;mem:2048;disk:1024;gpus:1;licenses:2");
         let value: serde_json::Value = serde_json::from_str(text).unwrap();
@@ -425,16 +433,10 @@ mod tests {
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         // The backup has one job, which was removed since.
         let (store, _) = open(&backup, &WriteCache::default()).await;
-        store
-            .save(&record("old"), &WorkerOptions::default(), &Lineage::default())
-            .await
-            .unwrap();
+        store.save(&record("old")).await.unwrap();
         let (mut store, _) = open(&master, &cache).await;
         for name in ["old", "new", "newer"] {
-            store
-                .save(&record(name), &WorkerOptions::default(), &Lineage::default())
-                .await
-                .unwrap();
+            store.save(&record(name)).await.unwrap();
         }
         let next = |epoch| CommitEntry {
             attempt: 3,
@@ -455,10 +457,7 @@ mod tests {
             .fence_older_attempts("new", None, |current| Some(current.clone()))
             .await;
         assert_eq!(begun.unwrap().unwrap().0, next(70));
-        store
-            .save(&record("new"), &WorkerOptions::default(), &Lineage::default())
-            .await
-            .unwrap();
+        store.save(&record("new")).await.unwrap();
 
         // Another scheduler was active meanwhile and removed a job, which must stay removed.
         let (mut other, _) = open(&backup, &WriteCache::default()).await;

@@ -19,6 +19,7 @@ pub(super) struct AttemptMonitors {
     _status: Monitor,
     hosts: Option<Monitor>,
     snapshot: Option<Monitor>,
+    savepoint: Option<Monitor>,
 }
 
 impl Streaming {
@@ -34,10 +35,20 @@ impl Streaming {
         let existing = self.monitors.remove(name).filter(|existing| existing.attempt == number);
         let mut monitors = existing.unwrap_or_else(|| AttemptMonitors {
             attempt: number,
-            _status: monitors::poll_status(name.to_owned(), client, self.worker_summaries.clone(), sender.clone()),
+            _status: monitors::poll_status(
+                name.to_owned(),
+                client.clone(),
+                self.worker_summaries.clone(),
+                sender.clone(),
+            ),
             hosts: None,
             snapshot: None,
+            savepoint: None,
         });
+        if monitors.savepoint.is_none() && job.needs_savepoint_as_proof() {
+            // After a failure, the change is proven at the end of the epoch.
+            monitors.savepoint = Some(Monitor::from_iter([async move { drop(client.savepoint().await) }]));
+        }
         if !job.needs_probes(now) {
             monitors.hosts = None;
         } else if monitors.hosts.is_none() {

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use proffer_errors::with_causes;
-use proffer_sdk::offers::{Matcher, Placement, TaskShape};
+use proffer_sdk::offers::Placement;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::proto::resources::Resources;
+use proffer_sdk::proto::roles;
 use proffer_sdk::proto::v1::FrameworkId;
 use proffer_sdk::proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::unschedulable::Obstacle;
-use proffer_sdk::wait_reason::{ClusterSnapshot, WaitingTasks, free_offer};
+use proffer_sdk::wait_reason::{ClusterSnapshot, WaitCause, WaitReason, WaitingTasks};
 use proffer_sdk::{CallError, Context, Masters, Sender};
 use proffer_task_spec::agent_metadata::AgentMetadata;
 use proffer_task_spec::constraints::first_violated;
@@ -25,10 +26,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 impl Streaming {
     /// Polls the cluster while jobs wait, and clears the reasons of the other jobs.
     pub(super) fn track_waiting(&mut self, context: &mut Context<Message>, waiting: &[String]) {
-        let over = self.shortfalls.extract_if(|name, _| !waiting.contains(name));
-        for (name, _) in over.collect::<Vec<_>>() {
-            self.publish(&name);
-        }
+        let placed = self
+            .jobs
+            .iter_mut()
+            .filter(|(name, job)| job.shortfall.is_some() && !waiting.contains(name));
+        let placed = Vec::from_iter(placed.map(|(name, job)| {
+            job.shortfall = None;
+            name.clone()
+        }));
+        placed.iter().for_each(|name| self.publish(name));
         if waiting.is_empty() {
             self.cluster_poll = None;
         } else if self.cluster_poll.is_none() {
@@ -46,53 +52,68 @@ impl Streaming {
             };
             let reason = self.roles.missing_permission(&request.role);
             let mut reason = reason.unwrap_or_else(|| match cluster {
-                Ok(cluster) => explain(cluster, &request, self.searches.get(&request.id)),
+                Ok(cluster) => cluster
+                    .explain(&waiting_workers(&request, self.searches.get(&request.id)))
+                    .describe(),
                 Err(error) => format!("failed to ask the masters for the reason: {}", with_causes(error)),
             });
-            if let (Ok(cluster), Some(job)) = (cluster, self.jobs.get_mut(name))
-                && job.check_room(|freed, count| fits_in_place(cluster, &request, freed, count))
-            {
+            let Some(job) = self.jobs.get_mut(name) else { continue };
+            if job.attempt().is_some() {
+                let workers = WorkerRequest::smallest(&job.stored(), &self.config.role);
+                job.set_has_room(match cluster {
+                    Ok(cluster) => explain_in_place(cluster, &workers, job.placements()).cause == WaitCause::Offer,
+                    // A scheduler that may not list agents can only try.
+                    Err(error) => error.is_rejection(),
+                });
+            }
+            if job.awaits_room() {
                 reason.push_str("; the old workers keep running until there is room, or the job needs less");
             }
             let (count, plural) = (request.least, if request.least == 1 { "" } else { "s" });
-            self.shortfalls
-                .insert(name.clone(), format!("{count} worker{plural}: {reason}"));
+            job.shortfall = Some(format!("{count} worker{plural}: {reason}"));
             self.publish(name);
         }
     }
 }
 
-/// Returns true if `count` workers fit into the free resources and those of the `freed` placements.
-fn fits_in_place(cluster: &ClusterSnapshot, request: &WorkerRequest, freed: &[Placement], count: usize) -> bool {
-    let violated = first_violated(&request.constraints);
-    let mut offers = Vec::from_iter(
-        cluster
-            .agents
-            .iter()
-            .filter_map(|agent| free_offer(agent, &request.role)),
-    );
-    offers.retain(|offer| violated(&AgentMetadata::from_offer(offer)).is_none());
-    for offer in &mut offers {
-        let own = freed.iter().filter(|placement| placement.agent_id == offer.agent_id);
-        let lists = own.map(|placement| &placement.resources).chain([&offer.resources]);
-        let sum: Resources = lists
-            .flat_map(|list| Resources::from_wire(list))
-            .map(Resources::unallocate)
-            .sum();
-        offer.resources = sum.to_wire();
+/// Explains whether workers would fit once the `freed` placements are released.
+pub(super) fn explain_in_place(cluster: &ClusterSnapshot, workers: &WorkerRequest, freed: &[Placement]) -> WaitReason {
+    let mut cluster = cluster.clone();
+    // These describe a request beside the running workers.
+    cluster.claims.clear();
+    for placement in freed {
+        // The placements of a previous scheduler lack their reservations, so they could not be subtracted.
+        let mut agents = cluster.agents.iter_mut();
+        if let Some(agent) = agents.find(|agent| agent.agent_info.id.as_ref() == Some(&placement.agent_id)) {
+            let lists = [&agent.total_resources, &placement.resources]
+                .into_iter()
+                .flat_map(|list| Resources::from_wire(list));
+            agent.total_resources = lists.map(Resources::unallocate).sum::<Resources>().to_wire();
+        }
+        for resource in &placement.resources {
+            let role = resource
+                .allocation_info
+                .as_ref()
+                .map_or(&*workers.role, |info| info.role());
+            let usages = cluster
+                .quota
+                .usage
+                .iter_mut()
+                .filter(|usage| roles::is_within(role, &usage.role));
+            for used in usages.filter_map(|usage| usage.allocated.get_mut(&resource.name)) {
+                used.value -= resource.scalar.map_or(0.0, |scalar| scalar.value);
+            }
+        }
     }
-
-    let mut matcher = Matcher::new(&offers);
-    let shape = TaskShape {
-        role: None,
-        ..request.shape.clone()
-    };
-    (0..count).all(|_| matcher.place(&shape).is_some())
+    // The freed ports were not added.
+    let mut workers = workers.clone();
+    workers.shape.ports.clear();
+    cluster.explain(&waiting_workers(&workers, None))
 }
 
-fn explain(cluster: &ClusterSnapshot, request: &WorkerRequest, search: Option<&Search>) -> String {
+pub(super) fn waiting_workers<'a>(request: &'a WorkerRequest, search: Option<&'a Search>) -> WaitingTasks<'a> {
     let violated = first_violated(&request.constraints);
-    let rule = |agent: &Agent| {
+    let rule = move |agent: &Agent| {
         let agent = AgentMetadata::from_agent_info(&agent.agent_info);
         match violated(&agent) {
             Some(constraint) => Some(Obstacle::Rule {
@@ -105,13 +126,12 @@ fn explain(cluster: &ClusterSnapshot, request: &WorkerRequest, search: Option<&S
             None => search?.skip_reason(&agent.agent_id).map(Obstacle::Unavailable),
         }
     };
-    let workers = WaitingTasks::new(&request.role, &request.shape)
+    WaitingTasks::new(&request.role, &request.shape)
         .request(request.least as u32, &Search::default().options(request))
         .noun("worker")
         .rule(rule)
         // A caller who may list the job may not see the quota of its role's ancestors.
-        .hide_quota(|role| role != request.role);
-    cluster.explain(&workers).describe()
+        .hide_quota(|role| role != request.role)
 }
 
 async fn poll(masters: Masters, framework_id: Option<FrameworkId>, sender: Sender<Message>) {

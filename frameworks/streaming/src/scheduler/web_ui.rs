@@ -43,6 +43,8 @@ const UNCOMMITTED_EPOCHS_MAX: u64 = 10;
 const COMMIT_AGE_MIN_MS: u64 = 10_000;
 /// The number of recent restarts that counts as frequent.
 const FREQUENT_RESTARTS: u64 = 3;
+/// The number of consecutive failures that counts as a crash loop.
+const CRASH_LOOP_FAILURES: u32 = 2;
 /// A vertex (source, operator or sink) that uses this fraction of the workers' time is a bottleneck.
 const BOTTLENECK_SHARE: f64 = 0.8;
 /// The explanation that is shown when a job lags and no vertex is a bottleneck.
@@ -202,7 +204,11 @@ fn to_workload(
         parts: parts.collect(),
         path: Some(format!("/v1/jobs/{}", spec.name)),
         details: Some(json!(details).to_string()),
-        ..with_warning(with_flapping(health, job, history), job, job_details)
+        ..with_warning(
+            with_crash_loop(with_flapping(health, job, history), job, job_details),
+            job,
+            job_details,
+        )
     }
 }
 
@@ -220,6 +226,24 @@ fn with_flapping(health: Subject, job: &JobStatus, history: &JobHistory) -> Subj
     );
     let reason = health.reason.or_else(|| job.last_failure.clone());
     with_finding(summary(Condition::Bad, "flapping", text), "job-behind", reason)
+}
+
+/// Replaces the health of a job whose attempts keep failing, however long each one runs.
+fn with_crash_loop(health: Subject, job: &JobStatus, details: &JobDetails) -> Subject {
+    let count = details.unresolved_failures;
+    if count < CRASH_LOOP_FAILURES || job.outcome.is_some() {
+        return health;
+    }
+    let text = format!(
+        "{} has failed {count} times in a row, and has not recovered.",
+        job.name()
+    );
+    // The masters report this state without a grace period.
+    with_finding(
+        summary(Condition::Bad, "flapping", text),
+        "job-behind",
+        job.last_failure.clone(),
+    )
 }
 
 /// Replaces the health of a running job by a warning, unless it has a more serious finding. A healthy job names a

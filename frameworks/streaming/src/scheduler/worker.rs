@@ -24,6 +24,7 @@ use super::spec::JobSpec;
 use super::worker_connection::{self, Access};
 use super::worker_options::{WorkerOptions, same_path};
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
+use crate::probes::{ProbeRequest, ProbeResponse};
 use crate::report::{Status, Stop, StopRequest};
 use crate::worker_summary::DetailedStatus;
 
@@ -32,6 +33,8 @@ const KILL_GRACE: Duration = Duration::from_secs(5);
 /// The timeout of status and stop requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of all probes of an update. Clients wait 30 s for the whole change.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Keeps ONNX Runtime, which runs the models of a job, from sending telemetry to its maker.
 const NO_TELEMETRY_VARIABLE: &str = "ORT_DISABLE_TELEMETRY";
 
@@ -254,6 +257,17 @@ impl WorkerClient {
     pub async fn savepoint(&self) -> Result<Savepoint, AskError> {
         let request = || self.request("POST", "/v1/savepoint").within(SAVEPOINT_TIMEOUT);
         self.parse(&self.send(Access::Change, request).await?)
+    }
+
+    pub(super) async fn probe(&self, probe: &ProbeRequest) -> Result<ProbeResponse, AskError> {
+        let request = self.request("POST", "/v1/probe").json(probe).within(PROBE_TIMEOUT);
+        // The script may hold passwords, so it is never sent in plaintext.
+        let response = worker_connection::over_tls(&self.token, request).await;
+        let response = response.map_err(|error| self.no_response(error))?;
+        if !response.status.is_success() {
+            return Err(rejection_error(&response));
+        }
+        self.parse(&response)
     }
 
     fn request(&self, method: &str, path: &str) -> Request {

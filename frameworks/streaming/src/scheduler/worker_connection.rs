@@ -36,6 +36,11 @@ pub(super) fn prevent_downgrade(token: &str) -> Arc<AtomicBool> {
     uses_tls
 }
 
+pub(super) async fn over_tls(token: &str, request: Request) -> Result<Answer, ClientError> {
+    let connector = Connector::with_shared_key(&control_key(token));
+    request.over(Some(connector)).token(token).send().await
+}
+
 /// Sends the request that `request` builds to the worker at `address`.
 pub(super) async fn send(
     address: &str,
@@ -44,8 +49,7 @@ pub(super) async fn send(
     request: impl Fn() -> Request,
 ) -> Result<Answer, ClientError> {
     let uses_tls = USES_TLS.lock().get(token).and_then(Weak::upgrade).unwrap_or_default();
-    let connector = Connector::with_shared_key(&control_key(token));
-    match request().over(Some(connector)).token(token).send().await {
+    match over_tls(token, request()).await {
         Err(ClientError::NoTls) if !uses_tls.load(Relaxed) => {}
         response => {
             uses_tls.fetch_or(response.is_ok(), Relaxed);

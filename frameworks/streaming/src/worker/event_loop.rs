@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::mpsc as blocking;
 use std::thread::Thread;
 use std::time::{Duration, Instant};
@@ -16,10 +17,10 @@ use std::time::{Duration, Instant};
 use proffer_http::HttpError;
 use proffer_sdk::state::State;
 use proffer_stream_engine::dataflow::{End, Event, PAUSE_PREFIX, WorkerCommand};
-use proffer_stream_engine::job_id;
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::Report;
 use proffer_stream_engine::update::PROGRESS_PREFIX;
+use proffer_stream_engine::{internal, job_id};
 use proffer_units::unix_time;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
@@ -35,7 +36,7 @@ use super::memory::{self, MemoryMeter};
 use super::rates::{self, RateMeter, now_ms};
 use super::recovery::LostProgress;
 use crate::assignment::{Assignment, Ended, VertexTotals};
-use crate::diagnostics::{Diagnostics, DroppedCount};
+use crate::diagnostics::{Diagnostics, DroppedCount, Readiness};
 use crate::report::{Exit, Phase, Status, Stop, Vertex, WorkerError, WorkerProblem, worker_error_key};
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
@@ -49,7 +50,7 @@ const PEER_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) enum Input {
     /// The dataflow has started on this thread. The map has the inputs of each vertex.
-    Started(Thread, BTreeMap<String, Vec<String>>),
+    Started(Thread, BTreeMap<String, Vec<String>>, Arc<internal::Readiness>),
     /// The graph cannot continue from the snapshot, and would not in another attempt either.
     Refused(String),
     /// A dataflow event. Snapshots do not arrive here, but go directly to the writer thread.
@@ -122,6 +123,7 @@ pub(super) struct EventLoop {
     /// True once a stop was requested.
     is_stopping: bool,
     dataflow: Option<Thread>,
+    readiness: Arc<internal::Readiness>,
     /// The time of the dataflow's last event; `None` before the first and after its end.
     last_dataflow_event: Option<Instant>,
     /// The coordinator's state. Only worker 0 has it.
@@ -161,6 +163,7 @@ impl EventLoop {
             dataflow_commands,
             is_stopping: false,
             dataflow: None,
+            readiness: Arc::default(),
             last_dataflow_event: None,
             to_workers: BTreeMap::new(),
             to_coordinator: None,
@@ -262,8 +265,10 @@ impl EventLoop {
 
     fn handle(&mut self, input: Input) -> Result<(), Shutdown> {
         match input {
-            Input::Started(thread, edges) => {
-                (self.dataflow, self.edges, self.committed_at) = (Some(thread), edges, Instant::now());
+            Input::Started(thread, edges, readiness) => {
+                self.dataflow = Some(thread);
+                self.edges = edges;
+                self.readiness = readiness;
                 self.phase = if self.is_stopping {
                     Phase::Draining
                 } else {
@@ -337,6 +342,10 @@ impl EventLoop {
                     epoch,
                     diagnostics: Diagnostics {
                         memory_need: Some(self.memory_meter.sample(now, heap_bytes, &vertices)),
+                        readiness: Some(Readiness {
+                            has_published: self.readiness.has_published(),
+                            is_working: self.readiness.is_working(),
+                        }),
                         ..std::mem::take(&mut self.metrics.diagnostics)
                     },
                     vertices,
@@ -630,11 +639,14 @@ impl EventLoop {
             .flat_map(|metrics| metrics.troubles.iter().cloned());
         let mut vertices = rates::sum(worker_metrics.iter().map(|metrics| &*metrics.vertices), clock);
         self.connect_vertices(&mut vertices);
+        // A worker reports its vertices once it has restored their state, and opened its connectors.
+        let is_restoring =
+            self.phase == Phase::Running && worker_metrics.iter().any(|metrics| metrics.vertices.is_empty());
         Status {
             job: job_id::name(&self.assignment.job).to_owned(),
             attempt: self.assignment.attempt,
             index: self.assignment.index,
-            phase: self.phase,
+            phase: if is_restoring { Phase::Starting } else { self.phase },
             workers: self.assignment.peers.len(),
             alive: 1 + self.last_heard.len(),
             epoch: self.metrics.epoch,

@@ -21,7 +21,9 @@ use tokio::time::timeout;
 
 use super::encryption::Duplex;
 use super::event_loop::Input;
+use super::probing;
 use crate::assignment::Savepoint;
+use crate::probes::ProbeResponse;
 use crate::report::{Stop, StopRequest};
 use crate::worker_summary::DetailedStatus;
 use crate::{metrics, redact};
@@ -29,6 +31,8 @@ use crate::{metrics, redact};
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(15);
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const BODY_BYTES_MAX: usize = 4_096;
+/// The request for a probe has a whole script.
+const PROBE_BYTES_MAX: usize = 1 << 20;
 const BUFFER_BYTES_MAX: usize = 16_384;
 
 const TLS_REQUIRED: &str = "this port requires TLS for a token from another host: use `proffer stream` and a scheduler \
@@ -113,6 +117,19 @@ impl HttpApi {
                 let mode = stop_mode(request).await?;
                 self.call(|answer| ControlRequest::Stop(mode, answer)).await??;
                 Ok(json_response(StatusCode::ACCEPTED, &json!({})))
+            }
+            (&Method::POST, "/v1/probe") => {
+                self.authenticate(&request)?;
+                let invalid = |text: String| HttpError::new(StatusCode::BAD_REQUEST, text);
+                let body = timeout(
+                    BODY_TIMEOUT,
+                    Limited::new(request.into_body(), PROBE_BYTES_MAX).collect(),
+                )
+                .await;
+                let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
+                let request = serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()))?;
+                let problem = probing::first_problem(request).await.map_err(invalid)?;
+                Ok(json_response(StatusCode::OK, &ProbeResponse { problem }))
             }
             (_, "/v1/status" | "/metrics" | "/v1/savepoint" | "/v1/stop") => Err(HttpError::new(
                 StatusCode::METHOD_NOT_ALLOWED,

@@ -22,6 +22,7 @@
 //! | `encryption`, `data_stream` | authentication and TLS between workers |
 //! | `control_messages` | messages to and from worker 0 |
 //! | `cleanup` | ending the transactions of a cancelled or failed job |
+//! | `probing` | checking the connectors of an update |
 //! | `rates`, `memory` | metrics |
 //! | `http_api` | the status and control API |
 //!
@@ -56,6 +57,7 @@ mod http_api;
 mod lead;
 mod memory;
 mod port;
+mod probing;
 mod rates;
 mod recovery;
 mod shared_store;
@@ -76,7 +78,7 @@ use proffer_identity::SharedKey;
 use proffer_sdk::state::State;
 use proffer_sdk::{Masters, program};
 use proffer_stream_engine::dataflow::{self, End, Event, Graph, Restore, Settings, WorkerCommand, WrittenEpoch};
-use proffer_stream_engine::sql;
+use proffer_stream_engine::{internal, sql};
 use timely::CommunicationConfig;
 use timely::communication::Hooks;
 use timely::communication::allocator::zero_copy::initialize::initialize_networking_from_sockets;
@@ -92,7 +94,7 @@ use self::http_api::HttpApi;
 use self::port::Acceptor;
 use self::recovery::Start;
 pub use self::snapshots::SNAPSHOT_WRITE;
-use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Program, SECRET_VARIABLE};
+use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, SECRET_VARIABLE};
 use crate::report::Exit;
 use crate::resume;
 
@@ -116,25 +118,17 @@ pub fn main(_: WorkerArgs) -> ExitCode {
         Err(error) => return refuse(&error),
     };
     resume::remove_guard(&mut assignment.program);
-    match assignment.program.clone() {
-        Program::Sql(text) | Program::UpdatingSql(text) => {
-            let plan = match assignment.program {
-                Program::UpdatingSql(_) => sql::plan_accepted(&text),
-                _ => sql::plan_at_end(&text),
-            };
-            // Planned once, so that every graph that this process builds comes from the same plan.
-            let plan = plan.map_err(|error| error.to_string());
-            let graph = move || {
-                let plan = plan.as_ref().map_err(Clone::clone)?;
-                shared_store::check_files(plan)?;
-                plan.graph().map_err(|error| error.to_string())
-            };
-            run(assignment, graph).into()
-        }
-        Program::Own => refuse(&AssignmentError(
-            "program: expected a SQL script, because this worker executable defines no Rust job".to_owned(),
-        )),
-    }
+    // Planned once, so that every graph that this process builds comes from the same plan.
+    let Some(plan) = assignment.program.plan().map_err(|error| error.to_string()).transpose() else {
+        let text = "program: expected a SQL script, because this worker executable defines no Rust job";
+        return refuse(&AssignmentError(text.to_owned()));
+    };
+    let graph = move || {
+        let plan = plan.as_ref().map_err(Clone::clone)?;
+        shared_store::check_files(plan)?;
+        plan.graph().map_err(|error| error.to_string())
+    };
+    run(assignment, graph).into()
 }
 
 /// An invalid assignment.
@@ -258,6 +252,7 @@ async fn start(
     tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?started_at.elapsed(), "connected to all peers");
     event_loop.connect(mesh.control);
     let begin = spawn_dataflow(assignment, mesh.data, input_tx, commands)?;
+    event_loop.run_until(probing::before_start(assignment)).await??;
     let restored = event_loop.run_until(restored).await?;
     let restored =
         restored.map_err(|_| Shutdown::fatal(Exit::Defect, "the thread that reads the snapshot has stopped"))?;
@@ -352,7 +347,7 @@ fn spawn_dataflow(
             park()
         });
         let edges = graph.names().map(str::to_owned).zip(graph.inputs()).collect();
-        let _ = input_tx.send(Input::Started(thread::current(), edges));
+        let _ = input_tx.send(Input::Started(thread::current(), edges, internal::readiness(&graph)));
         let (event_tx, written) = (input_tx.clone(), written.clone());
         let on_event = move |event| match event {
             Event::Snapshot(epoch) => {

@@ -27,7 +27,7 @@ use super::event_loop::Shutdown;
 use super::snapshots::{SLOW_OPERATION_THRESHOLD, open};
 use super::watchdog::{Operation, Watchdog};
 use crate::assignment::{Assignment, CommitEntry, Ended, RESET_VARIABLE};
-use crate::report::Exit;
+use crate::report::{DOWNLOAD_PROGRESS, Exit};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The time that worker 0 waits for a missing object, because new files can appear with a delay on a shared file
@@ -213,7 +213,7 @@ fn try_restore(
         if Instant::now() >= report_at {
             report_at = Instant::now() + PROGRESS_INTERVAL;
             let (received, total) = download.progress();
-            operation.report(format!("the snapshot is still being read: {received} of {total} bytes"));
+            operation.report(format!("{DOWNLOAD_PROGRESS}: {received} of {total} bytes"));
         }
     })?;
     Ok(Start::Restored(restore, Some(*version)))

@@ -12,7 +12,7 @@ use proffer_errors::with_causes;
 use proffer_faults::Failpoint;
 use proffer_stream_engine::dataflow::WrittenEpoch;
 use proffer_stream_engine::sql::PlanVersion;
-use proffer_stream_engine::state::manifest::{Manifest, Report};
+use proffer_stream_engine::state::manifest::{Manifest, Report, attempt_of};
 use proffer_stream_engine::state::store::{Store, StoreError};
 use tokio::sync::oneshot;
 
@@ -141,13 +141,20 @@ fn sweep(
     savepoint_manifests: &mut BTreeMap<String, Manifest>,
 ) -> Result<(), StoreError> {
     savepoint_manifests.retain(|path, _| savepoints.contains(path));
+    let mut first_attempt = 0;
     for path in savepoints {
-        if !savepoint_manifests.contains_key(path) {
-            savepoint_manifests.insert(path.clone(), store.read_manifest(path)?);
+        if savepoint_manifests.contains_key(path) {
+            continue;
+        }
+        match (store.read_manifest(path), attempt_of(path)) {
+            (Ok(savepoint), _) => drop(savepoint_manifests.insert(path.clone(), savepoint)),
+            // A savepoint that is lost, or in a former store, has no part of a later attempt.
+            (Err(_), Some(attempt)) if attempt < manifest.attempt => first_attempt = first_attempt.max(attempt + 1),
+            (Err(error), _) => return Err(error),
         }
     }
     let savepoint_manifests: Vec<Manifest> = savepoint_manifests.values().cloned().collect();
-    let removed = store.sweep(manifest, &savepoint_manifests)?;
+    let removed = store.sweep_from(first_attempt, manifest, &savepoint_manifests)?;
     tracing::debug!(removed, epoch = manifest.epoch, "removed old snapshots");
     Ok(())
 }

@@ -7,7 +7,9 @@ use proffer_sdk::offers::Placement;
 use super::{Active, Effect, Failures, Job, PlacementNeed, Stage, Stopping};
 use crate::report::Stop;
 use crate::scheduler::record::{DesiredState, Millis, Outcome, Record};
-use crate::scheduler::worker_options::WorkerOptions;
+use crate::scheduler::script::ScriptFacts;
+use crate::scheduler::state_size;
+use crate::scheduler::stored_job::StoredJob;
 
 /// The timeout for placing all workers of a job. After it, the job may start with fewer workers.
 const FULL_PLACEMENT_TIMEOUT_MS: Millis = 300;
@@ -22,8 +24,37 @@ impl Job {
         self.apply_change(now, record, false, effects);
     }
 
-    /// Like [`Self::changed`]. `is_fenced` means that the running attempt can no longer commit.
-    pub(crate) fn apply_change(&mut self, now: Millis, record: Record, is_fenced: bool, effects: &mut Vec<Effect>) {
+    /// Like [`Self::changed`], with the private parts. `is_fenced` means that the running attempt can no longer commit.
+    pub(in crate::scheduler) fn replace(
+        &mut self,
+        now: Millis,
+        stored: StoredJob,
+        facts: ScriptFacts,
+        is_fenced: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if !self.options.same_shape(&stored.options) {
+            self.discard_placements();
+        }
+        if stored.record.versions.version != self.record.versions.version
+            || stored.record.workers != self.record.workers
+        {
+            // The new version is judged by itself.
+            self.failures = Failures::default();
+            self.blocked = None;
+            self.rollback_reason = None;
+        }
+        self.options = stored.options;
+        self.lineage = stored.lineage;
+        self.rollout = stored.rollout;
+        self.facts = facts;
+        if stored.record.outcome == Some(Outcome::Cancelled) {
+            self.cancel(now, effects);
+        }
+        self.apply_change(now, stored.record, is_fenced, effects);
+    }
+
+    fn apply_change(&mut self, now: Millis, record: Record, is_fenced: bool, effects: &mut Vec<Effect>) {
         // `begin` is a user's request to start from a savepoint or without state.
         let has_new_start_point = record.begin.is_some() && record.begin != self.record.begin;
         // A worker's shape is its resources, constraints and role.
@@ -47,23 +78,19 @@ impl Job {
             Stage::Waiting(waiting) => {
                 // The change may have fixed the cause of the last failure, so retry at once.
                 waiting.not_before = now;
+                waiting
+                    .placements
+                    .take_if(|placements| placements.len() != self.record.workers);
                 self.failures = Failures::default();
                 if self.record.wish == DesiredState::Stop {
                     // A waiting job has no workers, so it stops at its last snapshot without a new savepoint.
                     self.finish(now, Outcome::Stopped, effects);
                 }
             }
-            Stage::Active(_) | Stage::Ended => {}
+            Stage::Active(active) => active.has_room = false,
+            Stage::Ended => {}
         }
         self.reconcile(now, effects);
-    }
-
-    /// Applies the options of a changed record. [`Self::changed`] must follow.
-    pub(crate) fn set_options(&mut self, options: WorkerOptions) {
-        if !self.options.same_shape(&options) {
-            self.discard_placements();
-        }
-        self.options = options;
     }
 
     /// Makes the next attempt use new placements only.
@@ -106,14 +133,13 @@ impl Job {
     /// Returns the placements that the job needs now: specific ones (`These`), any within a range of worker counts
     /// (`Places`), or additional ones for a running job (`More`).
     pub fn placement_need(&self, now: Millis) -> PlacementNeed {
-        let spec = self.record.spec();
         match &self.stage {
             Stage::Waiting(waiting) if waiting.not_before <= now => match &waiting.placements {
                 Some(placements) => PlacementNeed::These(placements.clone()),
                 None => PlacementNeed::Places {
-                    // After the timeout, accept the specification's minimum number of workers.
+                    // After the timeout, accept the minimum number of workers.
                     least: match now - waiting.since >= FULL_PLACEMENT_TIMEOUT_MS {
-                        true => spec.min_workers().min(self.record.workers),
+                        true => self.least_workers(),
                         false => self.record.workers,
                     },
                     most: self.record.workers,
@@ -156,21 +182,23 @@ impl Job {
         has_old_program || active.placements.len() != self.record.workers || self.is_on_draining_agent(active)
     }
 
-    /// Records whether a changed job could restart. `fits` gets the placements that its workers would free, and the
-    /// fewest workers that it starts with. Returns true if the job keeps running because they do not fit.
-    pub(crate) fn check_room(&mut self, fits: impl FnOnce(&[Placement], usize) -> bool) -> bool {
-        let is_updating = !self.runs_current_program();
-        let Stage::Active(active) = &mut self.stage else {
-            return false;
-        };
-        let least = self.record.spec().min_workers().min(self.record.workers);
-        active.lacks_room = is_updating && !fits(&active.placements, least);
-        active.lacks_room
+    /// The fewest workers with which the job starts.
+    pub(super) fn least_workers(&self) -> usize {
+        state_size::least_workers(&self.record, &self.options, self.rollout.state_bytes)
     }
 
-    /// Returns true if the desired workers run, and have committed a snapshot.
-    pub(crate) fn has_proven_version(&self) -> bool {
-        self.active().is_some_and(|active| !self.is_outdated(active)) && self.own_manifest().is_some()
+    /// Records whether the desired workers would fit in place of the running ones.
+    pub(in crate::scheduler) fn set_has_room(&mut self, has_room: bool) {
+        if let Stage::Active(active) = &mut self.stage {
+            active.has_room = has_room;
+        }
+    }
+
+    /// Returns true if workers that do their job keep running, because their successors are not known to fit.
+    pub(in crate::scheduler) fn awaits_room(&self) -> bool {
+        let lacks_room = |active: &Active| !active.has_room && !self.is_on_draining_agent(active);
+        let is_changing = self.rollout.trial.is_some() && !self.runs_current_program();
+        is_changing && self.active().is_some_and(lacks_room)
     }
 
     pub(super) fn runs_current_program(&self) -> bool {
@@ -188,8 +216,8 @@ impl Job {
     pub(super) fn reconcile(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &self.stage else { return };
         if active.processing_since.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
-            // The attempt is blocked on its snapshot store, perhaps forever, and has no progress for a savepoint to
-            // keep.
+            // The attempt is blocked on its snapshot store or a connector, perhaps forever, and has no progress for a
+            // savepoint to keep.
             if self.record.wish == DesiredState::Stop || !self.runs_current_program() {
                 return self.kill_and_restart(now, effects);
             }
@@ -210,14 +238,13 @@ impl Job {
         // return to the draining agent, or leave the job without workers.
         let is_only_scale_up = active.placements.len() < self.record.workers && kept.len() == active.placements.len();
         let has_no_alternative = active.is_last_resort && active.placements.len() <= self.record.workers;
-        let can_wait = (is_only_scale_up || has_no_alternative) && self.runs_current_program()
-            || active.lacks_room && !self.is_on_draining_agent(active);
+        let can_wait = (is_only_scale_up || has_no_alternative) && self.runs_current_program() || self.awaits_room();
         let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !can_wait;
         if let Stage::Active(active) = &mut self.stage {
             active.outdated_since = since;
         }
         if outdated && (!needs_placements || timed_out) {
-            let next = (kept.len() >= self.record.spec().min_workers().min(self.record.workers)).then_some(kept);
+            let next = (kept.len() >= self.least_workers()).then_some(kept);
             self.stop(now, Stop::Savepoint, next, effects);
         }
     }

@@ -4,14 +4,18 @@ use proffer_units::format_bytes;
 
 use super::Job;
 use crate::diagnostics::{Diagnostics, MemoryNeed};
+use crate::scheduler::state_size;
 
 /// The fraction of its memory limit from which a worker's need is a warning. The alert `job-memory` has the same.
-const MEMORY_WARNING_RATIO: f64 = 0.75;
+pub(super) const MEMORY_WARNING_RATIO: f64 = 0.75;
 
 impl Job {
+    pub(super) fn limit_bytes(&self) -> u64 {
+        state_size::limit_bytes(&self.record, &self.options)
+    }
+
     pub(in crate::scheduler) fn on_diagnostics(&mut self, attempt: u64, diagnostics: Diagnostics) {
-        let resources = self.options.resources(self.record.spec());
-        let limit_bytes = (resources.limits.mem.unwrap_or(resources.mem) * f64::from(1 << 20)) as u64;
+        let limit_bytes = self.limit_bytes();
         if let Some(active) = self.active_mut(attempt) {
             active.memory_limit_bytes.get_or_insert(limit_bytes);
             self.diagnostics = diagnostics;
@@ -43,30 +47,35 @@ impl Job {
     pub(in crate::scheduler) fn memory_warning(&self) -> Option<String> {
         self.memory_ratio().filter(|ratio| *ratio >= MEMORY_WARNING_RATIO)?;
         let (need, limit) = self.memory()?;
-        let state = format_bytes(need.state_bytes);
-        let cause = match (&need.vertex, need.is_growing) {
-            (Some(step), true) => format!("step {step} has {state} of state, and is growing"),
-            (Some(step), false) => format!("its largest step, {step}, has {state} of state"),
-            (None, _) => "little of that is state".to_owned(),
+        Some(format!(
+            "worker {} needs up to {} of memory, and is killed at {}: {}",
+            need.worker,
+            format_bytes(need.bytes),
+            format_bytes(limit),
+            self.memory_advice()
+        ))
+    }
+
+    /// The step that fills a worker's memory, and the remedy.
+    pub(in crate::scheduler) fn memory_advice(&self) -> String {
+        let need = self.diagnostics.memory_need.as_ref();
+        let state = format_bytes(need.map_or(self.rollout.state_bytes, |need| need.state_bytes));
+        let cause = match need.map(|need| (&need.vertex, need.is_growing)) {
+            Some((Some(step), true)) => format!("step {step} has {state} of state, and is growing"),
+            Some((Some(step), false)) => format!("its largest step, {step}, has {state} of state"),
+            Some((None, _)) => "little of that is state".to_owned(),
+            None => format!("the job was starting, with {state} of state"),
         };
-        let mebibytes = (2 * limit.max(need.bytes)).div_ceil(64 << 20) * 64;
-        // An update replaces the whole specification, and would otherwise reset the number of workers.
-        let spec = self.record.spec();
-        let mut update = format!("proffer stream update FILE --workers {}", spec.workers);
-        for (flag, workers) in [("min", spec.workers_min), ("max", spec.workers_max)] {
-            update.extend(workers.map(|workers| format!(" --workers-{flag} {workers}")));
-        }
-        let update = format!("{update} --cpus {}", spec.cpus);
-        let remedy = match self.options.resources(spec).limits.mem {
+
+        let bytes = self
+            .memory()
+            .map_or(self.limit_bytes(), |(need, limit)| need.bytes.max(limit));
+        let mebibytes = bytes.saturating_mul(2).div_ceil(64 << 20) * 64;
+        let update = format!("proffer stream update FILE --name {} --keep-flags", self.record.name());
+        let remedy = match self.options.resources(self.record.spec()).limits.mem {
             Some(_) => format!("set `limits.mem` to {mebibytes}MiB, and run `{update}`"),
             None => format!("run `{update} --mem {mebibytes}MiB`"),
         };
-        Some(format!(
-            "worker {} needs up to {} of memory, and is killed at {}: {cause}; to give it more, {remedy} with the \
-             job's other flags",
-            need.worker,
-            format_bytes(need.bytes),
-            format_bytes(limit)
-        ))
+        format!("{cause}; to give it more, {remedy}")
     }
 }

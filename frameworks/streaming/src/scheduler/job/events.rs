@@ -4,6 +4,7 @@
 //! latest attempt and its latest committed snapshot. [`Effect::Keep`] persists the job's [`Record`].
 
 use proffer_sdk::offers::Placement;
+use proffer_stream_engine::state::manifest::attempt_of;
 
 use super::{Active, Effect, Job, NextAttempt, ProbeResult, Stage, Task, TaskEvent};
 use crate::assignment::{CommitEntry, Ended};
@@ -11,7 +12,7 @@ use crate::diagnostics::Diagnostics;
 use crate::report::{Phase, Status, Vertex, WorkerError};
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, DesiredState, Millis, Outcome, Record, StartPoint};
-use crate::scheduler::scaling::Scaler;
+use crate::scheduler::stored_job::DISCARDED_MAX;
 
 impl Job {
     /// Returns the initial commit entry of the next attempt. The attempt resumes from the latest snapshot, unless a
@@ -25,13 +26,22 @@ impl Job {
             Some(StartPoint::Anew) => (0, None),
             Some(StartPoint::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
         };
-        let savepoints = commit_entry.savepoints.iter();
-        let savepoints = savepoints.filter(|savepoint| Some(savepoint.epoch) != self.temporary_savepoint);
+        let mut savepoints = commit_entry.savepoints.clone();
+        savepoints.retain(|savepoint| Some(&savepoint.manifest) != self.temporary_savepoint.as_ref());
+        if *requested_start == Some(StartPoint::Anew) {
+            // The discarded state stays recoverable, in place of the oldest such state.
+            let expired = || self.rollout.discarded.iter().rev().skip(DISCARDED_MAX);
+            savepoints.retain(|savepoint| expired().all(|manifest| *manifest != savepoint.manifest));
+            let discarded = commit_entry.resumable_snapshot(self.record.versions.at_ms);
+            let discarded =
+                discarded.filter(|new| savepoints.iter().all(|savepoint| savepoint.manifest != new.manifest));
+            savepoints.extend(discarded);
+        }
         NextAttempt::GoesOn(CommitEntry {
             attempt: commit_entry.attempt.max(last_attempt).saturating_add(1),
             epoch,
             manifest,
-            savepoints: savepoints.cloned().collect(),
+            savepoints,
             ended: None,
             totals: Vec::new(),
         })
@@ -59,6 +69,7 @@ impl Job {
         self.temporary_savepoint = None;
         (self.status, self.diagnostics) = (None, Diagnostics::default());
         let mut active = Active::new(placements, now);
+        active.start_epoch = self.commit_entry.epoch;
         active.migrated_epoch = self.pending_rebuild().map(|_| self.commit_entry.epoch);
         active.is_last_resort = self.is_on_draining_agent(&active);
         self.stage = Stage::Active(Box::new(active));
@@ -83,10 +94,16 @@ impl Job {
     pub fn on_commit(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
         let attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let is_current_attempt = commit_entry.attempt == attempt;
-        let newest = commit_entry.savepoints.last().map(|savepoint| savepoint.epoch);
-        let previous = self.commit_entry.savepoints.iter().map(|savepoint| savepoint.epoch);
-        let new_savepoint = newest.filter(|newest| previous.max() < Some(*newest));
-        let has_advanced = commit_entry.epoch > self.commit_entry.epoch;
+        let newest = commit_entry.savepoints.last();
+        let newest = newest.filter(|newest| !self.commit_entry.savepoints.contains(newest));
+        let new_savepoint = newest.map(|savepoint| savepoint.manifest.clone());
+        // After a failover, the first entry may still have the snapshot from which the attempt starts.
+        let is_inherited = commit_entry
+            .manifest
+            .as_deref()
+            .and_then(attempt_of)
+            .is_some_and(|author| author != attempt);
+        let has_advanced = commit_entry.epoch > self.commit_entry.epoch && !is_inherited;
         self.commit_entry = commit_entry;
         let Stage::Active(active) = &mut self.stage else { return };
         if !is_current_attempt {
@@ -122,6 +139,16 @@ impl Job {
 
     /// Handles a status report from worker 0.
     pub fn on_status(&mut self, now: Millis, status: Box<Status>, effects: &mut Vec<Effect>) {
+        self.on_report(now, status, effects);
+        if let Some(workers) = self.autoscale(now) {
+            self.record.workers = workers;
+            effects.push(Effect::Keep);
+            self.reconcile(now, effects);
+        }
+    }
+
+    /// Like [`Self::on_status`], but leaves autoscaling to the caller.
+    pub(in crate::scheduler) fn on_report(&mut self, now: Millis, status: Box<Status>, effects: &mut Vec<Effect>) {
         let number = self.attempt().map(|attempt| attempt.number);
         let Stage::Active(active) = &mut self.stage else { return };
         if number != Some(status.attempt) {
@@ -140,24 +167,31 @@ impl Job {
         if status.phase != Phase::Starting {
             self.mark_running(now, effects);
         }
-        if self.is_migrating() {
-            // A migration keeps any number of workers busy, and a rescale would repeat it. The cooldown starts after it.
-            self.scaler = Scaler::default();
-        } else if status.phase == Phase::Running
-            && let Stage::Active(active) = &self.stage
-            && active.stopping.is_none()
-        {
-            let spec = self.record.spec();
-            let (min_workers, max_workers) = (spec.min_workers(), spec.max_workers());
-            let workers = active.placements.len();
-            let wanted = self.scaler.decide(now, &status, workers, (min_workers, max_workers));
-            if let Some(wanted) = wanted.filter(|wanted| *wanted != self.record.workers) {
-                self.record.workers = wanted;
-                effects.push(Effect::Keep);
-            }
-        }
         self.status = Some(status);
+        self.track_snapshot(now);
         self.reconcile(now, effects);
+    }
+
+    /// Notes the age of the snapshot and the size of the state, which outlast the attempt.
+    fn track_snapshot(&mut self, now: Millis) {
+        let has_published = self.has_published();
+        let Some(status) = &mut self.status else { return };
+        let reported_at = now.saturating_sub(status.committed_age_ms);
+        if has_published {
+            self.published_at = Some(reported_at);
+            let sizes = status.vertices.iter().map(|vertex| vertex.state_bytes);
+            self.rollout.state_bytes = sizes.fold(0, u64::saturating_add);
+        } else {
+            status.committed_age_ms = now.saturating_sub(*self.published_at.get_or_insert(reported_at));
+        }
+    }
+
+    /// Pins the current version to the image that its first worker runs.
+    pub(in crate::scheduler) fn on_image_digest(&mut self, digest: &str, effects: &mut Vec<Effect>) {
+        if self.rollout.image_digest.is_none() && self.runs_current_program() {
+            self.rollout.image_digest = Some(digest.to_owned());
+            effects.push(Effect::Keep);
+        }
     }
 
     /// Merges the final counters into the last status report.
@@ -235,8 +269,9 @@ impl Job {
         }
     }
 
-    /// Restarts the launch timeout, because no task update can arrive without a master.
+    /// Restarts the launch timeout and a change's deadline, because no task update can arrive without a master.
     pub fn on_disconnected(&mut self, now: Millis) {
+        self.blocked.iter_mut().for_each(|blocked| blocked.since = now);
         if let Stage::Active(active) = &mut self.stage {
             active.launched_at = now;
         }

@@ -18,10 +18,6 @@ pub(crate) struct MigrationStatus {
 }
 
 impl Job {
-    pub(in crate::scheduler) fn lineage(&self) -> &Lineage {
-        &self.lineage
-    }
-
     pub(in crate::scheduler) fn set_lineage(&mut self, lineage: Lineage) {
         self.lineage = lineage;
     }
