@@ -1,5 +1,7 @@
 //! Streaming jobs are exactly-once across crashes, rescaling and script updates, and recover quickly.
 
+mod changes;
+
 use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};

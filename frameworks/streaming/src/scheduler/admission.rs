@@ -1,13 +1,10 @@
 //! The admission of a change, while the old version runs. A plan and the change itself get the same checks.
 
-use std::collections::BTreeSet;
-
 use proffer_sdk::internal::{Admission, RequestError, never_fits};
 use proffer_sdk::offers::Placement;
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::wait_reason::{ClusterSnapshot, WaitCause};
 use proffer_task_spec::bounds::Bounds;
-use proffer_task_spec::env::secret_of;
 
 use super::connector_changes::ConnectorChanges;
 use super::draft::{Current, Draft};
@@ -51,11 +48,7 @@ impl Candidate<'_> {
         let job = &self.draft.job;
         let spec = job.record.spec();
         let role = spec.role_or(self.default_role);
-        let secrets: BTreeSet<String> = spec
-            .env
-            .values()
-            .filter_map(|value| Some(secret_of(value)?.to_owned()))
-            .collect();
+        let secrets = spec.secrets().map(str::to_owned).collect();
         let (secrets, cluster, ()) = tokio::join!(
             admission.unusable_secrets(role, secrets),
             admission.cluster(),

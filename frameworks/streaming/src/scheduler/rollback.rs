@@ -1,6 +1,5 @@
 //! The return to a job's previous version, after a change has failed its trial.
 
-use proffer_control_api::changes::{ChangeState, Verdict};
 use proffer_sdk::Context;
 
 use super::event_loop::{Message, Streaming};
@@ -45,11 +44,7 @@ impl Streaming {
         let failed = stored.record.versions.version;
         let restored = fallback.version;
         let facts = fallback.facts.clone();
-        stored.restore(fallback, now);
-        stored
-            .rollout
-            .changes
-            .decide(&Verdict::new(ChangeState::RolledBack, reason));
+        stored.restore(fallback, &reason, now);
         self.store.save(&stored).await?;
         job.on_rolled_back(now, stored, facts, was_launched, &mut effects);
 

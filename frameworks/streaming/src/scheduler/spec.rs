@@ -176,6 +176,11 @@ impl JobSpec {
         self.role.as_deref().unwrap_or(default)
     }
 
+    /// The names of the secrets in `env`.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.env.values().filter_map(|value| secret_of(value))
+    }
+
     /// The effective minimum number of workers.
     pub fn min_workers(&self) -> usize {
         self.workers_min.unwrap_or(self.workers)

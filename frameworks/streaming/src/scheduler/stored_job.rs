@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proffer_control_api::changes::ChangeLog;
+use proffer_control_api::changes::{ChangeLog, ChangeState, Verdict};
 use proffer_stream_engine::state::manifest::attempt_of;
 use serde::{Deserialize, Serialize};
 
@@ -136,7 +136,7 @@ impl StoredJob {
     }
 
     /// Undoes the change that is on trial. The result is a new version, unless the change made none.
-    pub(super) fn restore(&mut self, fallback: Fallback, now: Millis) {
+    pub(super) fn restore(&mut self, fallback: Fallback, reason: &str, now: Millis) {
         let versions = &mut self.record.versions;
         if versions.version != fallback.version {
             versions.changed(fallback.spec, versions.version + 1, now);
@@ -153,5 +153,22 @@ impl StoredJob {
         self.lineage.set_migration(None);
         self.rollout.image_digest = fallback.image_digest;
         self.rollout.trial = None;
+        self.rollout
+            .changes
+            .decide(&Verdict::new(ChangeState::RolledBack, reason));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_recorded_rollout_opens_whole() {
+        let text = include_str!("../../tests/fixtures/rollout-1.json");
+        let rollout: Rollout = serde_json::from_str(text).unwrap();
+        assert_eq!(json!(rollout), serde_json::from_str::<Value>(text).unwrap());
     }
 }

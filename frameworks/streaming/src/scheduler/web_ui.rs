@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use proffer_control_api::streaming::{Details, Savepoint, Step, Worker};
 use proffer_sdk::Publisher;
+use proffer_sdk::proto::internal::workload_secrets;
 use proffer_sdk::proto::v1::TimeInfo;
 use proffer_sdk::proto::v1::scheduler::Subject;
 use proffer_sdk::proto::v1::scheduler::subject::{Condition, Figure, Part};
@@ -80,7 +81,8 @@ pub(super) async fn follow(
                 .filter(|(number, _)| Some(*number) == attempt)
                 .unwrap_or_default()
                 .1;
-            to_workload(job, history, &workers, &details, &role)
+            let secrets = job.versions.spec.secrets().filter(|_| job.outcome.is_none());
+            workload_secrets::declare(to_workload(job, history, &workers, &details, &role), secrets)
         });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;

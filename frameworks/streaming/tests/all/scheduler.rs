@@ -3,6 +3,7 @@
 
 mod demand;
 mod updates;
+mod verdicts;
 mod warnings;
 
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,7 @@
 //! Transcript tests of the job state machine. Each script line is a time in milliseconds and an event.
 
+mod changes;
+
 use std::fmt::Write as _;
 
 use super::*;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::*;
 
 /// A script whose state depends on the history of a stream, and so cannot be rebuilt for another `modulus`.
-fn counts(modulus: u32) -> Value {
+pub(super) fn counts(modulus: u32) -> Value {
     let sql = format!(
         "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
          CREATE SINK o WITH (connector = 'blackhole') AS SELECT n % {modulus} AS k, COUNT(*) AS c FROM s GROUP BY n % {modulus};"
@@ -16,18 +16,18 @@ fn counts(modulus: u32) -> Value {
 }
 
 /// The instructions of a launched worker.
-struct Launch {
-    tasks: Vec<TaskInfo>,
-    assignment: Assignment,
-    resume: Resume,
+pub(super) struct Launch {
+    pub(super) tasks: Vec<TaskInfo>,
+    pub(super) assignment: Assignment,
+    pub(super) resume: Resume,
 }
 
 impl Launch {
-    fn is_guarded(&self) -> bool {
+    pub(super) fn is_guarded(&self) -> bool {
         matches!(&self.assignment.program, Program::UpdatingSql(sql) if sql.contains("needs_a_newer_worker"))
     }
 
-    fn follows(&self, job: &Value) -> bool {
+    pub(super) fn follows(&self, job: &Value) -> bool {
         let previous = self.resume.previous.as_ref();
         previous.is_some_and(|previous| previous.text.starts_with(job["sql"].as_str().unwrap()))
     }
@@ -41,7 +41,7 @@ impl Cluster {
         (response.status.as_u16(), response.json().unwrap())
     }
 
-    async fn accepted(&self, action: &str, body: &Value) -> Value {
+    pub(super) async fn accepted(&self, action: &str, body: &Value) -> Value {
         let (status, response) = self.send("POST", action, body).await;
         assert_eq!(status, 200, "{response}");
         response
@@ -58,7 +58,7 @@ impl Cluster {
     }
 
     /// Waits until the next attempt runs.
-    async fn next_launch(&mut self) -> Launch {
+    pub(super) async fn next_launch(&mut self) -> Launch {
         let tasks = self.launched().await;
         let assignment = assignment(&tasks[0]);
         self.until_running(&tasks, assignment.attempt).await;
@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Commits a snapshot of the current attempt, and keeps it as a savepoint.
-    async fn commit(&self, epoch: u64) {
+    pub(super) async fn commit(&self, epoch: u64) {
         self.write(|entry| {
             let manifest = format!("clicks/attempt-{}/{epoch}.json", entry.attempt);
             (entry.epoch, entry.manifest) = (epoch, Some(manifest.clone()));
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// Completes the requested stop, and waits for the next attempt.
-    async fn hand_over(&mut self) -> Launch {
+    pub(super) async fn hand_over(&mut self) -> Launch {
         self.wait("it to stop", |job| job.phase == JobPhase::Stopping).await;
         self.write(|entry| entry.ended = Some(Ended::Savepoint)).await;
         self.next_launch().await
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// Starts a cluster with a job that has the savepoint 1.
-    async fn with_job(job: &Value) -> Cluster {
+    pub(super) async fn with_job(job: &Value) -> Cluster {
         let mut cluster = Cluster::start().await;
         cluster.accepted("/update", job).await;
         cluster.offer(1).await;

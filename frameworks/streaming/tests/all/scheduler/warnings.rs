@@ -83,7 +83,7 @@ async fn the_memory_warning_follows_the_limit_of_the_running_workers() {
         async |cluster: &Cluster| cluster.send("GET", "", &Value::Null).await.1["warnings"]["job-memory"].clone();
     let expected = "worker 0 needs up to 240 MiB of memory, and is killed at 300 MiB: step o.group has 120 MiB of state, \
                     and is growing; to give it more, set `limits.mem` to 640MiB, and run \
-                    `proffer stream update FILE --workers 1 --cpus 0.5` with the job's other flags";
+                    `proffer stream update FILE --name clicks --keep-flags`";
     assert_eq!(warning(&cluster).await, expected);
     let address = cluster.handle.as_ref().unwrap().control().to_string();
     let metrics = Request::new("GET", address, "/metrics").send().await.unwrap();

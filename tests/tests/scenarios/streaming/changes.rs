@@ -1,0 +1,158 @@
+//! The guards of `stream run`, `update` and `rescale`, with the remedies that they print.
+
+use std::io::Write as _;
+
+use anyhow::{Context as _, ensure};
+use proffer_tests::{Cluster, require_isolation};
+use serde_json::Value;
+
+use super::{Jobs, column};
+use crate::until;
+
+/// Runs `proffer stream`, checks its exit code, and returns both of its outputs.
+async fn stream(jobs: &Jobs, code: i32, line: &str) -> anyhow::Result<String> {
+    let output = jobs.command(&Vec::from_iter(line.split(' '))).await?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.code() == Some(code), "{line}: {}: {text}", output.status);
+    Ok(text)
+}
+
+/// Returns the quoted words that begin with `start`.
+fn remedy<'a>(text: &'a str, start: &str) -> anyhow::Result<&'a str> {
+    text.split('`')
+        .find(|part| part.starts_with(start))
+        .context(text.to_owned())
+}
+
+fn script(jobs: &Jobs, name: &str, sql: &str) -> anyhow::Result<String> {
+    let directory = jobs.directory.display().to_string();
+    let path = format!("{directory}/{name}.sql");
+    std::fs::write(&path, sql.replace("$DIR", &directory))?;
+    Ok(path)
+}
+
+const COPY: &str = "CREATE SOURCE s (n BIGINT) WITH (connector = 'files', path = '$DIR/in.json');
+                    CREATE SINK o WITH (connector = 'files', path = '$DIR/out') AS SELECT n FROM s;";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
+async fn an_update_starts_no_copy_and_names_what_it_resets() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_guards").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    std::fs::write(jobs.directory.join("in.json"), "{\"n\": 1}\n")?;
+    let file = script(&jobs, "billing", COPY)?;
+    // The first snapshot does not wait for the end of the epoch.
+    let created = stream(
+        &jobs,
+        0,
+        &format!("update {file} --mem 300 --epoch-ms 3600000 --wait 60"),
+    )
+    .await?;
+    ensure!(created.contains("there was no job `billing`"), "{created}");
+    assert_eq!(column(&jobs.directory.join("out"), "n")?, [1]);
+
+    let copy = script(&jobs, "billing_v2", &COPY.replace("/out", "/out/"))?;
+    let refusal = stream(&jobs, 5, &format!("update {copy}")).await?;
+    let update = format!("{copy} {}", remedy(&refusal, "--name")?);
+    let plan = stream(&jobs, 8, &format!("plan {update} --detailed-exitcode")).await?;
+    ensure!(
+        plan.contains("resets mem ") && plan.contains("resets epoch_ms "),
+        "{plan}"
+    );
+    stream(&jobs, 0, &format!("update {update} --keep-flags --wait 60")).await?;
+    let job: Value = serde_json::from_str(&jobs.ask(&["show", "billing", "-o", "json"]).await?)?;
+    ensure!(
+        job["spec"]["mem"] == 300.0 && job["spec"]["epoch_ms"] == 3_600_000,
+        "{job:#}"
+    );
+
+    // A probe creates nothing, and can be skipped for input that is yet to come.
+    script(&jobs, "billing", &COPY.replace("/out", "/elsewhere"))?;
+    stream(&jobs, 8, &format!("plan {file} --detailed-exitcode")).await?;
+    ensure!(!jobs.directory.join("elsewhere").exists());
+    script(&jobs, "billing", &COPY.replace("in.json", "later.json"))?;
+    let plan = stream(&jobs, 9, &format!("plan {file} --detailed-exitcode")).await?;
+    ensure!(
+        plan.contains("no file matches") && plan.contains("--no-probe"),
+        "{plan}"
+    );
+    stream(&jobs, 0, &format!("update {file} --no-probe --wait 60")).await?;
+
+    // A new job may come before its secret and its agents.
+    let early = format!("run {copy} --secret KEY=all/later --mem 900GiB --detach");
+    let warnings = stream(&jobs, 0, &early).await?;
+    for expected in [
+        "all/later",
+        "no agent is that large",
+        "`billing` writes to the same place",
+    ] {
+        ensure!(warnings.contains(expected), "{warnings}");
+    }
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
+async fn the_state_that_run_discards_can_be_recovered() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_discard").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let sql = "CREATE SOURCE s (n BIGINT) WITH (connector = 'files', path = '$DIR/in-*.json');
+               CREATE SINK o WITH (connector = 'files', path = '$DIR/out', operation = 'op') AS SELECT SUM(n) AS total FROM s;";
+    let file = script(&jobs, "sum", sql)?;
+    let has_total = async |total: u64| {
+        let is_written = async || Ok(column(&jobs.directory.join("out"), "total")?.contains(&total));
+        until(&format!("a total of {total}"), is_written).await
+    };
+    std::fs::write(jobs.directory.join("in-1.json"), "{\"n\": 100}\n")?;
+    let mut later = std::fs::File::create(jobs.directory.join("in-2.json"))?;
+    stream(&jobs, 0, &format!("run {file} --wait 60")).await?;
+    has_total(100).await?;
+    stream(&jobs, 0, "cancel sum").await?;
+
+    std::fs::remove_file(jobs.directory.join("in-1.json"))?;
+    later.write_all(b"{\"n\": 5}\n")?;
+    let warning = stream(&jobs, 0, &format!("run {file} --wait 60")).await?;
+    has_total(5).await?;
+    stream(&jobs, 0, "rescale sum 2 --wait 60").await?;
+    let restart = remedy(&warning, "proffer stream restart")?.replace("proffer stream ", "");
+    stream(&jobs, 0, &format!("{restart} --wait 60")).await?;
+    has_total(105).await?;
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
+async fn a_job_keeps_the_memory_that_its_state_needs() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_state_size").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let sql = "CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 10000, rows = 30000);
+               CREATE SOURCE live (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 10);
+               CREATE SINK seen WITH (connector = 'blackhole') AS
+               SELECT DISTINCT CAST(n AS VARCHAR) || REPEAT('x', 2000) AS k FROM (SELECT n FROM keys UNION ALL SELECT n FROM live);";
+    let file = script(&jobs, "seen", sql)?;
+    stream(&jobs, 0, &format!("run {file} --workers 2 --mem 320 --wait 60")).await?;
+    until("all keys", async || {
+        let job: Value = serde_json::from_str(&jobs.ask(&["show", "seen", "-o", "json"]).await?)?;
+        Ok(job["report"]["snapshot"]["bytes"].as_u64() > Some(60_000_000))
+    })
+    .await?;
+
+    let refusal = stream(&jobs, 5, &format!("update {file} --mem 100")).await?;
+    ensure!(
+        refusal.contains("resets workers") && refusal.contains("cannot hold"),
+        "{refusal}"
+    );
+    stream(
+        &jobs,
+        0,
+        &format!("update {file} {} --wait 90", remedy(&refusal, "--mem")?),
+    )
+    .await?;
+    jobs.stop().await?;
+    cluster.stop().await
+}
