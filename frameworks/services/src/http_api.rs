@@ -19,7 +19,7 @@
 //! POST   /v1/services/{id}/instances/{index}/move       with ?to=AGENT_ID; DELETE cancels
 //! POST   /v1/services/{id}/instances/{index}/move/commit    with ?id=MOVE_ID, after the copy
 //! PUT    /v1/services/{id}/links/{target}    lets it resolve the address of a service of another role
-//! PUT    /v1/services/{id}/locks/{holder}    with ?action=NAME&exclusive=BOOL; DELETE releases
+//! PUT    /v1/services/{id}/locks/{holder}    with ?action=NAME&exclusive=BOOL; GET only checks, DELETE releases
 //! GET    /v1/claims                    the grants, and the claims that services use or roles keep
 //! DELETE /v1/claims/{kind}/{value}     releases a kept claim
 //! PUT    /v1/grants/{kind}/{value}     with ?role=ROLE, and &force=true to displace routes; DELETE revokes
@@ -118,7 +118,9 @@ pub(crate) fn router(remote: Remote) -> Router {
         .route("/v1/services/{id}/links/{target}", put_route(claims::link))
         .route(
             "/v1/services/{id}/locks/{holder}",
-            put_route(action_locks::take).delete(action_locks::release),
+            put_route(action_locks::take)
+                .get(action_locks::check)
+                .delete(action_locks::release),
         )
         .route("/v1/claims", get(claims::list))
         .route("/v1/claims/{kind}/{value}", delete(claims::release))

@@ -361,15 +361,17 @@ impl Remote {
         Ok(Some(versions.generated.reveal()))
     }
 
-    /// Returns the installation of a service, if the caller may lock it. Another service is one by itself.
-    pub(crate) fn installation_to_lock(&self, id: &str) -> Result<Installation, RequestError> {
+    /// Returns the installation of a service, if the caller has this permission for it. Another service is one by itself.
+    pub(crate) fn installation_to_lock(&self, id: &str, right: Right) -> Result<Installation, RequestError> {
         let catalogue = self.catalogue.borrow();
         let service = catalogue.services.get(id);
         let service = service.filter(|service| self.caller.lists_in(&service.role));
         let service = service.ok_or_else(|| unknown_service(id))?;
-        self.caller.require(Right::Run, &service.role)?;
+        self.caller.require(right, &service.role)?;
         let name = installation_of(&service.spec).unwrap_or(id);
-        self.caller.record_change(name, &service.role);
+        if right == Right::Run {
+            self.caller.record_change(name, &service.role);
+        }
         Ok((service.role.clone(), name.to_owned()))
     }
 

@@ -4,6 +4,7 @@ use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use proffer_proto::Rejection;
+use proffer_proto::access::Right;
 use proffer_sdk::http_api::rejected;
 use proffer_sdk::internal::RequestError;
 use tokio::time::Instant;
@@ -31,6 +32,22 @@ pub(super) async fn take(
     change_locks(&remote, &id, move |locks| locks.take(&holder, request, Instant::now())).await
 }
 
+/// Checks that a lock is free, for a caller who may not take it.
+pub(super) async fn check(
+    Authorized(remote): Authorized,
+    Path((id, holder)): LockPath,
+    Query(request): Query<LockRequest>,
+) -> Response {
+    let installation = match remote.installation_to_lock(&id, Right::List) {
+        Ok(installation) => installation,
+        Err(error) => return failure_response(&remote, &id, error),
+    };
+    let checked = remote
+        .requests
+        .read(move |services| services.locks_of(installation).take(&holder, request, Instant::now()));
+    checked.await.map(|()| StatusCode::NO_CONTENT).into_response()
+}
+
 pub(super) async fn release(Authorized(remote): Authorized, Path((id, holder)): LockPath) -> Response {
     let release = move |locks: &mut ActionLocks| {
         locks.release(&holder);
@@ -44,7 +61,7 @@ async fn change_locks(
     id: &str,
     change: impl FnOnce(&mut ActionLocks) -> Result<(), RequestError> + Send + 'static,
 ) -> Response {
-    let installation = match remote.installation_to_lock(id) {
+    let installation = match remote.installation_to_lock(id, Right::Run) {
         Ok(installation) => installation,
         Err(error) => return failure_response(remote, id, error),
     };

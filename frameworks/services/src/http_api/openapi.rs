@@ -91,6 +91,8 @@ fn the_description_is_current() {
         .returns::<Linked>(200);
     api.route("PUT /v1/services/{id}/locks/{holder}", "take_lock", "Takes or renews the lock of a package's action")
         .required::<String>("action").optional::<bool>("exclusive").optional::<bool>("renew").returns_nothing(204);
+    api.route("GET /v1/services/{id}/locks/{holder}", "check_lock", "Checks that a lock could be taken")
+        .required::<String>("action").optional::<bool>("exclusive").returns_nothing(204);
     api.route("DELETE /v1/services/{id}/locks/{holder}", "release_lock", "Releases a lock").returns_nothing(204);
     api.route("GET /v1/claims", "list_claims", "Lists grants and claims").returns::<Vec<ListedClaim>>(200);
     api.route("DELETE /v1/claims/{kind}/{value}", "release_claim", "Releases a claim").returns::<ClaimsChanged>(200);

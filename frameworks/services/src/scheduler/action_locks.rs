@@ -39,4 +39,15 @@ impl Services {
         self.action_locks.retain(|locks| !locks.is_empty());
         Ok(())
     }
+
+    /// Returns a copy of an installation's locks, without the expired ones.
+    pub(crate) fn locks_of(&self, installation: Installation) -> ActionLocks {
+        let stored = self
+            .action_locks
+            .iter()
+            .find(|locks| locks.installation == installation);
+        let mut locks = stored.cloned().unwrap_or_else(|| ActionLocks::new(installation));
+        locks.expire(Instant::now());
+        locks
+    }
 }

@@ -43,10 +43,14 @@ impl Requests {
     /// Returns the record of a service, without the visibility filter.
     pub(crate) async fn versions(&self, id: &str) -> Result<Option<Versions>, RequestError> {
         let id = id.to_owned();
-        internal::read(&self.sender, move |services: &Services| {
-            Ok(services.versions.get(&id).cloned())
-        })
-        .await
+        self.read(move |services| Ok(services.versions.get(&id).cloned())).await
+    }
+
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        function: impl FnOnce(&Services) -> Result<T, RequestError> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        internal::read(&self.sender, function).await
     }
 
     /// Runs a function in the event loop, and publishes before the reply, so that the caller finds its change.

@@ -55,8 +55,6 @@ async fn a_lock_survives_a_failover_and_an_action_without_it_stops() -> anyhow::
     let location = format!("--to={}/backups", teams.data.display());
     let backup = ["package", "run", "store", "backup", &location];
     let reader = teams.admin.add("rita", &["--grant=read=a", "--grant=exec=a"]).await?;
-    let refused = reader.run(&backup).await?;
-    ensure!(refused.code == 5 && refused.stderr.contains("lock"), "{refused:?}");
 
     let running = anna
         .command(&backup)
@@ -75,9 +73,15 @@ async fn a_lock_survives_a_failover_and_an_action_without_it_stops() -> anyhow::
         );
     }
 
-    start_successor(&mut teams).await?;
+    let control = start_successor(&mut teams).await?;
     anna.retry(&["service", "wait", "store"]).await?;
     let repeated = tokio::time::timeout(2 * DEADLINE, anna.command(&backup).output()).await??;
     ensure!(repeated.status.success(), "{repeated:?}");
+
+    // A caller without `run` can make backups too, and respects the lock.
+    reader.succeed(&backup).await?;
+    assert_eq!(lock(&control, "PUT", "3?action=restore&exclusive=true").await?, 204);
+    let check = "/v1/services/store/locks/4?action=backup";
+    assert_eq!(reader.http("GET", &control, check, "").await?.0, 409);
     teams.stop().await
 }

@@ -16,6 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The scheduler forgets a lock after 30 s. The action gets the difference to stop.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(25);
+const METHOD_NOT_ALLOWED: u16 = 405;
 const CONFLICT: u16 = 409;
 
 pub(super) struct Lock<'a> {
@@ -23,6 +24,8 @@ pub(super) struct Lock<'a> {
     service_path: String,
     path: String,
     query: String,
+    /// True for a caller without `run`, who cannot take the lock. Its action stops when another one takes it.
+    only_watches: bool,
 }
 
 impl<'a> Lock<'a> {
@@ -34,16 +37,25 @@ impl<'a> Lock<'a> {
             service_path: path(service),
             path: format!("{}/locks/{run_id}", path(service)),
             query: format!("action={}&exclusive={is_exclusive}", action.name),
+            only_watches: false,
         }
     }
 
     /// Waits for the lock, and holds it during the work. If it is lost, the work gets the reason in `loss`, and must stop.
     pub(super) async fn during<T>(
-        &self,
+        mut self,
         loss: watch::Sender<String>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let taken_at = match self.wait().await {
+        let mut taken = self.wait().await;
+        if taken
+            .as_ref()
+            .is_err_and(|failure| failure.kind == FailureKind::Rejected)
+        {
+            self.only_watches = true;
+            taken = self.wait().await;
+        }
+        let taken_at = match taken {
             Ok(taken_at) => taken_at,
             Err(failure) if failure.kind == FailureKind::NotFound => {
                 self.client.request("GET", &self.service_path, None).await?;
@@ -64,7 +76,7 @@ impl<'a> Lock<'a> {
             cause = self.renew_until_lost(taken_at) => cause,
             result = &mut work => {
                 // After a failure, the lock expires.
-                let _ = self.client.request("DELETE", &self.path, None).await;
+                if !self.only_watches { let _ = self.client.request("DELETE", &self.path, None).await; }
                 return result;
             }
         };
@@ -107,8 +119,17 @@ impl<'a> Lock<'a> {
 
     /// Returns the conflict, if there is one.
     async fn take(&self, is_renewal: bool) -> Result<Option<String>, Failure> {
-        let path = format!("{}?{}&renew={is_renewal}", self.path, self.query);
-        let response = self.client.request_bytes("PUT", &path, None).await?;
+        let method = if self.only_watches { "GET" } else { "PUT" };
+        let path = format!(
+            "{}?{}&renew={}",
+            self.path,
+            self.query,
+            is_renewal && !self.only_watches
+        );
+        let response = self.client.request_bytes(method, &path, None).await?;
+        if response.status() == METHOD_NOT_ALLOWED {
+            return Err(Failure::not_found("the scheduler cannot check a lock"));
+        }
         let is_conflict = response.status() == CONFLICT;
         match response.bytes() {
             Err(failure) if is_conflict => Ok(Some(failure.message)),
