@@ -1,35 +1,20 @@
 //! Predicts whether the masters refuse a task for its role's task bounds, so that no running task is stopped for it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use proffer_proto::internal::registry;
 use proffer_proto::internal::task_bounds::EffectiveBounds;
 use proffer_proto::resources::Scalar;
 use proffer_proto::{Rejection, roles};
-use proffer_sdk::Masters;
-use proffer_sdk::operator::{OperatorClient, TaskBounds};
+use proffer_sdk::operator::TaskBounds;
 
 use crate::task_resources::TaskResources;
-
-/// The timeout of a request, which blocks a scheduler's event loop.
-const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The task bounds that are set, by role.
 #[derive(Debug, Default)]
 pub struct Bounds(pub BTreeMap<String, TaskBounds>);
 
 impl Bounds {
-    /// Creates a client for [`Self::fetch`].
-    pub fn client(masters: Masters) -> OperatorClient {
-        OperatorClient::new(masters).timeout(TIMEOUT)
-    }
-
-    /// Fetches the bounds that the client may read. There are none after a failure, which must not block a change.
-    pub async fn fetch(operator: &mut OperatorClient) -> Self {
-        Self(operator.get_task_bounds().await.unwrap_or_default().by_role)
-    }
-
     /// Checks one task of a role.
     pub fn check(&self, role: &str, task: &TaskResources) -> Result<(), Rejection> {
         let bounds = self.effective(role);

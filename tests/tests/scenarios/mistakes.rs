@@ -8,6 +8,7 @@ mod regressions;
 mod runner;
 mod services;
 mod site;
+mod streaming;
 mod traffic;
 
 use Outcome::{Paused, Refused, RolledBack};
@@ -18,6 +19,9 @@ enum Kind {
     Volume,
     Package,
     Batch,
+    Stream,
+    /// A streaming job beside a broker.
+    Kafka,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,14 +41,16 @@ const SERVICES: &[Kind] = &[Kind::Stateless, Kind::Volume, Kind::Package];
 const STATELESS: &[Kind] = &[Kind::Stateless];
 const STATEFUL: &[Kind] = &[Kind::Volume, Kind::Package];
 const TASKS: &[Kind] = &[Kind::Stateless, Kind::Volume, Kind::Package, Kind::Batch];
+const STREAM: &[Kind] = &[Kind::Stream];
+const ALL: &[Kind] = &[Kind::Stateless, Kind::Volume, Kind::Package, Kind::Batch, Kind::Stream];
 
 #[rustfmt::skip]
 const MISTAKES: &[(&str, &[Case])] = &[
     ("a mistyped secret", &[
-        (TASKS, "env: {KEY: '{{secret.shop/kye}}'}", Refused, "there is no secret `shop/kye`"),
+        (ALL, "env: {KEY: '{{secret.shop/kye}}'}", Refused, "there is no secret `shop/kye`"),
     ]),
     ("another team's secret", &[
-        (TASKS, "env: {KEY: '{{secret.backlog/key}}'}", Refused, "may not use the secret"),
+        (ALL, "env: {KEY: '{{secret.backlog/key}}'}", Refused, "may not use the secret"),
     ]),
     ("a missing secret in a file", &[
         (TASKS, "files: [{path: tls.key, secret: shop/tls}]", Refused, "there is no secret `shop/tls`"),
@@ -53,28 +59,28 @@ const MISTAKES: &[(&str, &[Case])] = &[
         (SERVICES, "sidecars: [{name: log, command: x, env: {KEY: '{{secret.shop/log}}'}}]", Refused, "`shop/log`"),
     ]),
     ("more memory than any agent has", &[
-        (TASKS, "mem: 64GiB", Refused, "mem"),
+        (ALL, "mem: 64GiB", Refused, "mem"),
     ]),
     ("more CPUs than any agent has", &[
-        (TASKS, "cpus: 50", Refused, "cpus"),
+        (ALL, "cpus: 50", Refused, "cpus"),
     ]),
     ("more disk than any agent has", &[
-        (TASKS, "disk: 100GiB", Refused, "disk"),
+        (ALL, "disk: 100GiB", Refused, "disk"),
     ]),
     ("a GPU that no agent has", &[
-        (TASKS, "gpus: 1", Refused, "gpus"),
+        (ALL, "gpus: 1", Refused, "gpus"),
     ]),
     ("a mistyped custom resource", &[
-        (TASKS, "resources: {licences: 1}", Refused, "licences"),
+        (ALL, "resources: {licences: 1}", Refused, "licences"),
     ]),
     ("more memory than the quota", &[
-        (TASKS, "mem: 3500", Refused, "the quota of role shop"),
+        (ALL, "mem: 3500", Refused, "the quota of role shop"),
     ]),
     ("a limit above the role's bound", &[
-        (TASKS, "limits: {mem: 9000}", Refused, "mem_limit_max"),
+        (ALL, "limits: {mem: 9000}", Refused, "mem_limit_max"),
     ]),
     ("a constraint that no agent matches", &[
-        (TASKS, "constraints: [[rack, CLUSTER, r9]]", Refused, "rack"),
+        (ALL, "constraints: [[rack, CLUSTER, r9]]", Refused, "rack"),
     ]),
     ("a constraint that leaves too few hosts", &[
         (STATELESS, "constraints: [[hostname, UNIQUE]]", Refused, "UNIQUE"),
@@ -96,7 +102,7 @@ const MISTAKES: &[(&str, &[Case])] = &[
         (&[Kind::Stateless, Kind::Volume, Kind::Batch], "role: billing", Refused, "billing"),
     ]),
     ("a mistyped field", &[
-        (TASKS, "memory: 128", Refused, "memory"),
+        (ALL, "memory: 128", Refused, "memory"),
     ]),
     ("a mistyped path of the data", &[
         (STATEFUL, "volumes: [{path: dta, persistent: {size: 16}}]", Refused, "in place of the data at `data`"),
@@ -121,9 +127,11 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ]),
     ("an image in the wrong registry", &[
         (SERVICES, "image: 'CLOSED_ADDRESS/shop:main'", RolledBack, "image"),
+        (STREAM, "image: 'CLOSED_ADDRESS/shop:main'", RolledBack, "image"),
     ]),
     ("an artifact on the wrong server", &[
         (SERVICES, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "fetch"),
+        (STREAM, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "fetch"),
     ]),
     ("a failing migration", &[
         (SERVICES, "init: [{name: migrate, command: 'echo no table orders >&2; exit 3'}]", RolledBack, "no table orders"),
@@ -140,6 +148,67 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ("a crash where the specification asks for a pause", &[
         (SERVICES, "command: exit 9, update: {on_failure: pause}", Paused, "code 9"),
     ]),
+    ("a mistyped secret that only the masters can see", &[
+        (STREAM, "env: {KEY: '{{secret.all/kye}}'}", RolledBack, "all/kye"),
+    ]),
+    ("a forgotten secret", &[
+        (STREAM, "env: null", Refused, "--secret KEY=shop/key"),
+    ]),
+    ("a wrong password", &[
+        (STREAM, "env: {KEY: sesam}", RolledBack, "password authentication failed"),
+    ]),
+    ("a mistyped variable", &[
+        (STREAM, "'KEY' => 'KYE'", Refused, "KYE"),
+    ]),
+    ("a mistyped table", &[
+        (STREAM, "'orders' => 'ordres'", Refused, "ordres"),
+        (STREAM, "/*more*/ => CREATE SOURCE t (n BIGINT) WITH (POSTGRES, password_env = 'KEY', table = 'ordres', bounded = 'true'); INSERT INTO o SELECT n FROM t;", Refused, "ordres"),
+    ]),
+    ("a mistyped column", &[
+        (STREAM, "SELECT n FROM s => SELECT n AS m FROM s", Refused, "has no column"),
+        (STREAM, "SELECT n FROM s => SELECT nn FROM s", Refused, "nn"),
+    ]),
+    ("a key that the table lacks", &[
+        (STREAM, "'orders' => 'orders', key = 'n'", Refused, "unique constraint"),
+    ]),
+    ("a mistyped path of the input", &[
+        (STREAM, "orders.json => order.json", Refused, "no file matches"),
+        (STREAM, "/input/ => /imput/", Refused, "does not exist"),
+    ]),
+    ("a directory that cannot be written", &[
+        (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'files', path = '/usr/shop') AS SELECT n FROM s;", Refused, "/usr/shop"),
+        (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'files', path = '/tmp/shop') AS SELECT n FROM s;", Refused, "private to its task"),
+    ]),
+    ("a wrong port", &[
+        (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'http', url = 'http://CLOSED_ADDRESS/') AS SELECT n FROM s;", Refused, "failed to connect"),
+        (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'socket', address = 'tcp://CLOSED_ADDRESS') AS SELECT n FROM s;", Refused, "failed to connect"),
+        (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'kafka', brokers = 'CLOSED_ADDRESS', topic = 't') AS SELECT n FROM s;", Refused, "does not work: x"),
+    ]),
+    ("a mistyped topic", &[
+        (&[Kind::Kafka], "/*more*/ => CREATE SINK x WITH (KAFKA, topic = 'ordres') AS SELECT n FROM s;", Refused, "ordres"),
+        (&[Kind::Kafka], "/*more*/ => CREATE SOURCE t (n BIGINT) WITH (KAFKA, topic = 'ordres'); INSERT INTO o SELECT n FROM t;", Refused, "ordres"),
+    ]),
+    ("a mistyped option", &[
+        (STREAM, "table = => tabel =", Refused, "table"),
+    ]),
+    ("a query that loses its state", &[
+        (STREAM, "2000 => 2001", Refused, "would lose state"),
+    ]),
+    ("too few workers for the state", &[
+        (STREAM, "workers: 1, mem: 64", Refused, "cannot hold"),
+    ]),
+    ("more workers than the cluster has room for", &[
+        (STREAM, "workers: 10", Refused, "room for 8 of the 10"),
+    ]),
+    ("a mistyped snapshot store", &[
+        (STREAM, "store: /usr/snapshots", RolledBack, "/usr/snapshots"),
+    ]),
+    ("a mistyped host directory", &[
+        (STREAM, "volumes: [/srv/shpo]", RolledBack, "/srv/shpo"),
+    ]),
+    ("a mistyped program of the workers", &[
+        (STREAM, "sql: null, program: [/usr/bin/shpo]", RolledBack, "shpo"),
+    ]),
 ];
 
 /// The mistakes that fit a kind of workload.
@@ -151,6 +220,6 @@ fn cases(kind: Kind) -> impl Iterator<Item = (&'static str, &'static Case)> {
 }
 
 #[test]
-fn each_kind_of_service_meets_at_least_25_mistakes() {
-    assert!(SERVICES.iter().all(|kind| cases(*kind).count() >= 25));
+fn each_long_running_kind_meets_at_least_25_mistakes() {
+    assert!(SERVICES.iter().chain(STREAM).all(|kind| cases(*kind).count() >= 25));
 }

@@ -342,8 +342,12 @@ async fn a_dropped_sink_loses_its_last_output_only_with_consent() -> anyhow::Res
         match remedy {
             "repair" => std::fs::rename(&away, &target)?,
             "roll back" => {
-                jobs.ask(&["update", &script(Some(&target))?, "--wait", "60"]).await?;
+                jobs.ask(&["update", &script(Some(&target))?]).await?;
+                // The sink publishes nothing without its staged file.
+                let reports_it = async || Ok(jobs.ask(&["show", "job"]).await?.contains("trouble       out of"));
+                until("the sink's problem", reports_it).await?;
                 std::fs::rename(&away, &target)?;
+                jobs.ask(&["wait", "job"]).await?;
             }
             "consent" => drop(jobs.ask(&["restart", "job", "--allow-state-loss"]).await?),
             _ => std::fs::create_dir(&target)?,

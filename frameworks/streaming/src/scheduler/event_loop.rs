@@ -24,7 +24,7 @@ use super::cleanup::{self, Cleanup};
 use super::control::Control;
 use super::failures::{Failure, Fault};
 use super::job::{Effect, Job, ProbeResult, TaskEvent};
-use super::launching::request_id;
+use super::launching::{attempt_of_task, request_id};
 use super::monitors::{self, Monitor};
 use super::placement::Search;
 use super::record::Millis;
@@ -543,6 +543,16 @@ impl Scheduler for Streaming {
         if !is_current_task {
             if !proffer_sdk::is_terminal(state) && context.tasks().get(&status.task_id).is_some() {
                 kill_now(context, &status.task_id);
+            }
+            // A worker that was killed for its memory reports no error, and its peers may have exited first.
+            if let Some(TaskEvent::Lost(failure)) =
+                event.filter(|_| status.reason() == Reason::ContainerLimitationMemory)
+                && let Some(attempt) = attempt_of_task(task_id)
+            {
+                self.step(context, &name, |job, now, effects| {
+                    job.on_late_cause(now, attempt, &failure, failure.text.clone(), effects)
+                })
+                .await;
             }
             return;
         }

@@ -289,6 +289,11 @@ fn with_pinned_image(spec: &JobSpec, digest: Option<String>) -> JobSpec {
     spec
 }
 
+/// The attempt in the id of a worker's task: `NAME.INDEX.ATTEMPT-UNIQUE`.
+pub(super) fn attempt_of_task(task_id: &str) -> Option<u64> {
+    task_id.rsplit_once('.')?.1.split_once('-')?.0.parse().ok()
+}
+
 fn new_attempt(name: &str, number: u64, program_version: u64, now: Millis, placements: &[Placement]) -> Attempt {
     let token = uuid::Uuid::new_v4().simple().to_string();
     // A job that is removed and recreated counts from 1 again, and task ids must be unique.

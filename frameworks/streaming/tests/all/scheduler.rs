@@ -495,7 +495,8 @@ async fn a_job_scales_up_after_a_savepoint_when_there_is_capacity() {
     // The savepoint taken for the stop is not kept once the job resumes.
     let last = Savepoint {
         epoch: 11,
-        ..savepoint.clone()
+        manifest: "clicks/attempt-1/11.json".to_owned(),
+        at_ms: 2,
     };
     cluster
         .write(|current| {

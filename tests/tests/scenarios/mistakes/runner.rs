@@ -55,10 +55,16 @@ pub(super) async fn run<W: Workload>(kind: Kind, kills: &[Step]) -> anyhow::Resu
     let selected = std::env::var("PROFFER_MISTAKE").unwrap_or_default();
     // Each kind begins with another step, so that a mistake meets several.
     let mut steps = kills.iter().copied().cycle().skip(kind as usize);
+    let mut refusal_steps = steps.clone();
     let mut failures = Vec::new();
     for (name, case) in cases(kind).filter(|(name, _)| name.contains(&selected)) {
         let (_, _, outcome, _) = case;
-        let kill = steps
+        let turn = if *outcome == Outcome::Refused {
+            &mut refusal_steps
+        } else {
+            &mut steps
+        };
+        let kill = turn
             .next()
             .filter(|step| *outcome != Outcome::Refused || *step == Step::Admission);
         if let Err(error) = make(&mut site, &mut workload, case, kill).await {

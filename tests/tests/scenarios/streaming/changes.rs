@@ -80,10 +80,10 @@ async fn an_update_starts_no_copy_and_names_what_it_resets() -> anyhow::Result<(
     stream(&jobs, 0, &format!("update {file} --no-probe --wait 60")).await?;
 
     // A new job may come before its secret and its agents.
-    let early = format!("run {copy} --secret KEY=all/later --mem 900GiB --detach");
+    let early = format!("run {copy} --secret KEY=shop/later --mem 900GiB --detach");
     let warnings = stream(&jobs, 0, &early).await?;
     for expected in [
-        "all/later",
+        "shop/later",
         "no agent is that large",
         "`billing` writes to the same place",
     ] {

@@ -78,7 +78,9 @@ impl Job {
     /// Records that the master rejected the launch. Task updates then report the dropped tasks.
     pub fn on_launch_rejected(&mut self, reason: &str, effects: &mut Vec<Effect>) {
         let summary = "the master rejected the launch";
-        self.record.last_failure = Some(format!("{summary}: {reason}"));
+        let failure = Failure::new(Fault::Others, format!("{summary}: {reason}"));
+        self.blame_change(&failure);
+        self.record.last_failure = Some(failure.text);
         self.record.failure_summary = Some(summary.to_owned());
         effects.push(Effect::Keep);
     }
@@ -324,13 +326,24 @@ impl Job {
             self.failures.record_worker_error(error.attempt, &failure);
             return;
         }
-        // The attempt's failure was already recorded from a task update.
+        self.on_late_cause(now, error.attempt, &failure, summary, effects);
+    }
+
+    /// Handles the cause of an attempt's failure, which was already recorded from another task update.
+    pub(in crate::scheduler) fn on_late_cause(
+        &mut self,
+        now: Millis,
+        attempt: u64,
+        failure: &Failure,
+        summary: String,
+        effects: &mut Vec<Effect>,
+    ) {
         let can_fail = matches!(self.record.outcome, None | Some(Outcome::Failed(_)));
-        if can_fail && self.failures.record_worker_error(error.attempt, &failure) {
+        if can_fail && self.failures.record_worker_error(attempt, failure) {
             self.record.last_failure = Some(failure.text.clone());
             self.record.failure_summary = Some(summary);
             effects.push(Effect::Keep);
-            self.give_up(now, &failure, effects);
+            self.give_up(now, failure, effects);
         }
     }
 }
