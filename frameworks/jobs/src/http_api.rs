@@ -94,10 +94,10 @@ fn query<T: Serialize + Send + 'static>(
     })
 }
 
+type ChangeById<T> = for<'a> fn(&'a mut Jobs, &'a mut Context<Request>, Change, String) -> Pending<'a, Accepted<T>>;
+
 /// A route that changes one job, and has no body.
-fn action<T: Repeatable>(
-    function: for<'a> fn(&'a mut Jobs, &'a mut Context<Request>, Change, String) -> Pending<'a, Accepted<T>>,
-) -> MethodRouter<Arc<Api>> {
+fn action<T: Repeatable>(function: ChangeById<T>) -> MethodRouter<Arc<Api>> {
     post(
         move |session: Session, request: RequestId, Path(id): Path<String>| async move {
             session

@@ -203,19 +203,7 @@ mod tests {
     }
 
     #[test]
-    /// Returns a message if the source works, but has no input.
-    pub(crate) fn probe_source(
-        columns: &Columns,
-        options: &BTreeMap<String, String>,
-    ) -> Result<Option<String>, ConnectError> {
-        parse_source(columns, options).map_err(invalid_options)?.probe()
-    }
-
-    pub(crate) fn probe_sink(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), ConnectError> {
-        parse_sink(schema, options).map_err(invalid_options)?.0.probe()
-    }
-
-    pub(crate) fn invalid_options_fail_at_open() {
+    fn invalid_options_fail_at_open() {
         let context = SourceContext {
             index: 0,
             peers: 1,
