@@ -257,7 +257,8 @@ fn show_installed(format: Format, installation: &Installation, schedules: &[Sche
     }
     if installation.is_incomplete() {
         lines.push(format!(
-            "not all services have these options; `proffer package upgrade {name}` applies them"
+            "not all services have these options; `proffer package upgrade {name}` applies them. If they were rolled \
+             back, correct them with its --set or --unset"
         ));
     } else if state != "ready" {
         lines.push("`proffer service show ID` explains what a service waits for".to_owned());

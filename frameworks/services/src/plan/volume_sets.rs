@@ -535,7 +535,9 @@ fn is_unneeded(service: &Service, volume_set: &VolumeSet) -> bool {
     let index = volume_set.instance.index;
     let surplus = !service.is_wanted(index) && !service.slots.contains_key(&index);
     if !volume_set.volumes.is_empty() {
-        return surplus && service.spec.persistence.scale_down == ScaleDown::Delete;
+        // The update that removed the instance, or that set the policy, may still be rolled back.
+        let is_final = service.removed || service.rollout.state == super::RolloutState::Done;
+        return surplus && is_final && service.spec.persistence.scale_down == ScaleDown::Delete;
     }
     let moves = !service.has_stable_identity() || service.must_evacuate(&volume_set.agent.agent_id);
     surplus || moves && !service.has_task(index)

@@ -41,7 +41,9 @@ impl Versions {
             }
         }
         if !current.per_agent && !spec.per_agent {
-            spec.instances = current.instances;
+            // Instances that the failed update has removed return to their volumes.
+            let with_volumes = if spec.is_stateful() { spec.instances } else { 0 };
+            spec.instances = current.instances.max(with_volumes);
         }
         keep_protections(&mut spec, current);
         spec

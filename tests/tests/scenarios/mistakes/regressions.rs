@@ -130,17 +130,20 @@ async fn a_parked_volume_survives_rollbacks_and_grows_for_an_import() -> anyhow:
     )
     .await?;
     let parked = site.get(STATUS).await?["instances"][1]["volumes"].clone();
-    apply(&mut site, 0, VOLUME).await?;
-    apply(
-        &mut site,
-        1,
-        &format!("{VOLUME}, command: exit 1, update: {{min_ready_seconds: 30}}"),
-    )
+    let smaller_and_broken =
+        format!("{VOLUME}, command: exit 1, persistence: {{scale_down: delete}}, update: {{min_ready_seconds: 30}}");
+    apply(&mut site, 1, &smaller_and_broken).await?;
+    until("both instances", async || {
+        Ok(site.get(STATUS).await?["verdict"]["state"] == "done")
+    })
     .await?;
+    assert_eq!(site.get(STATUS).await?["instances"][1]["volumes"], parked);
+    apply(&mut site, 0, VOLUME).await?;
+    apply(&mut site, 1, &smaller_and_broken).await?;
     ensure!(
         site.run("service show shop")
             .await?
-            .contains("last change (version 3): rolled back")
+            .contains("last change (version 5): rolled back")
     );
     let warning = site.exits(0, "service rollback shop 1 --wait 60").await?;
     ensure!(
