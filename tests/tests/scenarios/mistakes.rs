@@ -188,6 +188,12 @@ const MISTAKES: &[(&str, &[Case])] = &[
         (&[Kind::Kafka], "/*more*/ => CREATE SINK x WITH (KAFKA, topic = 'ordres') AS SELECT n FROM s;", Refused, "ordres"),
         (&[Kind::Kafka], "/*more*/ => CREATE SOURCE t (n BIGINT) WITH (KAFKA, topic = 'ordres'); INSERT INTO o SELECT n FROM t;", Refused, "ordres"),
     ]),
+    ("the wrong format", &[
+        (STREAM, "'files', => 'files', format = 'csv',", Refused, "does not work: s"),
+    ]),
+    ("an option that ends the job", &[
+        (STREAM, "'files', => 'files', bounded = 'true',", Refused, "would finish"),
+    ]),
     ("a mistyped option", &[
         (STREAM, "table = => tabel =", Refused, "table"),
     ]),

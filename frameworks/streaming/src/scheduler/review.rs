@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 
 use proffer_sdk::proto::Rejection;
+use proffer_stream_engine::connect::has_end;
 use proffer_stream_engine::internal::stores_table;
-use proffer_stream_engine::plan::Plan;
+use proffer_stream_engine::plan::{Kind, Plan};
 use proffer_stream_engine::update::{self, Action, StepChange, Update};
 use serde::Serialize;
 
@@ -164,6 +165,12 @@ impl Proposal<'_> {
                     "`{name}` was not changed, because it would lose state; to accept that, add --allow-state-loss"
                 ));
             }
+            if is_bounded(plan) && !is_bounded(old_plan) && !has_consent {
+                review.refuse(format!(
+                    "`{name}` was not changed, because all its sources would be bounded, so it would finish for good; \
+                     to accept that, add --allow-state-loss"
+                ));
+            }
         } else if changes_script {
             let reason = "the snapshot was not written by a script that can be compared with the new one";
             match has_consent {
@@ -263,4 +270,11 @@ impl Proposal<'_> {
         let number = self.lineage.next_reload(self.now);
         tables.iter().map(move |table| (table.clone(), number))
     }
+}
+
+fn is_bounded(plan: &Plan) -> bool {
+    !plan
+        .nodes
+        .iter()
+        .any(|node| matches!(&node.kind, Kind::Source(source) if !has_end(&source.options)))
 }

@@ -44,6 +44,10 @@ impl Streaming {
         let failed = stored.record.versions.version;
         let restored = fallback.version;
         let facts = fallback.facts.clone();
+        // A worker's error may have remedies that would harm the restored job.
+        let reason = format!(
+            "the job returns to version {restored} by itself, and needs no repair. The change failed with: {reason}"
+        );
         stored.restore(fallback, &reason, now);
         self.store.save(&stored).await?;
         job.on_rolled_back(now, stored, facts, was_launched, &mut effects);

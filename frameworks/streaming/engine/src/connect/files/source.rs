@@ -23,7 +23,7 @@ use super::lines::stored_fingerprint;
 use super::source_file::SourceFile;
 use crate::connect::{
     ConnectError, Discovered, Growth, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory,
-    Split,
+    Split, probe,
 };
 
 /// The pause after a directory listing, as a multiple of the time that the listing took. Listing thus takes at most 2 %
@@ -70,6 +70,10 @@ impl SourceFactory for SourceConfig {
             copies: CopyTracker::default(),
             last_warning: String::new(),
         }))
+    }
+
+    fn probe(self: Box<Self>) -> Result<Option<String>, ConnectError> {
+        probe::sample(self)
     }
 }
 

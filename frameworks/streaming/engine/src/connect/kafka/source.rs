@@ -18,6 +18,7 @@ use super::reader::{QueueHandle, QueuePoll, ReaderHandle, Settings, Start, Topic
 use super::schema_registry::{Registry, SchemaLookups};
 use crate::connect::{
     ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
+    probe,
 };
 use crate::expr::compile_regex;
 use crate::format::{Batcher, BinaryFormat, Columns, DecodeError, Decoding};
@@ -108,6 +109,10 @@ impl SourceFactory for SourceConfig {
             config: *self,
             restored_splits: None,
         }))
+    }
+
+    fn probe(self: Box<Self>) -> Result<Option<String>, ConnectError> {
+        probe::sample(self)
     }
 }
 

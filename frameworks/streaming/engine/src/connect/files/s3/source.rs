@@ -12,7 +12,9 @@ use super::listing::{KeyFilter, Lister, Listing, OBJECTS_MAX};
 use super::object::ObjectId;
 use super::split::{ObjectSplit, ReaderContext};
 use super::task::background;
-use crate::connect::{ConnectError, Discovered, OptionError, Options, Source, SourceContext, SourceFactory, Split};
+use crate::connect::{
+    ConnectError, Discovered, OptionError, Options, Source, SourceContext, SourceFactory, Split, probe,
+};
 
 /// The number of objects that one worker reads at a time.
 const READERS_MAX: usize = 4;
@@ -82,6 +84,10 @@ impl SourceFactory for SourceConfig {
             draining_since: None,
             missing: None,
         }))
+    }
+
+    fn probe(self: Box<Self>) -> Result<Option<String>, ConnectError> {
+        probe::sample(self)
     }
 }
 
