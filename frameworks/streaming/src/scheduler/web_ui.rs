@@ -476,7 +476,7 @@ mod tests {
 
     #[test]
     fn a_long_migration_is_no_finding_unless_it_has_a_problem() {
-        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0, None);
+        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0);
         let report = json!({
             "job": "a", "attempt": 1, "index": 0, "phase": "running", "workers": 1, "alive": 1, "epoch": 1, "committed": 0,
             "committed_age_ms": 600_000, "savepoints": [], "vertices": [], "memory_bytes": 0, "troubles": [],
@@ -491,7 +491,7 @@ mod tests {
 
     #[test]
     fn a_warning_is_a_finding_and_a_pause_is_none() {
-        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0, None);
+        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0);
         job.phase = JobPhase::Running;
         let health = |details: &JobDetails, condition| {
             let health = with_warning(summary(condition, "running", String::new()), &job, details);
@@ -513,7 +513,7 @@ mod tests {
 
     #[test]
     fn a_job_that_keeps_failing_to_start_keeps_one_state_until_it_runs() {
-        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0, None);
+        let mut job = JobStatus::of(&Job::new(Record::new(JobSpec::sql("a", "x"), 1, 0), 0), 0);
         let mut history = JobHistory::new(Instant::now());
         for (phase, restarts, state) in [
             (JobPhase::Starting, 0, "starting"),
