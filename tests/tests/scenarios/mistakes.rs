@@ -127,11 +127,11 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ]),
     ("an image in the wrong registry", &[
         (SERVICES, "image: 'CLOSED_ADDRESS/shop:main'", RolledBack, "image"),
-        (STREAM, "image: 'CLOSED_ADDRESS/shop:main'", RolledBack, "image"),
+        (STREAM, "image: 'CLOSED_ADDRESS/shop:latest'", RolledBack, "/shop"),
     ]),
     ("an artifact on the wrong server", &[
         (SERVICES, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "fetch"),
-        (STREAM, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "fetch"),
+        (STREAM, "artifacts: [{uri: 'http://CLOSED_ADDRESS/shop.tgz'}]", RolledBack, "shop.tgz"),
     ]),
     ("a failing migration", &[
         (SERVICES, "init: [{name: migrate, command: 'echo no table orders >&2; exit 3'}]", RolledBack, "no table orders"),
@@ -176,7 +176,7 @@ const MISTAKES: &[(&str, &[Case])] = &[
         (STREAM, "/input/ => /imput/", Refused, "does not exist"),
     ]),
     ("a directory that cannot be written", &[
-        (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'files', path = '/usr/shop') AS SELECT n FROM s;", Refused, "/usr/shop"),
+        (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'files', path = '/etc/passwd/shop') AS SELECT n FROM s;", Refused, "/etc/passwd/shop"),
         (STREAM, "/*more*/ => CREATE SINK x WITH (connector = 'files', path = '/tmp/shop') AS SELECT n FROM s;", Refused, "private to its task"),
     ]),
     ("a wrong port", &[

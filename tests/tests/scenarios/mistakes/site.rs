@@ -32,6 +32,7 @@ impl Site {
         let mut cluster = builder
             .role("shop")
             .role("backlog")
+            .agent_arg("--host-volumes=/var/tmp")
             .default_offer_patience()
             .start()
             .await?;
