@@ -529,7 +529,7 @@ async fn a_job_scales_up_after_a_savepoint_when_there_is_capacity() {
     cluster.write(|current| current.epoch = 20).await;
     cluster.change(Change::Restart(Some(9))).await.unwrap();
     let told = assignment(&cluster.launched().await[0]);
-    assert_eq!((told.attempt, told.begin.epoch), (4, 9));
+    assert_eq!((told.attempt, told.begin.epoch), (5, 9), "the fence has taken a number");
     assert_eq!(told.begin.manifest.unwrap(), "clicks/attempt-1/9.json");
 }
 

@@ -75,6 +75,7 @@ impl Script {
         };
         match words[..] {
             ["runs"] => job.on_status(now, status(attempt), &mut effects),
+            ["publishes"] => self.publishes(now, 0),
             ["starts", alive] => {
                 let mut status = status(attempt);
                 let alive = alive.parse().unwrap();
@@ -247,7 +248,7 @@ fn a_job_is_placed_again_if_it_cannot_start_or_fails_twice() {
         "0 places 0          => launch(a0)
          10 failed 0 71
          20 places 1         => launch(a1)
-         30 runs
+         30 publishes
          20000 failed 0 71   => launch(a1)
          20010 runs
          20020 failed 0 71
@@ -509,7 +510,7 @@ fn an_attempt_starts_from_the_requested_point() {
         }
     };
     assert_eq!(begins(None), (10, 7, Some("m7".to_owned()), 1, None));
-    assert_eq!(begins(Some(StartPoint::Anew)), (10, 0, None, 1, None));
+    assert_eq!(begins(Some(StartPoint::Anew)), (10, 0, None, 2, None));
     assert_eq!(
         begins(Some(StartPoint::Savepoint(savepoint))),
         (10, 4, Some("m4".to_owned()), 1, None)

@@ -20,7 +20,7 @@ impl Script {
         script
     }
 
-    fn publishes(&mut self, now: Millis, state_bytes: u64) {
+    pub(super) fn publishes(&mut self, now: Millis, state_bytes: u64) {
         let need = 3 * state_bytes / self.job.placements().len() as u64;
         let diagnostics =
             json!({"readiness": {"has_published": true, "is_working": true}, "memory_need": {"bytes": need}});
