@@ -23,6 +23,13 @@ pub(super) const ROWS: &[Row] = &[
             name: "a_team_cannot_use_up_the_roles_of_streaming_jobs",
         },
     },
+    Row {
+        limit: "concurrent changes of streaming jobs",
+        check: Check::Test {
+            file: "sdk/src/internal/tests.rs",
+            name: "a_team_at_its_share_waits_while_others_are_served",
+        },
+    },
 ];
 
 /// Submits a job that no agent can run, with a variable of `bytes`.
