@@ -343,6 +343,7 @@ fn attribute_constraint(constraint: &Constraint) -> Option<AttributeConstraint> 
     match constraint {
         Constraint::Equals(..) if is_text => Some(attribute.equals(value)),
         Constraint::Equals(..) => Some(attribute.exists()),
+        Constraint::NotEquals(..) if constraint.is_executor() => None,
         Constraint::NotEquals(..) => is_text.then(|| attribute.differs(value)),
     }
 }

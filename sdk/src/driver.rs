@@ -8,6 +8,8 @@
 //! While too many calls are unanswered, the driver delivers no events, messages or ticks, because their handlers could
 //! make more calls.
 
+mod store;
+
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -19,10 +21,12 @@ use proffer_units::backoff::Backoff;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::attempts::Attempts;
 use crate::batch::Batch;
 use crate::call_backlog::CALLS_MAX;
 use crate::calls::{CallError, Calls, build};
 use crate::connection::{Connector, Disconnected, Events, REMOVED_MESSAGE, SubscribeRejected, is_heartbeat};
+use crate::fenced_store::FencedStore;
 use crate::forwarded_requests::Requests;
 use crate::framework_id_store::FrameworkIdStore;
 use crate::messages::{self, Sender};
@@ -32,12 +36,10 @@ use crate::outgoing_calls::CallQueues;
 use crate::publisher::Publisher;
 use crate::reconcile::Reconciler;
 use crate::scheduler::{Context, ExitMode, Offers, Options, Outbox, Scheduler, Stopper, outlives_subscription};
-use crate::tasks::launched_tasks;
+use crate::tasks::{is_over, launched_tasks};
 
 /// How long to wait for queued calls at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// A new leader drops the kill of a task whose agent has not reregistered. So the first retries of a subscription come soon.
-const KILL_RETRY_FIRST: Duration = Duration::from_secs(1);
 
 /// The maximum number of events in a batch, which bounds how long the batch delays messages and ticks.
 const BATCH_EVENTS_MAX: usize = 256;
@@ -107,14 +109,13 @@ pub struct Driver<S: Scheduler> {
     /// Holds offers back after a failover, until the scheduler knows all of its tasks.
     gate: OfferGate,
     id_store: Option<FrameworkIdStore>,
+    store: Option<FencedStore>,
     /// The HTTP requests that the masters have forwarded to this scheduler.
     requests: Requests,
     /// The current `FrameworkInfo`. The scheduler's HTTP port uses it to authorize requests.
     framework_info: watch::Sender<FrameworkInfo>,
     ticks: Option<tokio::time::Interval>,
     next_kill_retry: Instant,
-    /// The delay before that retry.
-    kill_retry_delay: Duration,
     /// Status updates that the driver generates itself, for the tasks of a rejected ACCEPT.
     synthetic_updates: VecDeque<TaskStatus>,
     batch: Batch,
@@ -155,10 +156,10 @@ impl<S: Scheduler> Driver<S> {
                 .id_kept_as
                 .as_ref()
                 .map(|name| FrameworkIdStore::new(options.masters.clone(), name)),
+            store: None,
             requests: Requests::default(),
             ticks,
             next_kill_retry: Instant::now() + options.kill_interval,
-            kill_retry_delay: options.kill_interval,
             synthetic_updates: VecDeque::new(),
             batch: Batch::default(),
             deferred_calls: Vec::new(),
@@ -210,6 +211,9 @@ impl<S: Scheduler> Driver<S> {
                 ControlFlow::Continue(subscription) => subscription,
                 ControlFlow::Break(exit_mode) => return Ok((self.scheduler, exit_mode)),
             };
+            if !self.repair_store().await {
+                continue;
+            }
             let (queues, failures) = CallQueues::start(calls.clone());
             // Keep the stream open during shutdown. Otherwise the framework counts as disconnected and may be removed.
             let disconnected = match self.serve(&mut events, &queues, failures).await? {
@@ -217,6 +221,9 @@ impl<S: Scheduler> Driver<S> {
                     Ok(()) => {
                         if let (ExitMode::Teardown, Some(id_store)) = (exit_mode, &self.id_store) {
                             id_store.delete().await;
+                        }
+                        if let (ExitMode::Teardown, Some(attempts)) = (exit_mode, &mut self.context.attempts) {
+                            attempts.clear().await;
                         }
                         return Ok((self.scheduler, exit_mode));
                     }
@@ -246,6 +253,7 @@ impl<S: Scheduler> Driver<S> {
         let connecting = connect(connector, subscribe, id_store.as_ref());
         tokio::pin!(connecting);
         loop {
+            self.step_down_if_fenced();
             match self.context.exit_mode {
                 Some(exit_mode @ (ExitMode::Stop | ExitMode::StepDown)) => return Ok(ControlFlow::Break(exit_mode)),
                 // There is nothing to tear down.
@@ -293,6 +301,7 @@ impl<S: Scheduler> Driver<S> {
             let reconcile_at = self.reconciler.wake_at();
             let gate_at = self.gate.wake_at();
             let revive_at = self.context.demand.wake_at();
+            let attempts_at = self.context.attempts.as_ref().and_then(Attempts::wake_at);
             let has_capacity = !queues.backlog().is_full();
             tokio::select! {
                 event = events.next() => match event {
@@ -321,8 +330,11 @@ impl<S: Scheduler> Driver<S> {
                     }
                     self.release_held_offers().await;
                 }
-                () = tokio::time::sleep_until(self.next_kill_retry), if has_capacity => self.resend_kills(queues, self.kill_retry_delay.saturating_mul(2)),
+                () = tokio::time::sleep_until(self.next_kill_retry), if has_capacity => self.resend_kills(queues),
                 () = tokio::time::sleep_until(revive_at.unwrap_or(reconcile_at)), if revive_at.is_some() => {}
+                () = tokio::time::sleep_until(attempts_at.unwrap_or(reconcile_at)), if attempts_at.is_some() && self.context.connected => {
+                    self.deliver_results().await;
+                }
                 call = publisher.next() => queues.send(call),
             }
             while let Some(status) = self.synthetic_updates.pop_front() {
@@ -331,13 +343,18 @@ impl<S: Scheduler> Driver<S> {
             if let Some(disconnected) = self.complete_batch(events, queues).await? {
                 return Ok(ControlFlow::Continue(disconnected));
             }
+            if self.context.connected && self.context.exit_mode.is_none() {
+                self.scheduler.after_event(&mut self.context);
+            }
             // The demand follows the launches, which lower the master's counts.
-            self.send_queued(queues);
+            self.send_queued(queues).await;
             self.context.sync_demand();
             if !self.framework_info.is_closed() && *self.framework_info.borrow() != self.context.framework {
                 self.framework_info.send_replace(self.context.framework.clone());
             }
-            self.send_queued(queues);
+            self.send_queued(queues).await;
+            self.acknowledge_results(queues).await;
+            self.step_down_if_fenced();
             if let Some(exit_mode) = self.context.exit_mode {
                 return Ok(ControlFlow::Break(exit_mode));
             }
@@ -365,15 +382,15 @@ impl<S: Scheduler> Driver<S> {
                 Some(Err(disconnected)) => return Ok(Some(disconnected)),
                 None => break,
             }
-            self.send_queued(queues);
+            self.send_queued(queues).await;
         }
         let (started, batch) = (Instant::now(), std::mem::take(&mut self.batch));
         if !batch.offers.is_empty() && self.context.exit_mode.is_none() {
             self.deliver_offers(batch.offers).await;
         }
         self.scheduler.flush(&mut self.context).await;
-        self.send_queued(queues);
-        if self.context.exit_mode != Some(ExitMode::StepDown) {
+        self.send_queued(queues).await;
+        if !self.step_down_if_fenced() {
             batch.acknowledgements.into_iter().for_each(|call| queues.send(call));
         }
         self.batch = Batch::after(started.elapsed());
@@ -445,18 +462,14 @@ impl<S: Scheduler> Driver<S> {
         let framework_id = context.framework_id.clone().unwrap_or_default();
         tracing::info!(framework_id = framework_id.value, "subscribed");
         context.reconciled |= !is_failover;
-        if let Some(id_store) = self.id_store.as_ref().filter(|_| !self.was_registered)
-            && let Err(error) = id_store.store(&framework_id).await
-        {
-            tracing::error!(
-                error = &error as &dyn std::error::Error,
-                "failed to store the framework id"
-            );
+        for known in context.attempts.iter_mut().flat_map(Attempts::subscribed) {
+            context.tasks.insert(known);
         }
         if std::mem::replace(&mut self.was_registered, true) {
             self.scheduler.reregistered(context).await;
         } else {
-            self.scheduler.registered(context, &framework_id).await;
+            self.store_framework_id().await;
+            self.scheduler.registered(&mut self.context, &framework_id).await;
         }
         for call in std::mem::take(&mut self.deferred_calls) {
             queues.send(call);
@@ -480,10 +493,20 @@ impl<S: Scheduler> Driver<S> {
         if !open.is_empty() {
             queues.send(build::reconcile_operations(open));
         }
-        self.resend_kills(queues, KILL_RETRY_FIRST);
+        self.resend_kills(queues);
     }
 
-    /// Delivers an update unless it is a duplicate, and acknowledges it either way.
+    async fn store_framework_id(&mut self) {
+        if let (Some(id_store), Some(framework_id)) = (&self.id_store, &self.context.framework_id)
+            && let Err(error) = id_store.store(framework_id).await
+        {
+            let error = &error as &dyn std::error::Error;
+            tracing::error!(error, "failed to store the framework id");
+        }
+    }
+
+    /// Delivers an update unless it is a duplicate. Acknowledges it, unless it is the result of an attempt or the
+    /// scheduler steps down.
     async fn update(&mut self, mut status: TaskStatus, queues: &CallQueues) {
         match self.gate.observe(&status) {
             ProbeOutcome::Task => {}
@@ -500,19 +523,42 @@ impl<S: Scheduler> Driver<S> {
             status.state = TaskState::TaskDropped.into();
             status.reason = Some(task_status::Reason::GangCancelled.into());
         }
+
+        let is_killed = self.context.tasks.has_pending_kill(&status.task_id);
         if self.context.tasks.is_new(&status) {
-            self.context.tasks.track(&status);
-            self.context.demand.observe_update();
-            self.scheduler.update(&mut self.context, status.clone()).await;
+            self.deliver_update(&status).await;
         }
         self.context.tasks.delivered(&status);
-        self.send_queued(queues);
-        let ids = status.agent_id.zip(status.uuid);
-        let acknowledgement = ids.map(|(agent_id, uuid)| build::acknowledge(agent_id, status.task_id, uuid));
+        let attempts = self.context.attempts.as_mut();
+        let is_result = attempts.is_some_and(|attempts| attempts.observe(&status, is_killed));
+        if is_result {
+            self.deliver_results().await;
+        }
+        self.send_queued(queues).await;
+
+        let acknowledgement = acknowledgement(status).filter(|_| !is_result && !self.step_down_if_fenced());
         if self.options.batch_updates {
             self.batch.add_update(acknowledgement);
         } else if let Some(call) = acknowledgement {
             queues.send(call);
+        }
+    }
+
+    /// Passes a new update to the scheduler, and kills the task if nobody waits for it.
+    async fn deliver_update(&mut self, status: &TaskStatus) {
+        self.context.tasks.track(status);
+        self.context.demand.observe_update();
+        let attempts = self.context.attempts.as_ref();
+        let is_obsolete = attempts.is_some_and(|attempts| attempts.is_obsolete(&status.task_id));
+        if !is_obsolete {
+            self.scheduler.update(&mut self.context, status.clone()).await;
+        }
+
+        let may_continue = !is_over(status.state()) && status.state() != TaskState::TaskKilling;
+        // A replaced process does not know the tasks of its successor.
+        if may_continue && (is_obsolete || self.scheduler.has_abandoned(&status.task_id)) && !self.step_down_if_fenced()
+        {
+            self.context.kill(&status.task_id);
         }
     }
 
@@ -521,8 +567,10 @@ impl<S: Scheduler> Driver<S> {
         if self.context.operations.is_new(&status) {
             self.scheduler.operation(&mut self.context, status.clone()).await;
         }
-        self.send_queued(queues);
-        if let (Some(uuid), Some(id)) = (status.uuid, status.operation_id) {
+        self.send_queued(queues).await;
+        if let (Some(uuid), Some(id)) = (status.uuid, status.operation_id)
+            && !self.step_down_if_fenced()
+        {
             queues.send(build::acknowledge_operation(status.agent_id, id, uuid.value));
         }
     }
@@ -569,17 +617,13 @@ impl<S: Scheduler> Driver<S> {
         self.defer_queued();
     }
 
-    /// Sends the pending kills. They are sent again after `delay`, or after the usual interval if that is shorter.
-    fn resend_kills(&mut self, queues: &CallQueues, delay: Duration) {
-        self.kill_retry_delay = self.options.kill_interval;
-        for call in self.context.tasks.kills() {
-            queues.send(call);
-            self.kill_retry_delay = delay.min(self.options.kill_interval);
-        }
-        self.next_kill_retry = Instant::now() + self.kill_retry_delay;
+    fn resend_kills(&mut self, queues: &CallQueues) {
+        self.context.tasks.kills().for_each(|call| queues.send(call));
+        self.next_kill_retry = Instant::now() + self.options.kill_interval;
     }
 
-    fn send_queued(&mut self, queues: &CallQueues) {
+    async fn send_queued(&mut self, queues: &CallQueues) {
+        self.save_launches().await;
         for call in self.take_launches() {
             self.send(call, queues);
         }
@@ -597,6 +641,9 @@ impl<S: Scheduler> Driver<S> {
     fn defer_queued(&mut self) {
         // The offers of pending launches are no longer valid. Reconciliation reports the tasks as gone.
         drop(self.take_launches());
+        if let Some(attempts) = &mut self.context.attempts {
+            attempts.cancel_launches("the scheduler had no subscription");
+        }
         while let Ok(call) = self.outbox.try_recv() {
             self.defer(call);
         }
@@ -621,6 +668,11 @@ impl<S: Scheduler> Driver<S> {
         }
         calls
     }
+}
+
+/// Returns the call that acknowledges an update, unless the update needs none.
+fn acknowledgement(status: TaskStatus) -> Option<Call> {
+    Some(build::acknowledge(status.agent_id?, status.task_id, status.uuid?))
 }
 
 /// Subscribes with the stored framework id, unless there is none or the framework was removed. Also returns the

@@ -13,6 +13,7 @@
 //! does not act on. So claim every key that matters by itself.
 //!
 //! The store also repeats the writes that the masters lose in a restore from a backup: see [`restore`](crate::restore).
+//! Pass it to [`Driver::with_store`](crate::Driver::with_store), which starts those repairs and steps down when needed.
 //! Every call fails if no master responds in time, and can then be repeated, for example with
 //! `program::retry_while_unavailable`.
 //!
@@ -35,6 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::sync::RwLock;
 
 use crate::leadership::{Fence, LeadershipError, claim};
 use crate::restore::{KeyVersions, WriteCache};
@@ -68,6 +70,8 @@ pub enum StoreError {
 pub struct Layout {
     claimed: &'static [&'static str],
     unclaimed: &'static [&'static str],
+    /// The prefix of the SDK's own keys, which are claimed too.
+    reserved: Option<&'static str>,
     is_stale: fn(&str, &[u8], &[u8]) -> bool,
 }
 
@@ -77,6 +81,7 @@ impl Layout {
         Self {
             claimed,
             unclaimed: &[],
+            reserved: None,
             is_stale: |_, stored, cached| stored != cached,
         }
     }
@@ -97,8 +102,18 @@ impl Layout {
         self
     }
 
+    pub(crate) fn reserving(mut self, prefix: &'static str) -> Self {
+        // The scheduler may claim all keys, and no key may be claimed twice.
+        self.reserved = Some(prefix).filter(|prefix| !self.is_claimed(prefix));
+        self
+    }
+
+    fn claimed_prefixes(&self) -> impl Iterator<Item = &'static str> {
+        self.claimed.iter().copied().chain(self.reserved)
+    }
+
     fn is_claimed(&self, key: &str) -> bool {
-        self.claimed.iter().any(|prefix| key.starts_with(prefix))
+        self.claimed_prefixes().any(|prefix| key.starts_with(prefix))
     }
 
     /// Returns true if only the scheduler writes the key.
@@ -118,6 +133,8 @@ pub struct FencedStore {
     /// The keys whose last write has an unknown outcome, so that their cached version may be outdated.
     in_doubt: Arc<Mutex<HashSet<String>>>,
     is_replaced: Arc<AtomicBool>,
+    /// Writes share this lock, and a repair holds it alone, because it may write any key.
+    repair_lock: Arc<RwLock<()>>,
 }
 
 /// The result of one write that the masters have applied.
@@ -148,10 +165,11 @@ impl FencedStore {
             layout,
             in_doubt: Arc::default(),
             is_replaced: Arc::default(),
+            repair_lock: Arc::default(),
         };
         store.repair().await?;
         let mut entries = Vec::new();
-        for prefix in layout.claimed {
+        for prefix in Vec::from_iter(layout.claimed_prefixes()) {
             entries.extend(claim(&store.state, prefix).await.map_err(failed("claim", prefix))?);
         }
         for prefix in layout.unclaimed {
@@ -199,10 +217,11 @@ impl FencedStore {
     /// # Errors
     /// Another scheduler is active, or a request to the masters fails.
     pub async fn repair(&self) -> Result<bool, StoreError> {
+        let _exclusive = self.repair_lock.write().await;
         self.check().await?;
         let newest = self.cache.newest_version();
-        let (claimed, is_stale) = (self.layout.claimed, self.layout.is_stale);
-        let repaired = self.cache.repair(&self.state, claimed, is_stale).await;
+        let claimed = Vec::from_iter(self.layout.claimed_prefixes());
+        let repaired = self.cache.repair(&self.state, &claimed, self.layout.is_stale).await;
         if repaired.map_err(failed("restore", ""))?.is_none() {
             return Ok(false);
         }
@@ -270,6 +289,7 @@ impl FencedStore {
     }
 
     async fn write_batch(&self, batch: &[(String, Option<Bytes>)]) -> Result<(), StoreError> {
+        let _shared = self.repair_lock.read().await;
         self.check_not_replaced()?;
         let mut expected = Vec::with_capacity(batch.len());
         let mut needs_lease = false;
@@ -360,8 +380,12 @@ impl FencedStore {
         StoreError::Replaced
     }
 
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Ordering::Relaxed)
+    }
+
     fn check_not_replaced(&self) -> Result<(), StoreError> {
-        if self.is_replaced.load(Ordering::Relaxed) {
+        if self.is_replaced() {
             return Err(StoreError::Replaced);
         }
         Ok(())

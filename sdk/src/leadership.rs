@@ -7,7 +7,7 @@
 //! - the key does not exist, as after a graceful shutdown,
 //! - the active scheduler's control port refuses connections, or its address is now the standby's own, which proves
 //!   that the active process is dead, or
-//! - the lease has not been renewed for [`LEASE`], measured on the standby's clock. Clocks are never compared.
+//! - the lease has not been renewed for five seconds, measured on the standby's clock. Clocks are never compared.
 //!
 //! A scheduler that was only slow, and has lost its lease, does no harm. It checks the lease after every write to the
 //! state, and acts on the write only if it still holds the lease. If a successor took over before that check, the old
@@ -26,6 +26,8 @@
 //!
 //! The `program` module (feature `program`) combines these parts.
 
+#[cfg(feature = "program")]
+pub(crate) mod background_renewal;
 mod control_listener;
 
 use std::net::SocketAddr;
@@ -234,17 +236,19 @@ impl Lease {
 
     /// Renews the lease continuously. Returns when another scheduler has taken over.
     pub async fn keep(&mut self) {
+        let mut delay = RENEW_INTERVAL;
         loop {
-            tokio::time::sleep(RENEW_INTERVAL).await;
+            tokio::time::sleep(std::mem::replace(&mut delay, RENEW_INTERVAL)).await;
             self.me.beat += 1;
             let value = self.me.to_json();
             let outcome = self.state.compare_and_set(LEADER, self.version, value.clone()).await;
             match outcome.map(|outcome| outcome.settle(&value)) {
                 Ok(Outcome::Done { version }) => self.version = version,
                 Ok(_) => match self.state.get(LEADER).await {
-                    // A response was lost, and the retry conflicted with this scheduler's own write.
+                    // The conflict is with this scheduler's own write: a background renewal, or one whose response was lost.
                     Ok(Some(entry)) if Leader::read(&entry.value).is_some_and(|leader| leader.id == self.me.id) => {
                         self.version = entry.version;
+                        delay = Duration::ZERO;
                     }
                     Ok(_) => return,
                     Err(error) => tracing::warn!(%error, "failed to read which scheduler is active"),

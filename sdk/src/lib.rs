@@ -1,116 +1,61 @@
 //! The SDK for writing Proffer frameworks.
 //!
-//! The master offers the agents' free resources to a framework's scheduler, which decides what to run on them. The SDK
-//! has two levels:
+//! The masters offer the agents' free resources to a framework's scheduler, which decides what to run on them. Most
+//! frameworks need only these names:
 //!
-//! * [`run`] drives a [`Scheduler`]. It finds the leader among the configured [`Masters`], and resubscribes with the
-//!   same id after a disconnection. It deduplicates status updates, and acknowledges them after the scheduler has
-//!   handled them. It reconciles all known tasks after each subscription, and after a failover holds offers back until
-//!   the scheduler knows its tasks. It also declares the scheduler's [`Demand`], retries kills and declines unused offers.
-//! * [`connect`] returns the raw [`Events`] and typed [`Calls`] of one subscription.
-//!
-//! | Module | Purpose |
+//! | Name | Purpose |
 //! |---|---|
-//! | [`offers`] | placing tasks on offers |
-//! | [`state`] | storing a framework's state on the masters |
-//! | [`restore`] | repairing that state after the masters are restored from a backup |
-//! | [`wait_reason`], [`unschedulable`] | explaining why a task waits |
-//! | [`restart_backoff`] | delaying restarts of failed tasks |
-//! | [`upload`] | sending an archive to the agent of a task |
-//! | [`testing`] | testing a framework with a fake master or a local cluster |
-//! | `program` (feature `program`) | a complete scheduler binary: flags, logging, signals and standbys |
-//! | [`http_api`] | error responses and CSRF protection for a scheduler's HTTP API |
-//! | [`leadership`] | leader election among a framework's schedulers |
-//! | [`executor`] | custom executors, for tasks that are not plain commands |
-//! | [`operator`] | clients for the operator APIs |
-//!
-//! The SDK re-exports the crates whose types appear in its interface, such as [`tonic`] and [`axum`].
-//! `docs/reference/frameworks/README.md` explains the model.
+//! | [`Scheduler`] | your handlers for offers and results |
+//! | [`Context`] | what a handler can do: launch, kill, state its demand, stop |
+//! | [`Task`] | a command and its resources |
+//! | [`Demand`] | the tasks that still need resources |
+//! | [`Offers`] | free resources of agents |
+//! | [`Matcher`](offers::Matcher) | finds a place for a task on those offers |
+//! | [`Attempts`](attempts::Attempts) | launches that the SDK stores, and follows through crashes and lost agents |
+//! | [`Outcome`] | how a task ended, and whether its work should run again |
+//! | [`FencedStore`](fenced_store::FencedStore) | your own state, stored on the masters |
+//! | [`Driver`] | keeps a scheduler subscribed, and calls its handlers |
+#![cfg_attr(
+    feature = "program",
+    doc = " | [`Program`](program::Program) | flags, logs, signals and standbys; needs the feature `program` |"
+)]
+#![cfg_attr(
+    not(feature = "program"),
+    doc = " | `program::Program` | flags, logs, signals and standbys; needs the feature `program` |"
+)]
+//! | [`LocalCluster`](testing::LocalCluster) | a real cluster for your tests |
 //!
 //! # A complete framework
 //!
-//! This framework keeps three web servers running on three different agents, on any free ports. Its id is stored on the
-//! masters under the name `web`, so you can kill the scheduler and restart it on any host. It learns about its tasks
-//! before it receives offers, and the tasks keep running.
+//! This framework keeps three web servers running on three different agents. You can kill it, and start it again on any
+//! host: the servers keep running. It replaces a server that exits, or whose agent is drained or lost. It needs the
+//! feature `program`, and the crates `anyhow` and `tracing`.
 //!
-//! ```no_run
-//! use std::collections::HashMap;
-//! use std::time::Duration;
+#![cfg_attr(feature = "program", doc = concat!("```no_run\n", include_str!("../examples/web_servers.rs"), "```"))]
+#![cfg_attr(not(feature = "program"), doc = concat!("```ignore\n", include_str!("../examples/web_servers.rs"), "```"))]
 //!
-//! use proffer_sdk::offers::{Matcher, Strategy};
-//! use proffer_sdk::proto::v1::{AgentId, FrameworkId, TaskId, TaskStatus};
-//! use proffer_sdk::{Context, Demand, Framework, Offers, Options, RequestOptions, Scheduler, Task, is_over, run};
+//! # Further parts
 //!
-//! const INSTANCES: usize = 3;
+//! | To | Use |
+//! |---|---|
+//! | run tasks that are not plain commands | [`executor`] |
+//! | reserve resources, and create persistent volumes | [`operations`] |
+//! | launch tasks together | [`pod`], [`gang`] |
+//! | choose agents, and delay restarts | [`offer_constraints`], [`agent_avoidance`], [`restart_backoff`] |
+//! | explain why a task waits | [`wait_reason`], [`unschedulable`] |
+//! | send files to a task | [`upload`] |
+//! | serve requests, also of several teams | [`http_api`], [`Caller`], [`Roles`], [`Publisher`] |
+//! | call the operator APIs | [`operator`] |
+//! | run a scheduler without `Program` | [`run`], [`Options`], [`state`], [`leadership`], [`restore`] |
+//! | handle one subscription yourself | [`connect`], [`Events`], [`Calls`] |
 //!
-//! fn server() -> Task {
-//!     Task::command("web", "exec python3 -m http.server $PORT_HTTP")
-//!         .cpus(0.5)
-//!         .mem(64.0)
-//!         .port("http")
-//!         .strategy("web", Strategy::Unique)
-//!         .kill_grace(Duration::from_secs(3))
-//!         .long_running()
-//! }
-//!
-//! #[derive(Default)]
-//! struct Web {
-//!     running: HashMap<TaskId, AgentId>,
-//! }
-//!
-//! impl Web {
-//!     fn declare_demand(&self, context: &mut Context<()>) {
-//!         let missing = INSTANCES.saturating_sub(self.running.len()) as u32;
-//!         let (mut demand, mut options) = (Demand::new(), RequestOptions::default());
-//!         options.avoid = self.running.values().cloned().collect();
-//!         demand.add_with(context.role(), server().shape(), missing, options);
-//!         context.set_demand(demand);
-//!     }
-//! }
-//!
-//! impl Scheduler for Web {
-//!     type Message = ();
-//!
-//!     async fn registered(&mut self, context: &mut Context<()>, _: &FrameworkId) {
-//!         self.declare_demand(context);
-//!     }
-//!
-//!     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
-//!         let mut matcher = Matcher::new(&offers);
-//!         for agent_id in self.running.values() {
-//!             matcher.running("web", agent_id);
-//!         }
-//!         while self.running.len() < INSTANCES && let Some(place) = matcher.place(server().shape()) {
-//!             let agent_id = place.agent_id.clone();
-//!             self.running.insert(context.launch(place, server()), agent_id);
-//!         }
-//!         self.declare_demand(context);
-//!     }
-//!
-//!     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
-//!         if is_over(status.state()) {
-//!             self.running.remove(&status.task_id);
-//!         } else if let Some(agent_id) = status.agent_id {
-//!             // Perhaps a task of an earlier process.
-//!             self.running.insert(status.task_id, agent_id);
-//!         }
-//!         self.declare_demand(context);
-//!     }
-//! }
-//!
-//! #[tokio::main]
-//! async fn main() -> anyhow::Result<()> {
-//!     // Tasks run as the user of this process unless `Framework::user` says otherwise; agents refuse root.
-//!     let framework = Framework::new("web").failover_timeout(Duration::from_secs(3600));
-//!     let masters = "10.0.0.1:5050,10.0.0.2:5050,10.0.0.3:5050".parse()?;
-//!     run(Web::default(), Options::new(masters, framework).keep_id("web")).await?;
-//!     Ok(())
-//! }
-//! ```
+//! The SDK re-exports the crates whose types appear in its interface, such as [`proto`], [`tokio`] and [`axum`]. The
+//! manual's guides "Write a framework" and "Test a framework" go through a whole program.
 
 #![warn(missing_docs)]
 
 pub mod agent_avoidance;
+pub mod attempts;
 mod batch;
 mod batched_calls;
 mod call_backlog;
@@ -146,6 +91,7 @@ mod offer_gate;
 pub mod offers;
 pub mod operations;
 pub mod operator;
+pub mod outcome;
 mod outgoing_calls;
 mod platform;
 pub mod pod;
@@ -168,6 +114,7 @@ pub mod wait_reason;
 #[cfg(feature = "yaml")]
 pub mod yaml;
 
+pub use attempts::{EndedAttempt, HandlerResult};
 pub use caller::{Caller, Forbidden, HIDDEN, RunAs};
 pub use calls::{CallError, Calls, STREAM_ID_METADATA};
 pub use cluster_channel::MasterChannel;
@@ -181,6 +128,7 @@ pub use framework::Framework;
 pub use gang::Gang;
 pub use masters::{DEFAULT_PORT, InvalidMasters, LEADER_METADATA, Masters, Unreachable};
 pub use messages::Sender;
+pub use outcome::Outcome;
 pub use platform::host_name;
 pub use pod::Pod;
 pub use proffer_proto as proto;

@@ -1,12 +1,16 @@
 //! Placement of tasks on offers.
 //!
 //! A [`Matcher`] tracks the remaining resources of a set of offers while it places tasks one by one. It combines offers
-//! from the same agent and role, and uses reserved resources before unreserved ones. It ignores persistent volumes,
-//! shared resources, and reservations for a specific service instance or for growing a volume.
+//! from the same agent and role, and uses reserved resources before unreserved ones. It ignores shared resources,
+//! and reservations for a specific service instance or for growing a volume. Only [`Matcher::place_with_volume`] uses
+//! persistent volumes.
 //!
 //! A *dedicated offer* is one that the master made for one request of a [`Demand`](crate::Demand). Only
 //! [`Matcher::place_for`] uses it. Dedicated and lent offers are never combined with others, so each is accepted apart.
 
+mod executors;
+
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
 
@@ -16,12 +20,14 @@ use proffer_proto::networks::FIRST_DYNAMIC_PORT;
 use proffer_proto::resources::{Ranges, Scalar};
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
-    AgentId, Attribute, Filters, Offer, OfferId, Resource, TaskInfo, TaskStatus, TimeInfo, offer, task_status,
+    AgentId, Attribute, ExecutorId, Filters, Offer, OfferId, Resource, TaskInfo, TaskStatus, TimeInfo, offer,
+    task_status,
 };
 
 use crate::calls::build;
 #[allow(deprecated)]
 pub use crate::deprecated::patient_until;
+use crate::operations::volume_id;
 
 /// Returns the time at which an offer expires, on the master's clock, or `None` if it does not expire.
 pub fn deadline(offer: &Offer) -> Option<SystemTime> {
@@ -244,6 +250,10 @@ struct Agent {
     attributes: Vec<Attribute>,
     offer_ids: Vec<OfferId>,
     offered: Vec<OfferedResource>,
+    /// The unused persistent volumes by id, each with the index of its offer.
+    volumes: HashMap<String, (usize, Resource)>,
+    /// The executors that run or were placed. One that was placed has the indices of the offers that it uses.
+    executors: HashMap<ExecutorId, Vec<usize>>,
     placed: usize,
 }
 
@@ -286,6 +296,8 @@ impl Matcher {
                     attributes: offer.attributes.clone(),
                     offer_ids: Vec::new(),
                     offered: Vec::new(),
+                    volumes: HashMap::new(),
+                    executors: HashMap::new(),
                     placed: 0,
                 });
                 agents.len() - 1
@@ -325,7 +337,21 @@ impl Matcher {
         self.place_among(shape, |agent| agent.request.as_deref() == Some(request))
     }
 
+    /// Places a task on the agent that offers the persistent volume with this id, and adds the volume to the task's
+    /// resources. [`operations`](crate::operations) creates volumes.
+    pub fn place_with_volume(&mut self, shape: &TaskShape, volume_id: &str) -> Option<Placement> {
+        let has_volume = |agent: &Agent| agent.request.is_none() && agent.volumes.contains_key(volume_id);
+        let mut placement = self.place_among(shape, has_volume)?;
+        let mut agents = self.agents.iter_mut();
+        let agent = agents.find(|agent| agent.offer_ids.contains(&placement.offer_ids[0]))?;
+        let (offer, volume) = agent.volumes.remove(volume_id)?;
+        agent.include_offer(offer, &mut placement);
+        placement.resources.push(volume);
+        Some(placement)
+    }
+
     fn place_among(&mut self, shape: &TaskShape, is_usable: impl Fn(&Agent) -> bool) -> Option<Placement> {
+        let executor = shape.executor_needs();
         let counts = self.counts.get(&shape.group);
         let chosen = self
             .agents
@@ -336,6 +362,10 @@ impl Matcher {
                 let count = counts.and_then(|counts| counts.get(&agent.agent_id.value));
                 let count = count.copied().unwrap_or_default();
                 let allowed = shape.strategy != Strategy::Unique || count == 0;
+                let agent = match &executor {
+                    Some(executor) => Cow::Owned(agent.with_executor(executor)?),
+                    None => Cow::Borrowed(agent),
+                };
                 let portions = allowed.then(|| agent.try_fit(shape)).flatten()?;
                 let rank = match shape.strategy {
                     Strategy::Pack => (usize::MAX - agent.placed, agent.remaining_cpus()),
@@ -345,7 +375,19 @@ impl Matcher {
             })
             .min_by_key(|(rank, index, _)| (*rank, *index));
         let (_, index, portions) = chosen?;
-        let placement = self.agents[index].take(portions, shape);
+
+        let agent = &mut self.agents[index];
+        if let Some(executor) = &executor {
+            *agent = agent.with_executor(executor)?;
+        }
+        let mut placement = agent.take(portions, shape);
+        // Any of the tasks may be the one that starts the executor.
+        for offer in executor
+            .iter()
+            .flat_map(|executor| &agent.executors[&executor.executor_id])
+        {
+            agent.include_offer(*offer, &mut placement);
+        }
         self.running(shape.group.clone(), &placement.agent_id);
         Some(placement)
     }
@@ -355,7 +397,12 @@ impl Agent {
     fn add(&mut self, offer: &Offer) {
         let index = self.offer_ids.len();
         self.offer_ids.push(offer.id.clone());
+        self.executors
+            .extend(offer.executor_ids.iter().map(|id| (id.clone(), Vec::new())));
         for resource in &offer.resources {
+            if let Some(id) = volume_id(resource) {
+                self.volumes.insert(id.to_owned(), (index, resource.clone()));
+            }
             let is_plain_disk =
                 |disk: &proffer_proto::v1::resource::DiskInfo| disk.persistence.is_none() && disk.source.is_none();
             if resource.shared.is_some()
@@ -378,6 +425,12 @@ impl Agent {
         }
         self.offered
             .sort_by_key(|offered_resource| !is_reserved(&offered_resource.resource));
+    }
+
+    fn include_offer(&self, index: usize, placement: &mut Placement) {
+        if !placement.offer_ids.contains(&self.offer_ids[index]) {
+            placement.offer_ids.push(self.offer_ids[index].clone());
+        }
     }
 
     /// In thousandths.

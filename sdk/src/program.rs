@@ -13,11 +13,11 @@
 //! - SIGTERM and SIGINT stop the program and leave its tasks running.
 //!
 //! ```no_run
-//! use clap::Parser;
+//! use proffer_sdk::clap::{self, Parser};
 //! use proffer_sdk::program::{self, Program, LeadershipTerm};
 //! use proffer_sdk::{Context, Driver, Offers, Scheduler};
 //!
-//! /// Runs a framework that logs its offers
+//! /// Runs a framework that counts its offers
 //! #[derive(Parser)]
 //! #[command(name = "looker", version)]
 //! struct Args {
@@ -31,7 +31,7 @@
 //!     type Message = ();
 //!
 //!     async fn offers(&mut self, _: &mut Context<()>, offers: Offers) {
-//!         tracing::info!(offers = offers.len(), "offered");
+//!         println!("{} offers", offers.len());
 //!     }
 //! }
 //!
@@ -101,6 +101,9 @@ pub trait Program: Sized + Send + 'static {
 
     /// Called when this process is elected. Loads the stored state and creates the scheduler. An error ends the
     /// program.
+    ///
+    /// It may take any time, and may block: another thread renews the lease meanwhile. If the lease is lost all the
+    /// same, the result is dropped and the process returns to standby.
     fn begin(&mut self, term: &mut LeadershipTerm) -> impl Future<Output = Result<Start<Self>, Self::Error>> + Send;
 
     /// Called once the scheduler is running and accepts requests.

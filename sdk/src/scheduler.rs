@@ -1,5 +1,7 @@
 //! The [`Scheduler`] trait and the types passed to its handlers.
 
+mod attempts;
+
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,6 +16,7 @@ use proffer_proto::v1::{
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::attempts::{Attempts, EndedAttempt, HandlerResult};
 use crate::calls::build;
 use crate::demand_tracker::{Demand, DemandTracker, Subscription};
 use crate::framework::enable_gpus;
@@ -34,7 +37,7 @@ use crate::tasks::{KnownTask, TaskTable};
 /// [`Scheduler::message`] with [`Context::sender`].
 ///
 /// ```
-/// use proffer_proto::v1::{FrameworkId, TaskStatus};
+/// use proffer_sdk::proto::v1::{FrameworkId, TaskStatus};
 /// use proffer_sdk::{Context, Offers, Scheduler, Task, offers::Matcher};
 ///
 /// struct Once { launched: bool }
@@ -51,7 +54,7 @@ use crate::tasks::{KnownTask, TaskTable};
 ///     }
 ///
 ///     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
-///         if proffer_sdk::is_terminal(status.state()) {
+///         if proffer_sdk::Outcome::of(&status).is_some() {
 ///             context.teardown();
 ///         }
 ///     }
@@ -82,6 +85,10 @@ pub trait Scheduler: Send {
         async {}
     }
 
+    /// Called after each event, message and tick while the scheduler is subscribed, once their handlers have returned.
+    /// State the [demand](Context::set_demand) here, and check whether the work is done, so that no handler can forget it.
+    fn after_event(&mut self, context: &mut Context<Self::Message>) {}
+
     /// Called with resource offers. Dropping `offers` declines those that were neither used nor removed with
     /// [`Offers::take`]. After a failover, offers are held back until reconciliation completes. See
     /// [`Options::reconcile_timeout`].
@@ -110,6 +117,30 @@ pub trait Scheduler: Send {
     /// Called when a task's state changes. Duplicates are filtered out, and the update is acknowledged after the
     /// handler returns.
     fn update(&mut self, context: &mut Context<Self::Message>, status: TaskStatus) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Called with the result of an [attempt](crate::attempts). Its key has no current attempt any longer.
+    ///
+    /// Store the result here. After an error, the driver keeps the attempt and calls this again a second later. If the
+    /// process dies first, the next one gets the call. So the handler must be idempotent.
+    fn attempt_ended(
+        &mut self,
+        context: &mut Context<Self::Message>,
+        ended: &EndedAttempt,
+    ) -> impl Future<Output = HandlerResult> + Send {
+        async { Ok(()) }
+    }
+
+    /// Asked after each [`update`](Self::update) of a task that may still run. If it returns true, the driver kills the
+    /// task, also when its agent returns. It serves schedulers that store their launches themselves.
+    fn has_abandoned(&self, task_id: &TaskId) -> bool {
+        false
+    }
+
+    /// Called after the driver has repaired the [store](crate::Driver::with_store), because the masters were restored
+    /// from a backup. Earlier versions of its keys cannot be compared with the present ones.
+    fn store_repaired(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async {}
     }
 
@@ -343,6 +374,7 @@ pub struct Context<M> {
     pub(crate) connected: bool,
     pub(crate) reconciled: bool,
     pub(crate) tasks: TaskTable,
+    pub(crate) attempts: Option<Attempts>,
     pub(crate) operations: OperationTable,
     pub(crate) suppressed: BTreeSet<String>,
     pub(crate) constraints: Option<OfferConstraints>,
@@ -369,6 +401,7 @@ impl<M> Context<M> {
             connected: false,
             reconciled: false,
             tasks,
+            attempts: None,
             operations: OperationTable::default(),
             suppressed: options.suppressed_roles.iter().cloned().collect(),
             constraints: options.offer_constraints.clone(),
@@ -590,6 +623,15 @@ impl<M> Context<M> {
         self.queue(build::message(agent_id, executor_id, data));
     }
 
+    /// Stops a custom executor, and kills its tasks. An idle executor otherwise stays and keeps its resources, and its
+    /// id cannot be launched with another `ExecutorInfo`. [`Scheduler::failure`] reports when it has terminated.
+    pub fn shut_down_executor(&mut self, agent_id: AgentId, executor_id: ExecutorId) {
+        self.queue(Call {
+            shutdown: Some(call::Shutdown { executor_id, agent_id }),
+            ..build::call(call::Type::Shutdown)
+        });
+    }
+
     /// Updates the framework's info.
     pub fn update_framework(&mut self, framework: impl Into<FrameworkInfo>) {
         let previous = std::mem::replace(&mut self.framework, framework.into());
@@ -652,7 +694,8 @@ impl<M> Context<M> {
         self.end(ExitMode::Teardown);
     }
 
-    /// Stops the run because a [`Fence`](crate::leadership::Fence) shows that another process has taken over.
+    /// Stops the run because a [`Fence`](crate::leadership::Fence) shows that another process has taken over. The
+    /// current update is not acknowledged, so that process receives it too.
     /// [`crate::run`] returns an error for which [`RunError::is_replaced`](crate::RunError::is_replaced) is true.
     pub fn step_down(&mut self) {
         self.end(ExitMode::StepDown);

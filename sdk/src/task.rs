@@ -79,6 +79,9 @@ impl Task {
     /// Creates a task for a custom [`Executor`](crate::executor::Executor), which receives the data and reports the
     /// task's state.
     ///
+    /// [`env`](Self::env), [`secret`](Self::secret), [`user`](Self::user) and [`artifact`](Self::artifact) then apply to
+    /// the executor's command, so all tasks of one executor id must set the same. Put what differs into `data`.
+    ///
     /// ```
     /// use proffer_sdk::Task;
     /// use proffer_sdk::proto::v1::{CommandInfo, ExecutorInfo, executor_info};
@@ -94,7 +97,7 @@ impl Task {
     pub fn on_executor(name: impl Into<String>, executor: ExecutorInfo, data: impl Into<Vec<u8>>) -> Self {
         let name = name.into();
         Task::from(TaskInfo {
-            task_id: unique_id(&name),
+            task_id: unique_id(&name, ""),
             name,
             executor: Some(Box::new(executor)),
             data: Some(data.into()),
@@ -104,7 +107,7 @@ impl Task {
 
     fn new(name: String, command: CommandInfo) -> Self {
         let info = TaskInfo {
-            task_id: unique_id(&name),
+            task_id: unique_id(&name, ""),
             name,
             command: Some(command),
             ..Default::default()
@@ -124,8 +127,13 @@ impl Task {
     }
 
     /// Generates a new unique id, so that a clone can be launched.
-    pub fn with_fresh_id(mut self) -> Self {
-        self.info.task_id = unique_id(&self.info.name);
+    pub fn with_fresh_id(self) -> Self {
+        self.with_id_suffix("")
+    }
+
+    /// Generates a new unique id that ends with `suffix`.
+    pub(crate) fn with_id_suffix(mut self, suffix: &str) -> Self {
+        self.info.task_id = unique_id(&self.info.name, suffix);
         self
     }
 
@@ -456,7 +464,10 @@ impl Task {
     }
 
     fn command_mut(&mut self) -> &mut CommandInfo {
-        self.info.command.get_or_insert_with(CommandInfo::default)
+        match (&mut self.info.command, &mut self.info.executor) {
+            (None, Some(executor)) => executor.command.get_or_insert_default(),
+            (command, _) => command.get_or_insert_default(),
+        }
     }
 
     fn set_env(&mut self, name: String, value: String) {
@@ -473,9 +484,13 @@ impl Task {
 /// Wraps an existing `TaskInfo`. Any resources in it are kept unchanged.
 impl From<TaskInfo> for Task {
     fn from(info: TaskInfo) -> Self {
+        let shape = match &info.executor {
+            Some(executor) => TaskShape::default().executor(executor),
+            None => TaskShape::default(),
+        };
         Task {
             info,
-            shape: TaskShape::default(),
+            shape,
             port_names: Vec::new(),
         }
     }
@@ -530,9 +545,9 @@ pub(crate) fn duration(duration: Duration) -> DurationInfo {
 const ID_BYTES_MAX: usize = 255;
 
 /// Generates a unique id that is within the length limit and has only valid characters.
-fn unique_id(name: &str) -> TaskId {
+fn unique_id(name: &str, suffix: &str) -> TaskId {
     let unique = uuid::Uuid::new_v4().simple().to_string();
-    let unique = &unique[..12];
+    let unique = format!("{}{suffix}", &unique[..12]);
     let name = &name[..name.floor_char_boundary(ID_BYTES_MAX - unique.len() - 1)];
     let safe: String = name
         .chars()

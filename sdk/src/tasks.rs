@@ -17,7 +17,7 @@ const DEDUP_ENTRIES_MAX: usize = 16_384;
 /// [`is_over`] when waiting for a task.
 ///
 /// ```
-/// use proffer_proto::v1::TaskState;
+/// use proffer_sdk::proto::v1::TaskState;
 ///
 /// assert!(proffer_sdk::is_terminal(TaskState::TaskFinished));
 /// assert!(!proffer_sdk::is_terminal(TaskState::TaskUnreachable));
@@ -32,7 +32,7 @@ pub fn is_terminal(state: TaskState) -> bool {
 /// cluster. If that agent returns with the task, the scheduler gets another update.
 ///
 /// ```
-/// use proffer_proto::v1::TaskState;
+/// use proffer_sdk::proto::v1::TaskState;
 ///
 /// assert!(proffer_sdk::is_over(TaskState::TaskUnknown));
 /// assert!(proffer_sdk::is_over(TaskState::TaskFinished));
@@ -133,6 +133,10 @@ impl TaskTable {
         {
             entry.kill = Some(kill.clone());
         }
+    }
+
+    pub(crate) fn has_pending_kill(&self, task_id: &TaskId) -> bool {
+        self.tasks.get(&task_id.value).is_some_and(|entry| entry.kill.is_some())
     }
 
     /// Returns the pending KILL calls.

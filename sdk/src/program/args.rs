@@ -17,7 +17,7 @@ use crate::masters::Masters;
 /// program's name.
 ///
 /// ```
-/// use clap::Parser;
+/// use proffer_sdk::clap::{self, Parser};
 /// use proffer_sdk::program;
 ///
 /// #[derive(Parser)]

@@ -14,7 +14,11 @@ use super::authorization::Guard;
 use super::control_tls::ControlTls;
 use super::handle::drive;
 use super::{Config, Error, Handle, LeadershipTerm, Program};
+use crate::framework_id_store::FrameworkIdStore;
+use crate::leadership::background_renewal::BackgroundRenewal;
 use crate::leadership::{Candidate, ControlListener, Fence, Leader, LeadershipError, Lease};
+use crate::operator::OperatorClient;
+use crate::restore::WriteCache;
 use crate::state::State;
 
 /// A program on standby. Its control port redirects to the active process.
@@ -27,6 +31,8 @@ pub struct Standby<P> {
     /// Renews the certificate until it is dropped.
     _renewal: JoinSet<()>,
     program: P,
+    /// The writes of earlier terms, for the repair after a restore.
+    write_cache: WriteCache,
     /// True if the masters removed the previous framework and its tasks, so that the next scheduler registers a new
     /// framework.
     pub(super) is_new_framework: bool,
@@ -66,6 +72,7 @@ impl<P: Program> Standby<P> {
             listener,
             tls,
             program,
+            write_cache: WriteCache::default(),
             is_new_framework: false,
         })
     }
@@ -83,21 +90,24 @@ impl<P: Program> Standby<P> {
     /// Waits until this process is elected, and starts its scheduler.
     ///
     /// # Errors
-    /// Fails if the masters do not support framework state, or if [`Program::begin`] fails. If it fails after
-    /// another process has taken over, this one returns to standby.
+    /// Fails if the masters do not support framework state, or if [`Program::begin`] fails. If another process has
+    /// taken over when `begin` returns, this one returns to standby.
     pub async fn lead(mut self) -> Result<Handle<P>, P::Error> {
-        let (lease, mut term, (mut driver, remote)) = loop {
+        let (lease, renewal, mut term, (mut driver, remote)) = loop {
             let (lease, mut term) = self.wait_for_election().await?;
-            let error = match self.program.begin(&mut term).await {
-                Ok(start) => break (lease, term, start),
-                Err(error) => error,
-            };
-            // The lease is not renewed during `begin`, so a standby may have taken over.
+            let renew = |lease| BackgroundRenewal::start(lease, self.config.masters.clone());
+            let renewal = lease.as_ref().map(renew).transpose().map_err(Error::Start)?;
+            // A program without an election may keep its framework id outside the masters.
+            if lease.is_some() && !term.is_new_framework {
+                term.is_new_framework = is_framework_removed(&self.config).await;
+            }
+            let started = self.program.begin(&mut term).await;
+
+            // A process that was frozen or cut off must not take the subscription from its successor.
             if !matches!(term.fence.check().await, Err(LeadershipError::Overtaken)) {
-                return Err(error);
+                break (lease, renewal, term, started?);
             }
             tracing::warn!("another scheduler took over while this one was starting; returning to standby");
-            self.is_new_framework = term.is_new_framework;
         };
         let guard = Guard::new(
             Config {
@@ -114,6 +124,8 @@ impl<P: Program> Standby<P> {
         self.listener.activate(guard.protect(term.router));
         term.background_tasks.spawn(guard.refresh_periodically());
         let stopper = driver.stopper();
+        // From here on the scheduler renews the lease, so that a standby replaces it if it blocks.
+        drop(renewal);
         let scheduler = tokio::spawn(drive::<P>(driver, lease));
         let mut handle = Handle::new(self, remote, stopper, scheduler, term.background_tasks);
         handle.notify_started().await?;
@@ -144,6 +156,7 @@ impl<P: Program> Standby<P> {
                 .map_or_else(|| Fence::unfenced(state.clone()), |lease| lease.fence()),
             state,
             is_new_framework: std::mem::take(&mut self.is_new_framework),
+            write_cache: self.write_cache.clone(),
             requires_tls: self.tls.is_required(),
             open_paths: vec!["/metrics"],
             router: Router::new().route("/health", get(async || Json(json!({ "active": true })))),
@@ -154,5 +167,23 @@ impl<P: Program> Standby<P> {
 
     pub(super) async fn notify_started(&mut self, remote: &P::Remote) -> Result<(), P::Error> {
         self.program.begun(remote).await
+    }
+}
+
+/// Returns true if the masters list the framework with the stored id as removed.
+async fn is_framework_removed(config: &Config) -> bool {
+    let store = FrameworkIdStore::new(config.masters.clone(), &config.namespace);
+    let Ok(Some(id)) = store.read().await else {
+        return false;
+    };
+    match OperatorClient::new(config.masters.clone()).get_frameworks().await {
+        Ok(list) => {
+            let mut removed = list.completed_frameworks.iter();
+            removed.any(|framework| framework.framework_info.id.as_ref() == Some(&id))
+        }
+        Err(error) => {
+            tracing::warn!(%error, "failed to check whether the framework was removed");
+            false
+        }
     }
 }

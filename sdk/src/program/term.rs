@@ -7,11 +7,14 @@ use axum::Router;
 use tokio::task::JoinSet;
 
 use super::Config;
+use crate::attempts::{Attempts, LoadError};
+use crate::fenced_store::Layout;
 use crate::framework::Framework;
 use crate::leadership::Fence;
 use crate::masters::Masters;
+use crate::restore::WriteCache;
 use crate::scheduler::Options;
-use crate::state::{State, StateError};
+use crate::state::{Entry, State, StateError};
 
 /// A leadership term: one period in which this process is the active scheduler. The term ends when the scheduler stops.
 #[derive(Debug)]
@@ -20,6 +23,7 @@ pub struct LeadershipTerm {
     pub(super) control: SocketAddr,
     pub(super) state: State,
     pub(super) fence: Fence,
+    pub(super) write_cache: WriteCache,
     pub(super) is_new_framework: bool,
     pub(super) requires_tls: bool,
     pub(super) router: Router,
@@ -36,9 +40,23 @@ impl LeadershipTerm {
     /// Returns the program's namespace in the masters' key-value store. Earlier active schedulers used the same
     /// namespace.
     ///
-    /// The keys `leader`, `framework-id` and `control-tls` are reserved.
+    /// The keys `leader`, `framework-id` and `control-tls` are reserved, and so is the prefix `sdk-attempts/`.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// Loads the [attempts](crate::attempts) of earlier processes, and the entries whose keys start with one of
+    /// `prefixes`. Waits while no master leads. Call it once in each term.
+    ///
+    /// Pass the attempts to [`Driver::with_attempts`](crate::Driver::with_attempts), and write your keys to their
+    /// [store](Attempts::store).
+    ///
+    /// # Errors
+    /// Another process has taken over, or the state cannot be read.
+    pub async fn load(&self, prefixes: &'static [&'static str]) -> Result<(Attempts, Vec<Entry>), LoadError> {
+        let layout = Layout::claiming(prefixes);
+        let open = || Attempts::open(self.state.clone(), self.fence.clone(), self.write_cache.clone(), layout);
+        retry_while_unavailable(open).await
     }
 
     /// Returns a fence, which checks whether this process is still the active scheduler. For an action that must not
@@ -48,6 +66,8 @@ impl LeadershipTerm {
     }
 
     /// Returns true if the previous framework was removed with its tasks, so that this term registers a new one.
+    ///
+    /// A removal before this process started is detected only with [`Config::takes_turns`], which is the default.
     pub fn is_new_framework(&self) -> bool {
         self.is_new_framework
     }

@@ -209,7 +209,7 @@ impl State {
     /// use proffer_sdk::state::State;
     ///
     /// let masters = "127.0.0.1:5050".parse().unwrap();
-    /// let state = State::for_framework(masters, &proffer_proto::v1::FrameworkId { value: "f-1".into() });
+    /// let state = State::for_framework(masters, &proffer_sdk::proto::v1::FrameworkId { value: "f-1".into() });
     /// assert_eq!(state.namespace(), "framework/f-1");
     /// ```
     pub fn for_framework(masters: Masters, framework_id: &FrameworkId) -> Self {

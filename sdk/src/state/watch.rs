@@ -119,7 +119,7 @@ impl Watch {
     ///
     /// ```no_run
     /// # async fn example(state: proffer_sdk::state::State) {
-    /// use futures_util::StreamExt as _;
+    /// use proffer_sdk::futures_util::StreamExt as _;
     ///
     /// let mut changes = std::pin::pin!(state.watch("").into_stream());
     /// while let Some(Ok(change)) = changes.next().await {

@@ -593,7 +593,7 @@ async fn what_a_broken_subscription_left_open_is_taken_up_again() {
 }
 
 #[tokio::test]
-async fn a_kill_is_repeated_soon_after_a_resubscription() {
+async fn a_kill_is_repeated_after_a_resubscription() {
     let mut master = FakeMaster::start().await;
     let mut running = start(master.masters(), |mut options| {
         options.kill_interval = Duration::from_secs(3600);
@@ -607,10 +607,7 @@ async fn a_kill_is_repeated_soon_after_a_resubscription() {
     master.kill().await;
     master.break_stream();
     master.subscribe().await;
-    // The new leader may drop the first of these.
-    for _ in 0..2 {
-        assert_eq!(master.kill().await.task_id.value, "t1");
-    }
+    assert_eq!(master.kill().await.task_id.value, "t1");
 }
 
 #[tokio::test]

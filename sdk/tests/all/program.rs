@@ -125,3 +125,47 @@ async fn a_program_that_loses_its_lease_while_starting_stands_by_again() {
     let handle = timeout(PATIENCE, standby.unwrap().lead()).await.unwrap().unwrap();
     assert_eq!(*handle.remote(), 2);
 }
+
+/// Blocks its thread until the lease has been renewed twice. Its first start then loses the lease, but succeeds.
+struct BlockingStart {
+    starts: u32,
+}
+
+impl Program for BlockingStart {
+    type Scheduler = Idle;
+    type Remote = u32;
+    type Error = anyhow::Error;
+
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<Start<Self>> {
+        self.starts += 1;
+        if self.starts == 1 {
+            let state = State::of(term.masters().clone(), "blocking");
+            let renewals = async move {
+                let mut versions = std::collections::BTreeSet::new();
+                while versions.len() < 3 {
+                    versions.insert(state.get("leader").await.unwrap().unwrap().version);
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            };
+            std::thread::spawn(|| on_own_runtime(renewals)).join().unwrap();
+            term.state().delete("leader").await?;
+        }
+        Ok((Driver::new(Idle(term.state().clone()), term.options()), self.starts))
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn on_own_runtime<T>(future: impl Future<Output = T>) -> T {
+    timeout(PATIENCE, future).await.expect("in time")
+}
+
+#[tokio::test]
+async fn the_lease_is_renewed_during_a_blocking_start_and_checked_after_it() {
+    let master = FakeMaster::start().await;
+    let config = Config::new(master.masters(), "blocking");
+    let lead = async {
+        let standby = listen(config, BlockingStart { starts: 0 }).await.unwrap();
+        *standby.lead().await.unwrap().remote()
+    };
+    assert_eq!(tokio::task::spawn_blocking(|| on_own_runtime(lead)).await.unwrap(), 2);
+}
