@@ -218,7 +218,8 @@ impl Run {
     ) -> bool {
         let is_cancelled = self.is_cancelled(step) || self.steps[step].active[&index].is_cancelled;
         let outcome = outcome.map_err(|cause| match cause {
-            Cause::Killed if is_cancelled => Cause::Cancelled,
+            // A drain or a preemption can overtake the kill.
+            Cause::Killed | Cause::Preempted | Cause::Dropped if is_cancelled => Cause::Cancelled,
             Cause::Killed if self.is_stopping(step) => Cause::GangFailed,
             cause => cause,
         });

@@ -23,9 +23,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::Call;
-use proffer_proto::v1::{FrameworkId, TaskState, TaskStatus};
+use proffer_proto::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
 use proffer_sdk::fenced_store::{FencedStore, StoreError};
-use proffer_sdk::program::retry_while_unavailable;
 use proffer_sdk::{Context, Driver, KnownTask, Offers, Options, Roles, Scheduler};
 use proffer_units::unix_time;
 
@@ -91,7 +90,7 @@ impl Jobs {
         uploads.set_in_use(queue.uploads());
         let jobs = Self {
             queue,
-            store,
+            store: store.clone(),
             roles,
             cluster,
             avoidance: Avoidance::default(),
@@ -103,15 +102,15 @@ impl Jobs {
             store_error: None,
             is_connected,
         };
-        Driver::new(jobs, options)
+        Driver::new(jobs, options).with_store(store)
     }
 
-    /// Stores the changes of the queue. Steps down if another scheduler has taken over.
-    async fn commit(&mut self, context: &mut Context<Request>) -> Result<(), StoreError> {
+    /// Stores the changes of the queue.
+    async fn commit(&mut self) -> Result<(), StoreError> {
         self.web_ui.is_stale |= !self.queue.dirty.is_empty();
         let result = store::commit(&self.store, &mut self.queue).await;
         match &result {
-            Err(StoreError::Replaced) => context.step_down(),
+            Err(StoreError::Replaced) => {}
             Err(error) if self.store_error.is_none() => {
                 let error = store::describe(error);
                 tracing::error!(%error, "failed to store the job queue; no task is launched until it is stored")
@@ -124,7 +123,7 @@ impl Jobs {
 
     /// Commits, then kills the tasks that the queue wants stopped, and declares the waiting tasks.
     async fn sync(&mut self, context: &mut Context<Request>) {
-        if let Err(StoreError::Replaced) = self.commit(context).await {
+        if let Err(StoreError::Replaced) = self.commit().await {
             return;
         }
         for task_id in self.queue.take_kills() {
@@ -182,14 +181,6 @@ impl Scheduler for Jobs {
     }
 
     async fn reregistered(&mut self, context: &mut Context<Request>) {
-        match retry_while_unavailable(|| self.store.repair()).await {
-            Ok(_) => {}
-            Err(StoreError::Replaced) => return context.step_down(),
-            Err(error) => tracing::error!(
-                error = &error as &dyn std::error::Error,
-                "failed to check for and repair state that the masters lost in a restore from backup"
-            ),
-        }
         self.subscribed(context).await;
     }
 
@@ -206,21 +197,14 @@ impl Scheduler for Jobs {
         }
     }
 
-    async fn update(&mut self, context: &mut Context<Request>, status: TaskStatus) {
+    async fn update(&mut self, context: &mut Context<Request>, mut status: TaskStatus) {
         let task_id = status.task_id.clone();
-        let is_active = self.queue.is_active(&task_id.value);
-        // An unreachable attempt is given up, so it must not continue when its agent returns.
-        let is_abandoned = !is_active || status.state() == TaskState::TaskUnreachable;
-        if is_abandoned && !proffer_sdk::is_over(status.state()) && status.state() != TaskState::TaskKilling {
-            context.kill(&task_id);
-        }
-        if !is_active {
+        if !self.queue.is_active(&task_id.value) {
             return;
         }
         if status.state() == TaskState::TaskStarting {
             self.deliver_files(context, &status).await;
         }
-        let mut status = self.cluster.original_status(context.framework_id(), status).await;
         self.observe_results(&mut status);
         let outcome = cause::outcome(&status);
         self.observe_agent(&status, outcome).await;
@@ -242,6 +226,10 @@ impl Scheduler for Jobs {
         {
             example.output = self.cluster.last_output(context.framework_id(), &status).await;
         }
+    }
+
+    fn has_abandoned(&self, task_id: &TaskId) -> bool {
+        !self.queue.is_active(&task_id.value)
     }
 
     async fn flush(&mut self, context: &mut Context<Request>) {

@@ -147,6 +147,10 @@ impl Scheduler for PoolScheduler {
         self.step(context, Input::Update(Box::new(status)));
     }
 
+    fn has_abandoned(&self, task_id: &TaskId) -> bool {
+        self.pool.lock().has_abandoned(task_id)
+    }
+
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
         match message {
             Message::Input(input) => self.step(context, input),

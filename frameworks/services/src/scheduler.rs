@@ -62,7 +62,6 @@ mod secret_changes;
 mod shares;
 mod stable_placement;
 mod stalls;
-mod state_repair;
 mod stop_reason;
 mod surplus_reservations;
 mod task;
@@ -390,24 +389,12 @@ impl Services {
     }
 }
 
-impl Services {
-    /// Returns true if the error means that another scheduler is active. This one then stops and leaves the tasks
-    /// running.
-    fn step_down_if_fenced(&mut self, context: &mut Context<Message>, error: &StoreError) -> bool {
-        let is_fenced = matches!(error, StoreError::Fenced);
-        if is_fenced {
-            context.step_down();
-        }
-        is_fenced
-    }
-}
-
 impl Scheduler for Services {
     type Message = Message;
 
     async fn registered(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) {
         if let Err(error) = self.store.save_framework_id(&framework_id.value).await {
-            if self.step_down_if_fenced(context, &error) {
+            if error.is_fenced() {
                 return;
             }
             tracing::error!(
@@ -425,7 +412,6 @@ impl Scheduler for Services {
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {
         self.update_roles(context).await;
-        self.repair_state(context).await;
         self.publish_and_arm_timer(context);
     }
 
@@ -451,7 +437,7 @@ impl Scheduler for Services {
         }
         let launches: Vec<_> = decisions.placed.iter().map(|placed| placed.launch.clone()).collect();
         if let Err(error) = self.save_launches(&decisions, &launches).await {
-            if self.step_down_if_fenced(context, &error) {
+            if error.is_fenced() {
                 return;
             }
             tracing::error!(
@@ -544,8 +530,8 @@ impl Scheduler for Services {
                 self.expire_placement_state();
                 self.retry_volume_set(context);
                 if context.is_connected() {
-                    self.save_claims(context).await;
-                    self.save_versions(context).await;
+                    self.save_claims().await;
+                    self.save_versions().await;
                     for id in std::mem::take(&mut self.due_reverts) {
                         self.revert_if_due(context, &id).await;
                     }

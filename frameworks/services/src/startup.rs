@@ -158,6 +158,7 @@ impl Program for ServicesProgram {
         let roles = Roles::new(role.clone(), term.framework(), masters.clone());
         let dns_domain = self.config.dns.as_ref().map(|dns| dns.domain.clone());
         let admission = Admission::new(masters.clone());
+        let fenced_store = store.fenced_store();
         let (mut services, known_tasks) = Services::new(
             store,
             recovered,
@@ -172,7 +173,10 @@ impl Program for ServicesProgram {
             .known_tasks(known_tasks)
             // Launches are stored first, so there are no unknown tasks to wait for.
             .reconcile_timeout(Duration::ZERO);
-        let driver = Driver::new(services, options);
+        let mut driver = Driver::new(services, options);
+        if let Some(store) = fenced_store {
+            driver = driver.with_store(store);
+        }
         self.mirror = None;
         let guard = ClearDirectoryOnDrop(self.directory.clone());
         let discovery_task = discovery::follow(catalogue.clone(), self.directory.clone());

@@ -78,6 +78,13 @@ pub enum StoreError {
     },
 }
 
+impl StoreError {
+    /// Returns true if another scheduler is active. The driver then steps down, so nobody needs to act.
+    pub(crate) fn is_fenced(&self) -> bool {
+        matches!(self, Self::Fenced)
+    }
+}
+
 impl From<fenced_store::StoreError> for StoreError {
     fn from(error: fenced_store::StoreError) -> Self {
         match error {
@@ -226,11 +233,11 @@ impl Store {
         }
     }
 
-    /// Rewrites the state that the masters lost in a restore from a backup.
-    pub(crate) async fn repair(&mut self) -> Result<(), StoreError> {
+    /// The keys in the masters' state, unless the store is a local directory.
+    pub(crate) fn fenced_store(&self) -> Option<fenced_store::FencedStore> {
         match self {
-            Self::Directory(_) => Ok(()),
-            Self::Masters(replicated) => replicated.repair().await,
+            Self::Directory(_) => None,
+            Self::Masters(replicated) => Some(replicated.fenced_store()),
         }
     }
 

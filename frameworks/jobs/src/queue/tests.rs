@@ -253,6 +253,15 @@ fn a_cancellation_survives_a_failover_and_can_be_resumed() {
 }
 
 #[test]
+fn a_run_is_cancelled_even_if_a_drain_stops_its_task_first() {
+    let mut world = World::with("name: a, command: x");
+    let ids = world.launch();
+    world.queue.cancel(0, &world.target("a"));
+    world.finish(&ids[0], Err(Cause::Preempted));
+    assert_eq!(world.summary("a"), "cancelled: 1 cancelled");
+}
+
+#[test]
 fn a_gang_is_stopped_and_retried_as_a_whole() {
     let mut world = World::with("name: a, command: x, gang: 3, retries: 1, retry_delay: 0");
     for outcome in [Err(Cause::Unknown), FAILED, FAILED] {

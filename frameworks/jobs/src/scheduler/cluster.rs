@@ -1,12 +1,11 @@
 //! Queries to masters and agents, to explain why tasks have failed or are waiting. The queries block the event loop, so
 //! each has a short timeout. A failed query only makes the explanation less detailed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::v1::master::response::get_agents::Agent;
-use proffer_proto::v1::task_status::Reason;
-use proffer_proto::v1::{FrameworkId, TaskState, TaskStatus};
+use proffer_proto::v1::{FrameworkId, TaskStatus};
 use proffer_sdk::Masters;
 use proffer_sdk::operator::{AgentClient, AgentTokens, OperatorClient, agent_address};
 use proffer_sdk::wait_reason::ClusterSnapshot;
@@ -31,8 +30,6 @@ pub(super) struct ClusterView {
     agents: Vec<Agent>,
     agents_requested_at: Option<Instant>,
     snapshot: Option<(Instant, Option<ClusterSnapshot>)>,
-    /// The last statuses of finished tasks, from the latest list of tasks.
-    statuses: HashMap<String, TaskStatus>,
 }
 
 impl ClusterView {
@@ -43,7 +40,6 @@ impl ClusterView {
             agents: Vec::new(),
             agents_requested_at: None,
             snapshot: None,
-            statuses: HashMap::new(),
         }
     }
 
@@ -110,40 +106,6 @@ impl ClusterView {
         }
         self.refresh_agents().await;
         self.cached_agent(agent_id).map(agent_address)
-    }
-
-    /// Replaces a result that reconciliation reported with the agent's original status update. Only the original has
-    /// the checksum of the outputs, and the exit status and the reason, which decide whether the task is retried.
-    pub(super) async fn original_status(
-        &mut self,
-        framework_id: Option<&FrameworkId>,
-        status: TaskStatus,
-    ) -> TaskStatus {
-        let is_result = |status: &TaskStatus| {
-            matches!(
-                status.state(),
-                TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskKilled
-            )
-        };
-        if status.reason() != Reason::Reconciliation || !is_result(&status) {
-            return status;
-        }
-        if !self.statuses.contains_key(&status.task_id.value)
-            && let Ok(listed) = self.operator.get_tasks().await
-        {
-            let tasks = listed.tasks.into_iter().chain(listed.completed_tasks);
-            let own = tasks.filter(|task| Some(&task.framework_id) == framework_id);
-            let last = own.filter_map(|mut task| Some((task.task_id.value, task.statuses.pop().filter(is_result)?)));
-            self.statuses = last.collect();
-        }
-        match self.statuses.remove(&status.task_id.value) {
-            Some(original) => TaskStatus {
-                task_id: status.task_id,
-                agent_id: status.agent_id,
-                ..original
-            },
-            None => status,
-        }
     }
 
     /// The last lines of a task's standard error or, if that is empty, of its standard output.

@@ -87,7 +87,7 @@ impl Jobs {
         let Round {
             tasks, gangs, task_ids, ..
         } = round;
-        if let Err(error) = self.commit(context).await {
+        if let Err(error) = self.commit().await {
             let message = store::describe(&error);
             for task_id in task_ids {
                 self.queue.finish(now(), &task_id, Err(Cause::Dropped), &message);

@@ -124,7 +124,7 @@ impl Jobs {
     }
 
     async fn commit_request(&mut self, context: &mut Context<Request>) -> Result<(), RequestError> {
-        self.commit(context)
+        self.commit()
             .await
             .map_err(|error| RequestError::unavailable(store::describe(&error)))?;
         self.update_roles(context).await;

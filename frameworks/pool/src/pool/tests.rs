@@ -279,15 +279,15 @@ fn a_launch_that_never_started_is_retried_a_limited_number_of_times() {
 }
 
 #[test]
-fn a_lost_worker_is_killed_when_its_agent_returns() {
+fn a_lost_worker_stays_abandoned_when_its_agent_returns() {
     let mut pool = Harness::new();
     pool.run("a");
-    assert_eq!(
-        pool.update("a", TaskState::TaskUnreachable, None),
-        "kill a, ended a Lost"
-    );
+    let task_id = pool.tasks["a"].task_id.clone();
+    assert!(!pool.pool.has_abandoned(&task_id));
+    assert_eq!(pool.update("a", TaskState::TaskUnreachable, None), "ended a Lost");
     pool.start("a", 1.0);
-    assert_eq!(pool.update("a", TaskState::TaskRunning, None), "kill a");
+    assert_eq!(pool.update("a", TaskState::TaskRunning, None), "");
+    assert!(pool.pool.has_abandoned(&task_id));
     assert_eq!(pool.update("a", TaskState::TaskKilled, None), "");
 }
 

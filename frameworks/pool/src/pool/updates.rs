@@ -3,8 +3,8 @@
 use proffer_proto::demand::leave_by;
 use proffer_proto::exit::Exit;
 use proffer_proto::internal::private_ports::refusals;
-use proffer_proto::v1::{TaskState, TaskStatus, task_status};
-use proffer_sdk::is_over;
+use proffer_proto::v1::{TaskId, TaskState, TaskStatus, task_status};
+use proffer_sdk::outcome::{Failure, Interruption, Outcome};
 
 use super::{Effect, Millis, Pool};
 use crate::event::{Cause, Event, Reason};
@@ -13,19 +13,20 @@ use crate::event::{Cause, Event, Reason};
 const DROPPED_LAUNCHES_MAX: u32 = 20;
 
 impl Pool {
+    /// Returns true if a task belongs to no worker, for example because its worker was reported as lost.
+    pub(crate) fn has_abandoned(&self, task_id: &TaskId) -> bool {
+        self.is_ready() && !self.worker_ids.contains_key(&task_id.value)
+    }
+
     pub(super) fn update(&mut self, now: Millis, status: &TaskStatus) {
         let state = status.state();
         let id = self.worker_ids.get(&status.task_id.value).cloned().unwrap_or_default();
         let worker = self.workers.get_mut(&id);
         let Some((task, workload)) = worker.and_then(|worker| Some((worker.task.as_mut()?, worker.spec.workload())))
         else {
-            // For example a worker that was reported as lost, and whose agent has returned.
-            if !is_over(state) && state != TaskState::TaskKilling {
-                self.effects.push(Effect::Kill(status.task_id.clone()));
-            }
             return;
         };
-        if !is_over(state) && state != TaskState::TaskUnreachable {
+        let Some(outcome) = Outcome::of(status) else {
             // `start_time` is infinite until the task starts.
             if task.start_time.is_infinite() && state != TaskState::TaskStaging {
                 task.start_time = status.timestamp.unwrap_or(now as f64 / 1000.0);
@@ -40,19 +41,16 @@ impl Pool {
                 self.evict(now, vec![id], Cause::Preemption, deadline);
             }
             return;
-        }
+        };
         let is_unknown = matches!(state, TaskState::TaskGone | TaskState::TaskUnknown)
             && status.reason() == task_status::Reason::Reconciliation
             && task.start_time.is_infinite();
-        let never_ran = !task.is_running && (state == TaskState::TaskDropped || is_unknown);
+        let never_ran = !task.is_running && (outcome == Outcome::NeverRan || is_unknown);
         let reason = match task.stop_reason {
             None if never_ran => return self.retry(&id, status),
             Some(reason) if never_ran || state == TaskState::TaskKilled => reason,
-            _ => reason(status),
+            _ => reason(outcome),
         };
-        if state == TaskState::TaskUnreachable {
-            self.effects.push(Effect::Kill(status.task_id.clone()));
-        }
         let agent_id = &task.agent_id.value;
         let paused = self.avoidance.paused_agents(now, workload).len();
         match reason {
@@ -79,15 +77,15 @@ impl Pool {
     }
 }
 
-fn reason(status: &TaskStatus) -> Reason {
-    match (status.state(), status.reason()) {
-        (TaskState::TaskFinished, _) => Reason::Finished,
-        (_, task_status::Reason::ContainerLimitationMemory) => Reason::OutOfMemory,
-        (_, task_status::Reason::ContainerPreempted) => Reason::Preempted,
-        (_, task_status::Reason::AgentDraining) => Reason::Drained,
-        (TaskState::TaskFailed, _) => Reason::Failed,
-        (TaskState::TaskKilled, _) => Reason::Killed,
-        (TaskState::TaskError, _) => Reason::Rejected,
+fn reason(outcome: Outcome) -> Reason {
+    match outcome {
+        Outcome::Succeeded => Reason::Finished,
+        Outcome::Failed(Failure::Memory) => Reason::OutOfMemory,
+        Outcome::Failed(_) => Reason::Failed,
+        Outcome::Interrupted(Interruption::Preemption) => Reason::Preempted,
+        Outcome::Interrupted(Interruption::Drain) => Reason::Drained,
+        Outcome::Killed => Reason::Killed,
+        Outcome::Invalid => Reason::Rejected,
         _ => Reason::Lost,
     }
 }

@@ -32,7 +32,6 @@ impl Services {
             .filter(|locks| locks.installation == installation || locks.is_empty());
         for locks in Vec::from_iter(unsaved.cloned()) {
             if let Err(error) = self.store.save_locks(&locks).await {
-                self.step_down_if_fenced(context, &error);
                 return Err(RequestError::unavailable(error));
             }
         }

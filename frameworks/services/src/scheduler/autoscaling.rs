@@ -79,7 +79,7 @@ impl Services {
         let (_, status) = self.autoscalers.entry(id.to_owned()).or_default();
         if let Err(error) = result {
             status.reason = format!("failed to store the change to {to} instances; retrying");
-            if !self.step_down_if_fenced(context, &error) {
+            if !error.is_fenced() {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(
                     service = id,

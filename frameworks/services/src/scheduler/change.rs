@@ -77,7 +77,6 @@ impl Services {
         volume_set: VolumeSet,
     ) -> Result<(), StoreError> {
         if let Err(error) = self.store.save_volume_set(&volume_set).await {
-            self.step_down_if_fenced(context, &error);
             // The write may have been applied nevertheless, so the plan's record is written again.
             self.unsaved_volume_sets.insert(volume_set.id);
             return Err(error);
@@ -125,7 +124,7 @@ impl Services {
                 self.versions.insert(id.clone(), updated);
                 self.step(context, Input::Switched { service: id, base });
             }
-            Err(error) if self.step_down_if_fenced(context, &error) => {}
+            Err(error) if error.is_fenced() => {}
             Err(error) => {
                 tracing::error!(
                     service = id,
@@ -287,8 +286,8 @@ impl Services {
         );
 
         self.trim_history(&mut versions);
-        self.keep_claims(context, id, Some(&versions.current.spec)).await;
-        self.store_versions(context, &versions).await?;
+        self.keep_claims(id, Some(&versions.current.spec)).await;
+        self.store_versions(&versions).await?;
         self.version_counters.record(id, version);
         self.undecided.insert(id.clone());
         tracing::info!(
@@ -312,15 +311,10 @@ impl Services {
     }
 
     /// Stores the versions of a service. A record that is too large for the store is a rejection.
-    pub(super) async fn store_versions(
-        &mut self,
-        context: &mut Context<Message>,
-        versions: &Versions,
-    ) -> Result<(), RequestError> {
+    pub(super) async fn store_versions(&mut self, versions: &Versions) -> Result<(), RequestError> {
         let Err(error) = self.store.save_service(versions).await else {
             return Ok(());
         };
-        self.step_down_if_fenced(context, &error);
         Err(match error {
             StoreError::TooLong { bytes, max } => {
                 let problem = format!("has {bytes} bytes as JSON");
@@ -331,10 +325,10 @@ impl Services {
     }
 
     /// Stores the services whose links or image digests have changed. After a failure, the next heartbeat retries.
-    pub(super) async fn save_versions(&mut self, context: &mut Context<Message>) {
+    pub(super) async fn save_versions(&mut self) {
         while let Some(id) = self.unsaved_versions.pop_first() {
             if let Some(versions) = self.versions.get(&id).cloned()
-                && let Err(error) = self.store_versions(context, &versions).await
+                && let Err(error) = self.store_versions(&versions).await
             {
                 tracing::warn!(service = id, %error, "failed to store the service's links and digests; retrying");
                 self.unsaved_versions.insert(id);
@@ -359,10 +353,10 @@ impl Services {
         }
         self.stored_bytes.insert(id.to_owned(), shares::stored_bytes(&versions));
         self.versions.insert(id.to_owned(), versions);
-        self.update_claims(context, caller, id).await;
+        self.update_claims(caller, id).await;
         if is_new {
             self.link_pending_references(caller, id, &role);
-            self.save_versions(context).await;
+            self.save_versions().await;
         }
         self.step(context, Input::Put(Box::new(desired)));
         self.update_roles(context).await;
@@ -392,18 +386,15 @@ impl Services {
         id: String,
     ) -> Result<(), RequestError> {
         self.require_run(caller, &id)?;
-        self.keep_claims(context, &id, None).await;
+        self.keep_claims(&id, None).await;
         let deleted = match self.copy_generated_to_volumes(context, &id).await {
             Ok(()) => self.store.delete_service(&id).await,
             Err(error) => Err(error),
         };
-        if let Err(error) = deleted {
-            self.step_down_if_fenced(context, &error);
-            return Err(error.into());
-        }
+        deleted?;
         self.versions.remove(&id);
         self.stored_bytes.remove(&id);
-        self.update_claims(context, caller, &id).await;
+        self.update_claims(caller, &id).await;
         tracing::info!(service = id, "removing service");
         context.report("removed", &id, "");
         self.step(context, Input::Remove(id));

@@ -104,7 +104,7 @@ impl Services {
     /// Keeps the routes that a service loses when it changes to `next`, or stops. Call it before that change is stored.
     ///
     /// The name is kept only if clients use it as an address: in DNS, or as the backend of a route.
-    pub(super) async fn keep_claims(&mut self, context: &mut Context<Message>, id: &str, next: Option<&ServiceSpec>) {
+    pub(super) async fn keep_claims(&mut self, id: &str, next: Option<&ServiceSpec>) {
         let index = Arc::clone(&self.claims.index);
         let Some(service) = index.services.get(id) else { return };
         let is_held = |claim: &&Claim| {
@@ -119,11 +119,11 @@ impl Services {
         if !dropped.is_empty() {
             self.edit_ledger(|ledger| ledger.keep(&dropped, &service.role, id));
         }
-        self.save_claims(context).await;
+        self.save_claims().await;
     }
 
     /// Updates the claims after a service was stored or deleted.
-    pub(super) async fn update_claims(&mut self, context: &mut Context<Message>, caller: &Caller, id: &str) {
+    pub(super) async fn update_claims(&mut self, caller: &Caller, id: &str) {
         let mut services = self.claims.index.services.clone();
         let previous = services.remove(id);
         let mut transfers = Vec::new();
@@ -154,7 +154,7 @@ impl Services {
             });
         }
         self.claims.index = Arc::new(ClaimIndex::build(services, &self.claims.ledger));
-        self.save_claims(context).await;
+        self.save_claims().await;
     }
 
     /// Builds the claims of the recovered services. The ledger may lack the ports of the latest launches.
@@ -266,7 +266,6 @@ impl Services {
         }
         affected.extend(self.claims.released_in(&next));
         if let Err(error) = self.store.save_claims(&next.ledger).await {
-            self.step_down_if_fenced(context, &error);
             // The write may have been applied nevertheless.
             self.has_unsaved_claims = true;
             return Err(error.into());
@@ -289,13 +288,13 @@ impl Services {
 
     /// Stores a changed ledger. A failure must not block a stop, which may be the way to free the masters' state, so the
     /// next heartbeat retries.
-    pub(super) async fn save_claims(&mut self, context: &mut Context<Message>) {
+    pub(super) async fn save_claims(&mut self) {
         if !self.has_unsaved_claims {
             return;
         }
         match self.store.save_claims(&self.claims.ledger).await {
             Ok(()) => self.has_unsaved_claims = false,
-            Err(error) if self.step_down_if_fenced(context, &error) => {}
+            Err(error) if error.is_fenced() => {}
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(error, "failed to store the claims that roles keep; retrying");

@@ -88,7 +88,7 @@ impl Services {
             subject(service, index, change),
             &accepted,
         );
-        self.store_versions(context, &updated).await?;
+        self.store_versions(&updated).await?;
         self.undecided.insert(id.clone());
         self.versions.insert(id.clone(), updated);
         let kind = match change {

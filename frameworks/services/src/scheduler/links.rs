@@ -84,10 +84,7 @@ impl Services {
         let role = self.owner(&target).filter(|role| caller.lists_in(role));
         let role = role.ok_or_else(|| unknown_service(&target))?.to_owned();
         versions.visible_services.insert(target, role.clone());
-        if let Err(error) = self.store.save_service(&versions).await {
-            self.step_down_if_fenced(context, &error);
-            return Err(error.into());
-        }
+        self.store.save_service(&versions).await?;
         self.versions.insert(id, versions);
         self.step(context, Input::Tick);
         Ok(role)

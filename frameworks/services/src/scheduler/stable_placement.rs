@@ -484,7 +484,7 @@ impl Services {
         }
         for (offer_ids, change) in all {
             if let Err(error) = self.store.save_volume_set(&change.volume_set).await {
-                if !self.step_down_if_fenced(context, &error) {
+                if !error.is_fenced() {
                     let error = &error as &dyn std::error::Error;
                     tracing::error!(error, "failed to store the placement of an instance; retrying");
                 }

@@ -208,7 +208,7 @@ impl Services {
             }
             (_, Some(step), Ok(())) => {
                 let name = step.key.name.clone();
-                self.store_step(context, service, name).await;
+                self.store_step(service, name).await;
             }
             (_, Some(step), Err(Failure { error, output })) => {
                 let name = &step.key.name;
@@ -225,7 +225,7 @@ impl Services {
     }
 
     /// Records that a step has succeeded. If the write fails, the attempt is sent again and gets the same reply.
-    async fn store_step(&mut self, context: &mut Context<Message>, service: String, name: String) {
+    async fn store_step(&mut self, service: String, name: String) {
         let Some(stored) = self.versions.get(&service) else {
             return;
         };
@@ -235,7 +235,7 @@ impl Services {
                 tracing::info!(service, step = name, "after_ready step succeeded");
                 self.versions.insert(service, updated);
             }
-            Err(error) if self.step_down_if_fenced(context, &error) => {}
+            Err(error) if error.is_fenced() => {}
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use proffer_proto::redact;
+use proffer_sdk::Outcome;
 use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{CheckStatusInfo, TaskState, TaskStatus};
 
@@ -25,13 +26,10 @@ pub(super) fn can_warn(plan: &Plan, task_id: &str) -> bool {
 /// see without the `read` permission.
 pub(super) fn to_task_update(mut status: TaskStatus, can_warn: bool) -> TaskUpdate {
     redact::status(&mut status);
+    let state = to_observed_state(&status);
     TaskUpdate {
-        state: match is_draining(&status) {
-            // A task that is killed because its agent is drained has not failed.
-            true if status.state() == TaskState::TaskKilled => ObservedState::Lost,
-            _ => to_observed_state(status.state()),
-        },
-        message: match to_observed_state(status.state()) {
+        state,
+        message: match state {
             // The master's answer to a reconciliation describes no progress.
             ObservedState::Starting if status.reason() == Reason::Reconciliation => String::new(),
             ObservedState::Starting => status.message().to_owned(),
@@ -75,15 +73,14 @@ pub(super) fn is_draining(status: &TaskStatus) -> bool {
     status.reason.is_some() && status.reason() == Reason::AgentDraining
 }
 
-fn to_observed_state(state: TaskState) -> ObservedState {
-    use TaskState::*;
-    match state {
-        TaskStaging | TaskStarting => ObservedState::Starting,
-        TaskRunning | TaskKilling => ObservedState::Running,
-        TaskUnreachable => ObservedState::Unreachable,
-        TaskFinished | TaskFailed | TaskKilled | TaskError => ObservedState::Ended,
-        // `TASK_UNKNOWN` means that the master does not know the agent, so no further update will come.
-        TaskLost | TaskDropped | TaskGone | TaskGoneByOperator | TaskUnknown => ObservedState::Lost,
+fn to_observed_state(status: &TaskStatus) -> ObservedState {
+    match (Outcome::of(status), status.state()) {
+        (None, TaskState::TaskStaging | TaskState::TaskStarting) => ObservedState::Starting,
+        (None, _) => ObservedState::Running,
+        // Only this state of a lost task is followed by further updates.
+        (Some(_), TaskState::TaskUnreachable) => ObservedState::Unreachable,
+        (Some(outcome), _) if outcome.should_repeat() => ObservedState::Lost,
+        (Some(_), _) => ObservedState::Ended,
     }
 }
 

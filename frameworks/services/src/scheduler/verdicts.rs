@@ -104,7 +104,7 @@ impl Services {
                 decided = decided.marked_stable();
             }
             // A record that is too large for its verdict must not hold up others. The next scheduler decides again.
-            if let Err(RequestError::Unavailable(error)) = self.store_versions(context, &decided).await {
+            if let Err(RequestError::Unavailable(error)) = self.store_versions(&decided).await {
                 tracing::warn!(service = id, %error, "failed to store the verdict on a change; retrying");
                 self.decide_after = self.clock.now() + RETRY_DELAY;
                 return;

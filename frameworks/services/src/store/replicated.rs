@@ -218,10 +218,8 @@ impl Replicated {
         }
     }
 
-    /// Repeats the writes and deletions that the masters lost in a restore.
-    pub(super) async fn repair(&self) -> Result<(), StoreError> {
-        self.write_behind.flush().await;
-        Ok(self.store.repair().await.map(drop)?)
+    pub(super) fn fenced_store(&self) -> FencedStore {
+        self.store.clone()
     }
 
     pub(super) async fn clear(&mut self) -> Result<(), StoreError> {

@@ -20,6 +20,7 @@ use super::job::TaskEvent;
 use super::placement::WorkerRequest;
 use super::record::{Millis, Outcome, Record};
 use super::spec::JobSpec;
+use super::store::is_stored;
 use super::worker_options::WorkerOptions;
 use super::{task_updates, worker};
 use crate::assignment::{Assignment, CLEANUP_TIMEOUT, CommitEntry};
@@ -54,7 +55,7 @@ pub(super) fn may_be_needed(record: &Record, now: Millis) -> bool {
 
 impl Streaming {
     /// Schedules the cleanup of a job, if it has ended and needs one.
-    pub(super) async fn schedule_cleanup(&mut self, context: &mut Context<Message>, name: &str) {
+    pub(super) async fn schedule_cleanup(&mut self, name: &str) {
         let now = self.now();
         let Some(job) = self.jobs.get(name).filter(|job| may_be_needed(job.record(), now)) else {
             return;
@@ -82,7 +83,7 @@ impl Streaming {
             Ok(Ok(entry)) => entry,
             Ok(Err(_)) => return,
             Err(error) => {
-                self.check_write(context, Err(error), "failed to schedule the cleanup of a job");
+                is_stored(Err(error), "failed to schedule the cleanup of a job");
                 return;
             }
         };

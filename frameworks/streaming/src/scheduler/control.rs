@@ -207,7 +207,7 @@ impl Streaming {
         }
 
         let response = self.store_change(context, &request, Admitted::default()).await?;
-        if request.action == Action::Remove && !self.forget(context, name).await {
+        if request.action == Action::Remove && !self.forget(name).await {
             let text = format!("`{name}` has stopped, but could not be removed; try again");
             return Err(RequestError::unavailable(text));
         }

@@ -29,7 +29,7 @@ use super::monitors::{self, Monitor};
 use super::placement::Search;
 use super::record::Millis;
 use super::script::{Plans, ScriptFacts};
-use super::store::{Recovered, Store, StoreError};
+use super::store::{Recovered, Store, StoreError, is_stored};
 use super::supervision::AttemptMonitors;
 use super::worker::kill_now;
 use super::{Config, audit_events, task_updates, worker};
@@ -230,7 +230,7 @@ impl Streaming {
             .roll_back_if_due(context, name)
             .await
             .map(|more| effects.extend(more));
-        self.check_write(context, rolled_back, "failed to store the rollback of a job; retrying");
+        is_stored(rolled_back, "failed to store the rollback of a job; retrying");
 
         let job = &self.jobs[name];
         let phase = job.phase();
@@ -247,7 +247,7 @@ impl Streaming {
         }
         self.apply_effects(context, name, effects).await;
         if phase != before {
-            self.schedule_cleanup(context, name).await;
+            self.schedule_cleanup(name).await;
         }
         self.update_monitors(context, name);
         self.publish(name);
@@ -294,24 +294,8 @@ impl Streaming {
         if needs_save && let Some(job) = self.jobs.get(name) {
             // A lost write is harmless, because the state is rediscovered.
             let result = self.store.save(&job.stored()).await;
-            self.check_write(context, result, "failed to store the state of a job");
+            is_stored(result, "failed to store the state of a job");
         }
-    }
-
-    /// Logs a failed write and returns false. If another scheduler is active, this one stops.
-    pub(super) fn check_write(
-        &mut self,
-        context: &mut Context<Message>,
-        result: Result<(), StoreError>,
-        message: &str,
-    ) -> bool {
-        let Err(error) = result else { return true };
-        if matches!(error, StoreError::Overtaken) {
-            context.step_down();
-        } else {
-            tracing::warn!(error = &error as &dyn std::error::Error, "{message}");
-        }
-        false
     }
 
     /// Queues a placement pass, which runs after the pending calls have been sent.
@@ -350,17 +334,6 @@ impl Streaming {
         });
     }
 
-    /// Stores the framework id, and repairs any state that the masters have lost since the last subscription.
-    async fn save_framework_id(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) -> bool {
-        let result = self.store.save_framework_id(&framework_id.value).await;
-        if let Ok(true) = result {
-            // The masters were restored from a backup, so the cached versions of their keys cannot be compared with new
-            // ones.
-            self.commit_entries.values_mut().for_each(|(_, version)| *version = 0);
-        }
-        self.check_write(context, result.map(drop), "failed to store the framework id")
-    }
-
     /// The name of the job that has this id. Workers of a removed job can still write under their id.
     fn name_of(&self, id: &str) -> Option<String> {
         let name = job_id::name(id);
@@ -380,7 +353,7 @@ impl Streaming {
     }
 
     /// Removes the oldest ended job of a role that has too many.
-    async fn prune_ended_jobs(&mut self, context: &mut Context<Message>) {
+    async fn prune_ended_jobs(&mut self) {
         let mut ended: BTreeMap<&str, Vec<(Option<Millis>, &str)>> = BTreeMap::new();
         for record in self.jobs.values().filter(|job| job.has_ended()).map(Job::record) {
             let of_role = ended.entry(record.spec().role_or(&self.config.role)).or_default();
@@ -388,13 +361,13 @@ impl Streaming {
         }
         let surplus = ended.into_values().filter(|jobs| jobs.len() > ENDED_JOBS_MAX);
         if let Some(name) = surplus.flatten().min().map(|(_, name)| name.to_owned()) {
-            self.forget(context, &name).await;
+            self.forget(&name).await;
         }
     }
 
-    pub(super) async fn forget(&mut self, context: &mut Context<Message>, name: &str) -> bool {
+    pub(super) async fn forget(&mut self, name: &str) -> bool {
         let forgotten = self.store.forget(name).await;
-        let forgotten = self.check_write(context, forgotten, "failed to remove a job from the store");
+        let forgotten = is_stored(forgotten, "failed to remove a job from the store");
         if forgotten {
             self.jobs.remove(name);
             self.commit_entries.remove(name);
@@ -439,7 +412,8 @@ impl Scheduler for Streaming {
     type Message = Message;
 
     async fn registered(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) {
-        if !self.save_framework_id(context, framework_id).await {
+        let saved = self.store.save_framework_id(&framework_id.value).await;
+        if !is_stored(saved, "failed to store the framework id") {
             return context.stop();
         }
         self.set_connected(true);
@@ -457,16 +431,16 @@ impl Scheduler for Streaming {
             }
             // This starts its monitors, and the deadline of a pending change.
             self.step(context, &name, |_, _, _| {}).await;
-            self.schedule_cleanup(context, &name).await;
+            self.schedule_cleanup(&name).await;
         }
         self.schedule_placement(context);
     }
 
+    async fn store_repaired(&mut self, _: &mut Context<Message>) {
+        self.commit_entries.values_mut().for_each(|(_, version)| *version = 0);
+    }
+
     async fn reregistered(&mut self, context: &mut Context<Message>) {
-        if let Some(framework_id) = context.framework_id().cloned() {
-            // A failure here is retried at the next subscription.
-            self.save_framework_id(context, &framework_id).await;
-        }
         self.set_connected(true);
         self.held_offers.clear();
         self.reserved_offers.clear();
@@ -681,7 +655,7 @@ impl Scheduler for Streaming {
         }
         self.schedule_placement(context);
         self.release_drained_agents(context);
-        self.prune_ended_jobs(context).await;
+        self.prune_ended_jobs().await;
     }
 
     async fn rejected(&mut self, context: &mut Context<Message>, call: &Call, reason: &str) {

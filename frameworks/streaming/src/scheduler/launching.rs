@@ -19,6 +19,7 @@ use super::event_loop::{Message, Streaming};
 use super::job::{Job, JobPhase, NextAttempt, PlacementNeed};
 use super::placement::WorkerRequest;
 use super::record::{Attempt, Millis, Record, Worker};
+use super::store::is_stored;
 use super::stored_job::StoredJob;
 use super::{JobSpec, StoreError, script, worker};
 use crate::assignment::{Assignment, CommitEntry, REQUIRE_TLS_VARIABLE, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
@@ -268,7 +269,7 @@ impl Streaming {
         kept: Result<(), StoreError>,
     ) {
         decline(context, offers, Duration::ZERO);
-        self.check_write(context, kept, "failed to store an attempt; postponing its launch");
+        is_stored(kept, "failed to store an attempt; postponing its launch");
         let until = self.now() + STORE_RETRY_MS;
         if let Some(job) = self.jobs.get_mut(name) {
             job.postpone(until);

@@ -93,7 +93,8 @@ impl Program for StreamingProgram {
         let worker_summaries = streaming.worker_summaries.clone();
         let details = streaming.details.clone();
         let control = streaming.control.clone();
-        let driver = Driver::new(streaming, options);
+        let fenced_store = streaming.store.fenced_store();
+        let driver = Driver::new(streaming, options).with_store(fenced_store);
         let sender = driver.sender();
         term.spawn(web_ui::follow(
             catalogue.clone(),

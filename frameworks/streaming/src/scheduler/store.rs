@@ -180,12 +180,12 @@ impl Store {
         self.keys.state()
     }
 
-    /// Stores the framework id. If the masters were restored from a backup, first rewrites the lost entries, and
-    /// returns true.
-    pub(super) async fn save_framework_id(&self, id: &str) -> Result<bool, StoreError> {
-        let restored = self.keys.repair().await?;
-        self.keys.put(FRAMEWORK_ID, id.to_owned()).await?;
-        Ok(restored)
+    pub(super) fn fenced_store(&self) -> FencedStore {
+        self.keys.clone()
+    }
+
+    pub(super) async fn save_framework_id(&self, id: &str) -> Result<(), StoreError> {
+        Ok(self.keys.put(FRAMEWORK_ID, id.to_owned()).await?)
     }
 
     /// The id of a job.
@@ -341,6 +341,12 @@ fn state_error(action: &'static str, key: &str) -> impl FnOnce(StateError) -> St
     move |source| StoreError::State { action, key, source }
 }
 
+/// Logs a failed write, and returns false for it.
+pub(super) fn is_stored(result: Result<(), StoreError>, message: &str) -> bool {
+    let log = |error: &StoreError| tracing::warn!(error = error as &dyn std::error::Error, "{message}");
+    result.inspect_err(log).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use proffer_sdk::leadership::{Candidate, Leader};
@@ -403,7 +409,7 @@ mod tests {
                 0 => old.save(&record("clicks")).await,
                 1 => old.create(&record("other")).await,
                 2 => old.forget("clicks").await,
-                3 => old.save_framework_id("old").await.map(drop),
+                3 => old.save_framework_id("old").await,
                 _ => {
                     let fenced = old.fence_older_attempts("clicks", None, |entry| Some(entry.clone()));
                     fenced.await.map(drop)

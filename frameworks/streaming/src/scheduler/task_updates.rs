@@ -4,8 +4,8 @@
 //! itself, `Hopeless` is such an error that no retry can fix, `Agent` is a lost or drained agent, and `Others` is any
 //! other external cause, such as a kill.
 
+use proffer_sdk::outcome::{self, Interruption, Outcome};
 use proffer_sdk::proto::exit::Exit;
-use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{TaskState, TaskStatus};
 
 use super::failures::{Failure, Fault};
@@ -15,48 +15,39 @@ const KILL_SIGNALS: [i32; 2] = [9, 15];
 
 /// Converts an update. Returns `None` while the task is starting.
 pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
-    use TaskState::*;
+    let Some(outcome) = Outcome::of(status) else {
+        let has_started = matches!(status.state(), TaskState::TaskRunning | TaskState::TaskKilling);
+        return has_started.then_some(TaskEvent::Running);
+    };
     let text = match status.message() {
         "" => status.state().as_str_name().to_owned(),
         message => format!("{}: {message}", status.state().as_str_name()),
     };
     let lost = |fault| Some(TaskEvent::Lost(Failure::new(fault, text.clone())));
-    match status.state() {
-        TaskStaging | TaskStarting => None,
-        TaskRunning | TaskKilling => Some(TaskEvent::Running),
-        TaskFinished => Some(TaskEvent::Done),
-        // The task was never launched, or the master does not know it. `NoRoom` makes the job look for new resources.
-        TaskDropped | TaskUnknown => Some(TaskEvent::NoRoom),
-        TaskUnreachable | TaskLost | TaskGone | TaskGoneByOperator => lost(Fault::Agent),
-        TaskKilled if status.reason() == Reason::AgentDraining => lost(Fault::Agent),
-        TaskKilled => lost(Fault::Others),
-        TaskError => lost(Fault::Own),
-        TaskFailed if status.reason() == Reason::ContainerLimitationMemory => lost(Fault::Own),
-        TaskFailed => match wait_status(status).and_then(Exit::from_wait_status) {
-            Some(Exit::Code(code)) => Some(TaskEvent::Lost(Failure::exited(code, text))),
-            // An external kill is not the job's fault.
-            Some(Exit::Signal(signal)) if KILL_SIGNALS.contains(&signal) => lost(Fault::Others),
-            // The task's supervisor died, so the exit status is unknown.
-            None if status.reason() == Reason::ExecutorTerminated => lost(Fault::Others),
-            Some(Exit::Signal(_)) | None => lost(Fault::Own),
-        },
+    match outcome {
+        Outcome::Succeeded => Some(TaskEvent::Done),
+        // `NoRoom` makes the job look for new resources.
+        Outcome::NeverRan => Some(TaskEvent::NoRoom),
+        // A member of a gang that was never placed has no agent that could be lost.
+        Outcome::Lost if status.agent_id.is_none() && status.state() == TaskState::TaskUnknown => {
+            Some(TaskEvent::NoRoom)
+        }
+        Outcome::Killed | Outcome::Interrupted(Interruption::Preemption) => lost(Fault::Others),
+        Outcome::Lost | Outcome::Interrupted(_) => lost(Fault::Agent),
+        Outcome::Failed(outcome::Failure::Exit(Exit::Code(code))) => Some(TaskEvent::Lost(Failure::exited(code, text))),
+        // An external kill is not the job's fault, and neither is the death of the task's supervisor.
+        Outcome::Failed(outcome::Failure::Exit(Exit::Signal(signal))) if KILL_SIGNALS.contains(&signal) => {
+            lost(Fault::Others)
+        }
+        Outcome::Failed(outcome::Failure::Executor) => lost(Fault::Others),
+        _ => lost(Fault::Own),
     }
-}
-
-/// Returns the task's `waitpid` status. Agents of the first release report it only in the message.
-fn wait_status(status: &TaskStatus) -> Option<i32> {
-    let number_after = |prefix: &str| -> Option<u8> {
-        let (_, rest) = status.message().split_once(prefix)?;
-        rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
-    };
-    status
-        .exit_status
-        .or_else(|| Some(i32::from(number_after("exited with code ")?) << 8))
-        .or_else(|| number_after("by signal ").map(i32::from))
 }
 
 #[cfg(test)]
 mod tests {
+    use proffer_sdk::proto::v1::task_status::Reason;
+
     use super::*;
 
     fn fault(state: TaskState, reason: Option<Reason>, message: &str) -> Option<Fault> {
