@@ -1,113 +1,109 @@
-//! A small, complete framework: launches tasks that sleep, relaunches lost ones, and exits when all have finished.
+//! A small, complete framework: launches tasks that sleep, relaunches interrupted ones, and exits when all have finished.
 //!
-//! It does not store its framework id, so each run is a new framework.
+//! It deletes its state at the end, so the next run starts afresh.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
-use anyhow::{Context as _, ensure};
-use proffer_proto::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
+use anyhow::bail;
+use proffer_sdk::fenced_store::FencedStore;
 use proffer_sdk::offers::Matcher;
-use proffer_sdk::{Context, Demand, Framework, Masters, Offers, Options, Scheduler, Task, is_over};
+use proffer_sdk::program::{self, LeadershipTerm, Program, Start};
+use proffer_sdk::{Context, Demand, Driver, EndedAttempt, HandlerResult, Offers, Outcome, Scheduler, Task};
+
+/// The prefix of a task's key, which names its attempts, and is stored once the task has finished.
+const TASKS: &str = "task/";
 
 /// Launches tasks that sleep.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "sleeper", version)]
 pub struct Args {
-    /// The masters, as `host:port,host:port`.
-    #[arg(long, default_value = "127.0.0.1:5050", env = "PROFFER_MASTER")]
-    pub master: Masters,
+    #[command(flatten)]
+    pub program: program::Args,
     /// How many tasks to launch.
     #[arg(long, default_value_t = 5)]
     pub tasks: usize,
     /// How long each sleeps, in seconds.
     #[arg(long, default_value_t = 1.0)]
     pub seconds: f64,
-    /// The role whose resources it uses.
-    #[arg(long, default_value = "*")]
-    pub role: String,
 }
 
-struct Sleeper {
+/// The scheduler.
+pub struct Sleeper {
     template: Task,
-    waiting: u32,
-    running: HashSet<TaskId>,
-    finished: usize,
+    unfinished: BTreeSet<String>,
     failure: Option<String>,
-}
-
-impl Sleeper {
-    fn declare_demand(&self, context: &mut Context<()>) {
-        context.set_demand(Demand::of(context.role(), self.template.shape(), self.waiting));
-    }
+    store: FencedStore,
 }
 
 impl Scheduler for Sleeper {
     type Message = ();
 
-    async fn registered(&mut self, context: &mut Context<()>, framework_id: &FrameworkId) {
-        tracing::info!(framework_id = framework_id.value, "registered");
-        self.declare_demand(context);
+    fn after_event(&mut self, context: &mut Context<()>) {
+        let waiting = self.unfinished.iter().filter(|key| context.attempt(key).is_none());
+        context.set_demand(Demand::of(
+            context.role(),
+            self.template.shape(),
+            waiting.count() as u32,
+        ));
+        if self.failure.is_some() || self.unfinished.is_empty() {
+            context.teardown();
+        }
     }
 
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
-        while self.waiting > 0
-            && let Some(place) = matcher.place(self.template.shape())
-        {
-            let task = self.template.clone().with_fresh_id();
-            self.running.insert(context.launch(place, task));
-            self.waiting -= 1;
+        for key in &self.unfinished {
+            if context.attempt(key).is_none()
+                && let Some(place) = matcher.place(self.template.shape())
+            {
+                context.launch_attempt(key, place, self.template.clone());
+            }
         }
-        self.declare_demand(context);
     }
 
-    async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
-        tracing::info!(
-            task_id = status.task_id.value,
-            state = status.state().as_str_name(),
-            "update"
-        );
-        if !is_over(status.state()) || !self.running.remove(&status.task_id) {
-            return;
+    async fn attempt_ended(&mut self, _: &mut Context<()>, ended: &EndedAttempt) -> HandlerResult {
+        tracing::info!(key = ended.key, "{ended}");
+        if ended.outcome == Outcome::Succeeded {
+            self.store.put(&ended.key, "finished").await?;
+            self.unfinished.remove(&ended.key);
+        } else if !ended.outcome.should_repeat() {
+            self.failure = Some(ended.to_string());
         }
-        match status.state() {
-            TaskState::TaskFinished => self.finished += 1,
-            TaskState::TaskLost | TaskState::TaskDropped | TaskState::TaskGone | TaskState::TaskUnknown => {
-                self.waiting += 1;
-                self.declare_demand(context);
-            }
-            state => self.failure = Some(format!("{}: {}", state.as_str_name(), status.message())),
-        }
-        if self.failure.is_some() || (self.waiting == 0 && self.running.is_empty()) {
-            context.teardown();
-        }
+        Ok(())
     }
 }
 
-/// Runs the framework until all its tasks are done.
-///
-/// # Errors
-/// The master rejects the framework, or a task fails in a way that a retry would not fix.
-pub async fn run(args: Args) -> anyhow::Result<()> {
-    let command = format!("sleep {}", args.seconds);
-    let sleeper = Sleeper {
-        template: Task::command("sleep", command).cpus(0.1).mem(32.0),
-        waiting: args.tasks.try_into()?,
-        running: HashSet::new(),
-        finished: 0,
-        failure: None,
-    };
-    let options = Options::new(args.master, Framework::new("sleeper").role(args.role));
-    let sleeper = proffer_sdk::run(sleeper, options)
-        .await
-        .context("the framework failed")?;
-    tracing::info!(finished = sleeper.finished, "done");
-    ensure!(
-        sleeper.failure.is_none(),
-        "a task ended with {}",
-        sleeper.failure.unwrap_or_default()
-    );
-    Ok(())
+impl Program for Args {
+    type Scheduler = Sleeper;
+    type Remote = ();
+    type Error = anyhow::Error;
+
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<Start<Self>> {
+        let (attempts, finished) = term.load(&[TASKS]).await?;
+        let mut unfinished: BTreeSet<String> = (0..self.tasks).map(|index| format!("{TASKS}{index}")).collect();
+        for entry in finished {
+            unfinished.remove(&entry.key);
+        }
+        let command = format!("sleep {}", self.seconds);
+        let sleeper = Sleeper {
+            template: Task::command("sleep", command).cpus(0.1).mem(32.0),
+            unfinished,
+            failure: None,
+            store: attempts.store(),
+        };
+        Ok((Driver::new(sleeper, term.options()).with_attempts(attempts), ()))
+    }
+
+    async fn torn_down(sleeper: Sleeper) -> anyhow::Result<()> {
+        let finished = sleeper.store.state().keys(TASKS).await?;
+        let deletions = Vec::from_iter(finished.into_iter().map(|key| (key.name, None)));
+        sleeper.store.write(&deletions).await?;
+        if let Some(failure) = sleeper.failure {
+            bail!("a task did not finish: {failure}");
+        }
+        tracing::info!(finished = deletions.len(), "done");
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -126,16 +122,12 @@ mod tests {
             return Ok(());
         }
         let cluster = LocalCluster::builder().program(program).start().await?;
-        let args = |seconds| Args {
-            master: cluster.masters(),
-            seconds,
-            ..Args::parse_from(["sleeper"])
-        };
+        let run = |seconds| crate::run_embedded(cluster.masters(), "sleeper", Args::parse_from(["sleeper", seconds]));
 
-        run(args(0.0)).await?;
+        run("--seconds=0").await?;
         // `sleep` rejects a negative time.
-        let failure = run(args(-1.0)).await.unwrap_err().to_string();
-        assert!(failure.contains("TASK_FAILED"), "{failure}");
+        let failure = run("--seconds=-1").await.unwrap_err().to_string();
+        assert!(failure.contains("failed: exited with code 1"), "{failure}");
         Ok(())
     }
 }

@@ -4,6 +4,5 @@ use clap::Parser;
 use proffer_examples::primes::{self, Args};
 
 fn main() -> anyhow::Result<()> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     primes::main_with(Args::parse())
 }

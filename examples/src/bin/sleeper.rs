@@ -1,11 +1,9 @@
 //! Standalone binary of the sleeper framework.
 
 use clap::Parser;
-use proffer_examples::sleeper::{self, Args};
+use proffer_examples::sleeper::Args;
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    sleeper::run(args).await
+    args.program.run(args.clone())
 }

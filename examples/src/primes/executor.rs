@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use proffer_proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use proffer_sdk::executor::{Context, Executor, Options};
+use proffer_sdk::proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 
 /// A thread's result; `primes` is `None` if the task was killed.
 struct CountResult {
@@ -32,6 +32,7 @@ impl Executor for Counter {
         self.cancel_flags.insert(task.task_id.clone(), Arc::clone(&stop));
         let sender = context.sender();
         std::thread::spawn(move || {
+            wait_for_test(&stop);
             let counted = CountResult {
                 task_id: task.task_id,
                 primes: count(range, &stop),
@@ -63,6 +64,16 @@ impl Executor for Counter {
 pub(super) async fn run() -> anyhow::Result<()> {
     proffer_sdk::executor::run(Counter::default(), Options::from_environment()?).await?;
     Ok(())
+}
+
+/// Waits until the file named by `PRIMES_WAIT_FOR` exists. A test sets it, so that its faults hit running tasks.
+fn wait_for_test(stop: &AtomicBool) {
+    let Some(file) = std::env::var_os("PRIMES_WAIT_FOR") else {
+        return;
+    };
+    while !std::path::Path::new(&file).exists() && !stop.load(Ordering::Relaxed) {
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
 }
 
 fn count(range: Range<u64>, stop: &AtomicBool) -> Option<usize> {

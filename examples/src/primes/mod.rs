@@ -1,7 +1,8 @@
 //! An example framework with a custom executor, which counts primes in ranges of numbers.
 //!
 //! One program is both scheduler and executor. The scheduler splits the numbers into ranges and sums the results. Each
-//! agent runs the program as a long-lived executor, which counts each range on a thread. A lost range is counted again.
+//! agent runs the program as a long-lived executor, which counts each range on a thread. An interrupted range is counted
+//! again. The results stay in the framework state, so a later run counts only new ranges.
 
 mod executor;
 mod scheduler;
@@ -9,15 +10,14 @@ mod scheduler;
 use std::ops::Range;
 
 use anyhow::Context as _;
-use proffer_sdk::Masters;
+use proffer_sdk::program;
 
 /// Counts primes, with one task for each range of numbers.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "primes", version)]
 pub struct Args {
-    /// The masters, as `host:port,host:port`.
-    #[arg(long, default_value = "127.0.0.1:5050", env = "PROFFER_MASTER")]
-    pub master: Masters,
+    #[command(flatten)]
+    pub program: program::Args,
     /// Count the primes below this number.
     #[arg(long, default_value_t = 1_000_000)]
     pub below: u64,
@@ -32,33 +32,27 @@ pub struct Args {
     pub as_executor: bool,
 }
 
+impl Args {
+    fn executor_command(&self) -> anyhow::Result<String> {
+        if let Some(command) = &self.executor_command {
+            return Ok(command.clone());
+        }
+        let program = std::env::current_exe().context("failed to find the current executable")?;
+        Ok(format!("exec '{}' --as-executor", program.display()))
+    }
+}
+
 /// Runs the scheduler or the executor on a new runtime.
 ///
 /// # Errors
 /// The master rejects the framework, a task fails, or the executor's environment is missing.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if args.as_executor {
-        return runtime.block_on(executor::run());
+    if !args.as_executor {
+        return args.program.run(args.clone());
     }
-    let primes = runtime.block_on(run(args))?;
-    tracing::info!(primes, "finished counting");
-    Ok(())
-}
-
-/// Runs the framework and returns the number of primes.
-///
-/// # Errors
-/// The master rejects the framework, or a task fails.
-pub async fn run(args: Args) -> anyhow::Result<u64> {
-    let command = match args.executor_command {
-        Some(command) => command,
-        None => {
-            let program = std::env::current_exe().context("failed to find the current executable")?;
-            format!("exec '{}' --as-executor", program.display())
-        }
-    };
-    scheduler::run(args.master, parts(args.below, args.parts.max(1)), command).await
+    program::start_logging(&args.program.log_level);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(executor::run())
 }
 
 fn parts(below: u64, count: u64) -> Vec<Range<u64>> {

@@ -1,68 +1,120 @@
-//! The scheduler: assigns ranges to executors and sums their results.
+//! The scheduler: assigns ranges to executors, and stores and sums their results.
 
-use std::collections::HashMap;
-use std::ops::Range;
+use std::collections::BTreeSet;
 
-use anyhow::{Context as _, bail};
-use proffer_proto::v1::{CommandInfo, ExecutorInfo, TaskId, TaskState, TaskStatus, executor_info};
+use anyhow::bail;
+use proffer_sdk::fenced_store::FencedStore;
 use proffer_sdk::offers::Matcher;
-use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task, is_terminal};
+use proffer_sdk::program::{LeadershipTerm, Program, Start};
+use proffer_sdk::proto::v1::{CommandInfo, ExecutorInfo, executor_info};
+use proffer_sdk::{Context, Demand, Driver, EndedAttempt, HandlerResult, Offers, Outcome, Scheduler, Task, operations};
 
-struct Primes {
+use super::Args;
+
+/// The prefix of the stored results. The rest of a key is its range.
+const COUNTS: &str = "count/";
+
+/// The scheduler. The text of a range is the key of its attempts, and the data of their tasks.
+pub struct Primes {
     executor: ExecutorInfo,
-    waiting: Vec<Range<u64>>,
-    running: HashMap<TaskId, Range<u64>>,
+    uncounted: BTreeSet<String>,
     sum: u64,
     failure: Option<String>,
+    store: FencedStore,
+}
+
+impl Primes {
+    fn task(&self, range: &str) -> Task {
+        Task::on_executor("part", self.executor.clone(), range)
+            .cpus(0.1)
+            .mem(16.0)
+    }
+
+    /// Adds the result of a range, unless it is already counted.
+    fn add(&mut self, range: &str, count: &[u8]) {
+        if !self.uncounted.remove(range) {
+            return;
+        }
+        match String::from_utf8_lossy(count).parse::<u64>() {
+            Ok(primes) => self.sum += primes,
+            Err(error) => self.failure = Some(format!("{range}: the result is no number: {error}")),
+        }
+    }
 }
 
 impl Scheduler for Primes {
     type Message = ();
 
-    async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
-        let mut matcher = Matcher::new(&offers);
-        while let Some(range) = self.waiting.pop() {
-            let task = Task::on_executor("part", self.executor.clone(), super::encode_range(&range))
-                .cpus(0.1)
-                .mem(16.0);
-            let Some(place) = matcher.place(task.shape()) else {
-                return self.waiting.push(range);
-            };
-            self.running.insert(context.launch(place, task), range);
-        }
-        context.suppress();
-    }
-
-    async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
-        if !is_terminal(status.state()) {
-            return;
-        }
-        let Some(range) = self.running.remove(&status.task_id) else {
-            return;
-        };
-        let counted = std::str::from_utf8(status.data())
-            .ok()
-            .and_then(|text| text.parse::<u64>().ok());
-        match (status.state(), counted) {
-            (TaskState::TaskFinished, Some(primes)) => self.sum += primes,
-            (TaskState::TaskLost | TaskState::TaskDropped | TaskState::TaskGone, _) => {
-                self.waiting.push(range);
-                context.revive();
-            }
-            (state, _) => self.failure = Some(format!("{}: {}", state.as_str_name(), status.message())),
-        }
-        if self.failure.is_some() || (self.waiting.is_empty() && self.running.is_empty()) {
+    fn after_event(&mut self, context: &mut Context<()>) {
+        let waiting = self.uncounted.iter().filter(|range| context.attempt(range).is_none());
+        context.set_demand(Demand::of(
+            context.role(),
+            self.task("").shape(),
+            waiting.count() as u32,
+        ));
+        if self.failure.is_some() || self.uncounted.is_empty() {
             context.teardown();
         }
     }
+
+    async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
+        let mut matcher = Matcher::new(&offers);
+        for range in &self.uncounted {
+            if context.attempt(range).is_none() {
+                let task = self.task(range);
+                let Some(place) = matcher.place(task.shape()) else {
+                    break;
+                };
+                context.launch_attempt(range, place, task);
+            }
+        }
+    }
+
+    async fn attempt_ended(&mut self, _: &mut Context<()>, ended: &EndedAttempt) -> HandlerResult {
+        let range = &ended.key;
+        if ended.outcome == Outcome::Succeeded {
+            let count = ended.status.data();
+            self.store.put(format!("{COUNTS}{range}"), count.to_vec()).await?;
+            self.add(range, count);
+        } else if !ended.outcome.should_repeat() {
+            self.failure = Some(format!("{range}: {ended}"));
+        }
+        Ok(())
+    }
 }
 
-/// Runs the framework until all ranges are counted, and returns the number of primes.
-pub(super) async fn run(masters: Masters, ranges: Vec<Range<u64>>, command: String) -> anyhow::Result<u64> {
-    if ranges.is_empty() {
-        return Ok(0);
+impl Program for Args {
+    type Scheduler = Primes;
+    type Remote = ();
+    type Error = anyhow::Error;
+
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<Start<Self>> {
+        let (attempts, counts) = term.load(&[COUNTS]).await?;
+        let ranges = super::parts(self.below, self.parts.max(1));
+        let mut primes = Primes {
+            executor: executor(self.executor_command()?),
+            uncounted: ranges.iter().map(super::encode_range).collect(),
+            sum: 0,
+            failure: None,
+            store: attempts.store(),
+        };
+        for count in counts {
+            primes.add(&count.key[COUNTS.len()..], &count.value);
+        }
+        Ok((Driver::new(primes, term.options()).with_attempts(attempts), ()))
     }
-    let executor = ExecutorInfo {
+
+    async fn torn_down(primes: Primes) -> anyhow::Result<()> {
+        if let Some(failure) = primes.failure {
+            bail!("failed to count {failure}");
+        }
+        tracing::info!(primes = primes.sum, "finished counting");
+        Ok(())
+    }
+}
+
+fn executor(command: String) -> ExecutorInfo {
+    ExecutorInfo {
         r#type: Some(executor_info::Type::Custom.into()),
         executor_id: "primes".into(),
         name: Some("primes".into()),
@@ -70,21 +122,7 @@ pub(super) async fn run(masters: Masters, ranges: Vec<Range<u64>>, command: Stri
             value: Some(command),
             ..Default::default()
         }),
+        resources: vec![operations::scalar("cpus", 0.1), operations::scalar("mem", 32.0)],
         ..Default::default()
-    };
-    let primes = Primes {
-        executor,
-        waiting: ranges,
-        running: HashMap::new(),
-        sum: 0,
-        failure: None,
-    };
-    let options = Options::new(masters, Framework::new("primes"));
-    let primes = proffer_sdk::run(primes, options)
-        .await
-        .context("the framework failed")?;
-    match primes.failure {
-        Some(failure) => bail!("a task ended with {failure}"),
-        None => Ok(primes.sum),
     }
 }

@@ -1,6 +1,7 @@
 //! The example framework on a real cluster.
 
-use proffer_examples::sleeper;
+use proffer_examples::{run_embedded, sleeper};
+use proffer_sdk::clap::Parser as _;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 
 use crate::until;
@@ -9,13 +10,8 @@ use crate::until;
 async fn the_example_framework_finishes_its_tasks_and_is_gone() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("sleeper").start().await?;
-    let args = sleeper::Args {
-        master: cluster.masters(),
-        tasks: 5,
-        seconds: 0.0,
-        role: "*".to_owned(),
-    };
-    tokio::time::timeout(DEADLINE, sleeper::run(args)).await??;
+    let args = sleeper::Args::parse_from(["sleeper", "--seconds=0"]);
+    tokio::time::timeout(DEADLINE, run_embedded(cluster.masters(), "sleeper", args)).await??;
     let mut operator = cluster.operator();
     until("the framework to be completed", async || {
         let frameworks = operator.get_frameworks().await?;

@@ -1,15 +1,12 @@
-//! Runs every command of a file once. The scheduler may be killed at any time, and started again on any host.
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use proffer_sdk::clap::{self, Parser};
 use proffer_sdk::offers::{Matcher, TaskShape};
-use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
-use proffer_sdk::proto::v1::{FrameworkId, TaskState, TaskStatus};
-use proffer_sdk::{Context, Demand, Driver, Offers, Scheduler, State, Task, is_over};
+use proffer_sdk::program::{self, LeadershipTerm, Program};
+use proffer_sdk::{Context, Demand, Driver, EndedAttempt, HandlerResult, Offers, Outcome, Scheduler, Task};
 
 /// Runs every command of a file once
-#[derive(Parser)]
+#[derive(Parser, Clone)]
 #[command(name = "batch", version)]
 struct Args {
     #[command(flatten)]
@@ -18,83 +15,85 @@ struct Args {
     file: std::path::PathBuf,
 }
 
-/// The scheduler. It identifies a command by its line number, which begins the id of its task.
+/// The scheduler. The key of a command is its line number.
 struct Batch {
-    unfinished: BTreeMap<usize, String>,
-    waiting: BTreeSet<usize>,
+    unfinished: BTreeMap<String, String>,
+    failed: Vec<String>,
     shape: TaskShape,
-    state: State,
-}
-
-impl Batch {
-    fn declare_demand_or_finish(&self, context: &mut Context<()>) {
-        context.set_demand(Demand::of(context.role(), &self.shape, self.waiting.len() as u32));
-        if self.unfinished.is_empty() {
-            context.teardown();
-        }
-    }
+    store: proffer_sdk::fenced_store::FencedStore,
 }
 
 impl Scheduler for Batch {
     type Message = ();
 
-    async fn registered(&mut self, context: &mut Context<()>, _: &FrameworkId) {
-        self.declare_demand_or_finish(context);
+    fn after_event(&mut self, context: &mut Context<()>) {
+        let waiting = self.unfinished.keys().filter(|line| context.attempt(line).is_none());
+        context.set_demand(Demand::of(context.role(), &self.shape, waiting.count() as u32));
+        if self.unfinished.is_empty() {
+            context.teardown();
+        }
     }
 
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
-        while let Some(place) = matcher.place(&self.shape) {
-            let Some(line) = self.waiting.pop_first() else { break };
-            context.launch(place, Task::command(line.to_string(), &self.unfinished[&line]));
+        for (line, command) in &self.unfinished {
+            if context.attempt(line).is_none() {
+                let Some(place) = matcher.place(&self.shape) else { break };
+                context.launch_attempt(line, place, Task::command(line, command));
+            }
         }
-        self.declare_demand_or_finish(context);
     }
 
-    async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
-        let (name, _) = status.task_id.value.split_once('-').unwrap_or_default();
-        let Ok(line) = name.parse() else { return };
-        self.waiting.remove(&line);
-        let state = status.state();
-        if let TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskError | TaskState::TaskKilled = state {
-            tracing::info!(line, ?state, why = status.message(), "command ended");
-            let stored = retry_while_unavailable(|| self.state.put(format!("done/{line}"), state.as_str_name()));
-            stored.await.expect("failed to store a result");
-            self.unfinished.remove(&line);
-        } else if is_over(state) && self.unfinished.contains_key(&line) {
-            // The agent was lost, or the launch never reached it.
-            self.waiting.insert(line);
+    async fn attempt_ended(&mut self, _: &mut Context<()>, ended: &EndedAttempt) -> HandlerResult {
+        let EndedAttempt { key, outcome, .. } = ended;
+        tracing::info!("line {key}: {ended}");
+        if outcome.should_repeat() || !self.unfinished.contains_key(key) {
+            return Ok(());
         }
-        self.declare_demand_or_finish(context);
+        if outcome.may_have_run() {
+            self.store.put(format!("done/{key}"), outcome.to_string()).await?;
+        }
+        if *outcome != Outcome::Succeeded {
+            self.failed.push(format!("line {key}: {ended}"));
+        }
+        self.unfinished.remove(key);
+        Ok(())
     }
 }
 
-struct Commands(String);
-
-impl Program for Commands {
+impl Program for Args {
     type Scheduler = Batch;
     type Remote = ();
     type Error = anyhow::Error;
 
     async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Batch>, ())> {
-        let state = term.state().clone();
-        let mut unfinished: BTreeMap<usize, String> = self.0.lines().map(str::to_owned).enumerate().collect();
-        for key in retry_while_unavailable(|| state.keys("done/")).await? {
-            unfinished.remove(&key.name["done/".len()..].parse()?);
-        }
-        let batch = Batch {
-            waiting: unfinished.keys().copied().collect(),
-            unfinished,
+        let text = std::fs::read_to_string(&self.file)?;
+        let (attempts, results) = term.load(&["done/"]).await?;
+        let keys = (1..).map(|line| format!("{line:04}"));
+        let mut batch = Batch {
+            unfinished: keys.zip(text.lines().map(str::to_owned)).collect(),
+            failed: Vec::new(),
             shape: TaskShape::default().cpus(0.1).mem(32.0),
-            state,
+            store: attempts.store(),
         };
-        Ok((Driver::new(batch, term.options()), ()))
+        for result in results {
+            let line = result.key.trim_start_matches("done/");
+            if batch.unfinished.remove(line).is_some() && result.value != "succeeded" {
+                batch.failed.push(format!("line {line}: failed earlier"));
+            }
+        }
+        Ok((Driver::new(batch, term.options()).with_attempts(attempts), ()))
+    }
+
+    async fn torn_down(batch: Batch) -> anyhow::Result<()> {
+        anyhow::ensure!(batch.failed.is_empty(), batch.failed.join("\n"));
+        Ok(())
     }
 }
 
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    args.program.run(Commands(std::fs::read_to_string(&args.file)?))
+    args.program.run(args.clone())
 }
 
 #[cfg(test)]

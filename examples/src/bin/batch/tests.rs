@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use proffer_sdk::program::{Config, run};
-use proffer_sdk::proto::v1::TaskInfo;
 use proffer_sdk::proto::v1::scheduler::call;
+use proffer_sdk::proto::v1::{TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
 use proffer_sdk::{Masters, tokio};
 
@@ -10,9 +10,11 @@ use super::*;
 
 /// Runs the program until it exits. Dropping the future simulates `kill -9`.
 async fn start(masters: Masters) -> anyhow::Result<()> {
-    let config = Config::new(masters, "batch");
-    let commands = Commands("./first\n./second\n".to_owned());
-    run(None, async { Ok(program::listen(config, commands).await?) }).await
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, "./first\n./second\n")?;
+    let args = Args::parse_from(["batch".as_ref(), file.path()]);
+    let standby = async { Ok(program::listen(Config::new(masters, "batch"), args).await?) };
+    tokio::time::timeout(Duration::from_secs(60), run(None, standby)).await?
 }
 
 fn offer(master: &FakeMaster, id: &str) {
@@ -48,24 +50,35 @@ async fn a_command_runs_once_though_its_scheduler_is_killed() {
     master.call(call::Type::Suppress).await;
     assert!(master.calls_so_far(call::Type::Accept).is_empty());
 
-    master.update(testing::status(&tasks[1].task_id, "a1", TaskState::TaskLost));
+    master.update(testing::status(&tasks[1].task_id, "a1", TaskState::TaskGone));
     master.call(call::Type::Revive).await;
     offer(&master, "o3");
     let again = launched(&mut master).await;
-    assert_eq!((again.len(), again[0].name.as_str()), (1, "1"));
+    assert_eq!((again.len(), again[0].name.as_str()), (1, "0002"));
     master.update(testing::status(&again[0].task_id, "a1", TaskState::TaskFailed));
     master.call(call::Type::Teardown).await;
-    tokio::time::timeout(Duration::from_secs(20), second)
-        .await
-        .unwrap()
-        .unwrap()
-        .unwrap();
+    assert_eq!(second.await.unwrap().unwrap_err().to_string(), "line 0002: failed");
 
-    // A standby that takes over afterwards has nothing left to do.
-    let third = tokio::time::timeout(Duration::from_secs(20), start(master.masters()));
-    third.await.unwrap().unwrap();
-    master.call(call::Type::Teardown).await;
+    // A standby that takes over afterwards has nothing left to do, and reports the same failure.
+    let third = start(master.masters()).await;
+    assert_eq!(third.unwrap_err().to_string(), "line 0002: failed earlier");
     assert!(master.calls_so_far(call::Type::Accept).is_empty());
+}
+
+#[tokio::test]
+async fn commands_that_were_refused_run_the_next_time() {
+    let mut master = FakeMaster::start().await;
+    for state in [TaskState::TaskError, TaskState::TaskFinished] {
+        let process = tokio::spawn(start(master.masters()));
+        master.subscribe().await;
+        offer(&master, "o1");
+        let tasks = launched(&mut master).await;
+        assert_eq!(tasks.len(), 2);
+        for task in tasks {
+            master.update(testing::status(&task.task_id, "a1", state));
+        }
+        assert_eq!(process.await.unwrap().is_ok(), state == TaskState::TaskFinished);
+    }
 }
 
 #[test]
