@@ -106,12 +106,21 @@ pub(super) fn export_and_import(campaign: &mut Campaign<'_>) -> anyhow::Result<S
     campaign.workload.destroy_since(Probe::Database, exported);
     let import = format!("proffer volumes import {volume} {ARCHIVE}");
     ensure!(cluster.operate(&import).is_err(), "data is overwritten without a flag");
+    excuse_planned_outage(campaign);
     cluster.operate(&format!("{import} --replace; {START}"))?;
     Ok(detail)
 }
 
+/// Restarts the clocks of the database's probes. `status` rightly reports nothing about a stopped service.
+fn excuse_planned_outage(campaign: &Campaign<'_>) {
+    for probe in [Probe::Database, Probe::Exec] {
+        campaign.workload.ledger(probe).failing = None;
+    }
+}
+
 /// Stops the database, and returns the arguments that name its volume.
 fn stop(campaign: &Campaign<'_>) -> anyhow::Result<String> {
+    excuse_planned_outage(campaign);
     campaign.cluster.operate("proffer service scale db 0")?;
     retry("one unused volume of the database", || {
         let volume = only_volume(campaign, "db.")?;
