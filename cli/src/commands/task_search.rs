@@ -82,6 +82,10 @@ pub(crate) async fn find(cluster: &ClusterArgs, scope: &TaskQuery, text: &str) -
             return Ok(task.clone());
         }
     }
+    if let Some(gaps) = describe_gaps(&page).filter(|_| has_outage(&page)) {
+        let message = format!("task `{text}` was not found, but running or finished tasks may be missing: {gaps}");
+        return Err(Failure::unreachable(message));
+    }
     let message = format!("no task is named `{text}`; `proffer tasks --all` lists them");
     Err(not_found(&page, message))
 }

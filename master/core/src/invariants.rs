@@ -9,7 +9,7 @@ use crate::allocation::{admission, agent_usage, inverse_offers, optimistic, revo
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::Pending;
 use crate::cluster::frameworks::StreamState;
-use crate::cluster::pending_updates;
+use crate::cluster::{pending_kills, pending_updates};
 use crate::master::Master;
 use crate::state::agent::Phase;
 
@@ -34,6 +34,7 @@ pub fn check(master: &Master) -> Result<(), String> {
     inverse_offers::check(leader)?;
     check_tasks(leader)?;
     pending_updates::check(leader)?;
+    pending_kills::check(leader)?;
     admission::check(leader)?;
     check_matches_registry(master, leader)?;
     check_layouts(master, leader)?;

@@ -61,7 +61,7 @@ pub enum Planted {
 
 impl Planted {
     /// All of them, by name.
-    pub const ALL: [(&str, Planted); 21] = [
+    pub const ALL: [(&str, Planted); 22] = [
         ("removed-leader-stays", Planted::Member(PlantedBug::RemovedLeaderStays)),
         ("vote-before-durable", Planted::Member(PlantedBug::VoteBeforeDurable)),
         ("snapshot-ignored", Planted::Member(PlantedBug::SnapshotIgnored)),
@@ -84,6 +84,7 @@ impl Planted {
         ("gangs-in-part", Planted::Core(CoreBug::PartialGangs)),
         ("slow-readers-flooded", Planted::Core(CoreBug::SlowReadersFlooded)),
         ("nonsense-accepted", Planted::Core(CoreBug::InvalidCallsAccepted)),
+        ("results-overtaken", Planted::Core(CoreBug::ResultsOvertaken)),
         ("lying-disk", Planted::LyingDisk),
         ("lost-acknowledgement", Planted::LostAcknowledgement),
     ];

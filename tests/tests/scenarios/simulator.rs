@@ -208,6 +208,7 @@ fn each_promise_of_the_core_has_a_checker_that_sees_it_broken() {
         (CoreBug::OfferIdsReused, "offers_exclusive"),
         (CoreBug::LaunchedEverywhere, "no_task_twice"),
         (CoreBug::TasksLostOnDisconnect, "no_task_lost"),
+        (CoreBug::ResultsOvertaken, "results_intact"),
         (CoreBug::AdmittedTooEarly, "durable_before_visible"),
         (CoreBug::RemovedAtOnce, "frameworks_kept"),
         (CoreBug::VolumesDestroyed, "volumes_kept"),

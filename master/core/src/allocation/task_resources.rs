@@ -59,6 +59,7 @@ pub(crate) fn insert(
         reported_by_agent,
         launch_sequence: 0,
         acknowledged: None,
+        is_result_acknowledged: false,
         pending_kill: None,
         lifetime,
         launched_at,

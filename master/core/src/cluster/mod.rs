@@ -11,6 +11,7 @@ mod oom_events;
 pub(crate) mod operation_status;
 pub(crate) mod orphans;
 pub(crate) mod pending_accept;
+pub(crate) mod pending_kills;
 pub(crate) mod pending_updates;
 pub(crate) mod private_ports;
 pub(crate) mod proposals;
@@ -60,6 +61,7 @@ pub(crate) struct Cluster {
     framework_queues: Queues<FrameworkSlot, frameworks::Deferred>,
     /// The status updates that each framework has not acknowledged.
     pending_updates: BTreeMap<FrameworkSlot, PendingUpdates>,
+    pending_kills: pending_kills::PendingKills,
     /// Task statuses that are waiting to be sent, subject to backpressure.
     replays: BTreeMap<FrameworkSlot, UpdateReplay>,
     /// Agents that are draining, or are drained and about to be marked gone.

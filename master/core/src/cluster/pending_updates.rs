@@ -4,11 +4,15 @@
 //! scheduler acknowledges it. The master resends the update after each subscription. It also retries with backoff if
 //! the scheduler has acknowledged a later update, or has stopped acknowledging. A scheduler that is still acknowledging
 //! earlier updates is only behind, and gets no duplicates.
+//!
+//! Large updates are subject to flow control: only [`WINDOW_BYTES`] of them are in flight to one scheduler, and the
+//! others wait for acknowledgements. Sent at once, they would overflow the event queue of every new subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use proffer_proto::abridge::STATUS_BYTES_MAX;
 use proffer_proto::v1::{TaskId, TaskStatus};
 use prost::Message as _;
 
@@ -25,6 +29,8 @@ const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// The minimum time between two batches of retries to one framework.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+/// No further large update is sent while this many bytes of them are in flight.
+const WINDOW_BYTES: usize = 16 << 20;
 
 /// The task of an update. Each task has at most one update in flight.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +38,8 @@ pub(crate) enum UpdateKey {
     Task(TaskSlot),
     /// A task that the master does not track on this connected agent.
     Untracked(AgentSlot, TaskId),
+    /// A terminal task that no agent has any longer, so that the master holds the only copy of its update.
+    Completed(TaskId),
 }
 
 /// The unacknowledged updates of one framework.
@@ -40,6 +48,10 @@ pub(crate) struct PendingUpdates {
     updates: BTreeMap<UpdateKey, PendingUpdate>,
     /// The updates that were sent on the current subscription, by the time of their next retry.
     retries: BTreeSet<(Timestamp, UpdateKey)>,
+    /// The size of the large updates in `retries`.
+    bytes_in_flight: usize,
+    /// The large updates that wait for room in the window, by the time at which they began to wait.
+    waiting: BTreeSet<(Timestamp, UpdateKey)>,
     /// The highest sequence number that was acknowledged.
     newest_acknowledged: u64,
     /// The time of the last acknowledgement.
@@ -53,11 +65,21 @@ struct PendingUpdate {
     status: Vec<u8>,
     /// The update's sequence number among those sent to the framework, or 0 if it was never sent.
     sequence: u64,
+    is_terminal: bool,
+    /// The update's position in `retries` or `waiting`.
     retry_at: Timestamp,
     backoff: Duration,
 }
 
 impl PendingUpdate {
+    fn is_large(&self) -> bool {
+        self.status.len() > STATUS_BYTES_MAX
+    }
+
+    fn window_bytes(&self) -> usize {
+        if self.is_large() { self.status.len() } else { 0 }
+    }
+
     fn decode(&self) -> TaskStatus {
         TaskStatus::decode(self.status.as_slice()).expect("the status was encoded by this master")
     }
@@ -65,9 +87,18 @@ impl PendingUpdate {
 
 impl PendingUpdates {
     fn remove(&mut self, key: &UpdateKey) -> Option<PendingUpdate> {
-        let (key, update) = self.updates.remove_entry(key)?;
-        self.retries.remove(&(update.retry_at, key));
-        Some(update)
+        self.unschedule(key);
+        self.updates.remove(key)
+    }
+
+    /// Takes an update out of `retries` and `waiting`.
+    fn unschedule(&mut self, key: &UpdateKey) {
+        let Some(update) = self.updates.get(key) else { return };
+        let position = (update.retry_at, key.clone());
+        self.waiting.remove(&position);
+        if self.retries.remove(&position) {
+            self.bytes_in_flight -= update.window_bytes();
+        }
     }
 
     fn untracked_on(&self, agent: AgentSlot) -> impl Iterator<Item = &UpdateKey> {
@@ -98,48 +129,96 @@ pub(crate) fn forward(
             uuid,
             status: status.encode_to_vec(),
             sequence: 0,
+            is_terminal: status.state().is_terminal(),
             retry_at: Timestamp::default(),
             backoff: RETRY_MIN,
         };
         pending.updates.insert(key.clone(), update);
-        record_sent(cluster, step, slot, key);
+        if !admit(cluster, step, slot, key) {
+            return;
+        }
     }
     send::event(cluster, step, slot, scheduler_events::update(status));
 }
 
-/// Sends a pending update to a scheduler that has subscribed.
+/// Sends a pending update on the current subscription, unless it must wait for room in the window.
 pub(crate) fn send(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, key: &UpdateKey) {
-    let update = cluster
-        .pending_updates
-        .get(&slot)
-        .and_then(|pending| pending.updates.get(key));
-    if let Some(status) = update.map(PendingUpdate::decode) {
-        record_sent(cluster, step, slot, key.clone());
-        send::event(cluster, step, slot, scheduler_events::update(status));
+    if admit(cluster, step, slot, key.clone())
+        && let Some(update) = get(cluster, slot, key)
+    {
+        send::event(cluster, step, slot, scheduler_events::update(update.decode()));
     }
 }
 
-/// Adds an update to the backlog of a connected framework, and schedules its first retry.
-fn record_sent(cluster: &mut Cluster, step: &Step<'_>, slot: FrameworkSlot, key: UpdateKey) {
-    let (allocation, retry_at) = (&mut cluster.allocation, step.now.plus(RETRY_MIN));
-    if allocation.frameworks[slot].stream().is_some()
-        && let Some(pending) = cluster.pending_updates.get_mut(&slot)
-        && let Some(update) = pending.updates.get_mut(&key)
+/// Returns true if an update may be sent now. It is then added to the framework's backlog, and its first retry is
+/// scheduled.
+fn admit(cluster: &mut Cluster, step: &Step<'_>, slot: FrameworkSlot, key: UpdateKey) -> bool {
+    let allocation = &mut cluster.allocation;
+    let is_connected = allocation.frameworks[slot].stream().is_some();
+    let Some(pending) = cluster.pending_updates.get_mut(&slot).filter(|_| is_connected) else {
+        return false;
+    };
+    pending.unschedule(&key);
+    let Some(update) = pending.updates.get_mut(&key) else {
+        return false;
+    };
+    if update.is_large() && pending.bytes_in_flight >= WINDOW_BYTES {
+        update.retry_at = step.now;
+        pending.waiting.insert((update.retry_at, key));
+        return false;
+    }
+
+    update.sequence = admission::on_sent(allocation, step, slot, BacklogKind::Update, 1);
+    update.retry_at = step.now.plus(RETRY_MIN);
+    update.backoff = RETRY_MIN;
+    pending.bytes_in_flight += update.window_bytes();
+    pending.retries.insert((update.retry_at, key));
+    allocation
+        .timers
+        .set_if_earlier(Timer::UpdateRetry(slot), update.retry_at);
+    true
+}
+
+/// Sends the large updates for which the window has room.
+fn send_waiting(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+    while let Some(pending) = cluster.pending_updates.get_mut(&slot)
+        && pending.bytes_in_flight < WINDOW_BYTES
+        && let Some((_, key)) = pending.waiting.pop_first()
     {
-        if update.sequence > 0 {
-            pending.retries.remove(&(update.retry_at, key.clone()));
-        }
-        update.sequence = admission::on_sent(allocation, step, slot, BacklogKind::Update, 1);
-        (update.retry_at, update.backoff) = (retry_at, RETRY_MIN);
-        pending.retries.insert((retry_at, key));
-        allocation.timers.set_if_earlier(Timer::UpdateRetry(slot), retry_at);
+        send(cluster, step, slot, &key);
+    }
+}
+
+fn get<'a>(cluster: &'a Cluster, slot: FrameworkSlot, key: &UpdateKey) -> Option<&'a PendingUpdate> {
+    cluster.pending_updates.get(&slot)?.updates.get(key)
+}
+
+/// Returns true if a terminal update is pending under this key.
+pub(crate) fn is_terminal(cluster: &Cluster, slot: FrameworkSlot, key: &UpdateKey) -> bool {
+    get(cluster, slot, key).is_some_and(|update| update.is_terminal)
+}
+
+/// Returns a pending update as the response to a reconciliation. A large one is left to flow control and retries.
+pub(crate) fn repeat(cluster: &Cluster, slot: FrameworkSlot, key: &UpdateKey) -> Option<TaskStatus> {
+    let update = get(cluster, slot, key).filter(|update| !update.is_large())?;
+    Some(update.decode())
+}
+
+/// Keeps the terminal update of a task that is about to be completed without an acknowledgement.
+pub(crate) fn keep_after_completion(cluster: &mut Cluster, step: &mut Step<'_>, task: TaskSlot) {
+    let slot = cluster.tasks[task].framework;
+    let key = UpdateKey::Completed(cluster.tasks[task].record.id());
+    let pending = cluster.pending_updates.get_mut(&slot);
+    let update = pending.and_then(|pending| pending.remove(&UpdateKey::Task(task)));
+    if let Some(update) = update.filter(|update| update.is_terminal) {
+        forward(cluster, step, slot, key, update.decode());
     }
 }
 
 /// Removes the pending update if it has this uuid, and returns true if so.
 pub(crate) fn acknowledge(
     cluster: &mut Cluster,
-    step: &Step<'_>,
+    step: &mut Step<'_>,
     slot: FrameworkSlot,
     key: &UpdateKey,
     uuid: &[u8],
@@ -155,11 +234,13 @@ pub(crate) fn acknowledge(
     pending.newest_acknowledged = pending.newest_acknowledged.max(sequence);
     pending.acknowledged_at = Some(step.now);
     admission::on_answered(cluster, step, slot, BacklogKind::Update, sequence);
+    send_waiting(cluster, step, slot);
     true
 }
 
-/// Handles the retry timer: sends a batch of overdue updates.
+/// Handles the retry timer: sends a batch of overdue updates, and fills the room that removed updates have left.
 pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+    send_waiting(cluster, step, slot);
     let base = &mut cluster.allocation.base;
     let Some(pending) = cluster.pending_updates.get_mut(&slot) else {
         return;
@@ -206,6 +287,8 @@ pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
 pub(crate) fn cancel_retries(cluster: &mut Cluster, slot: FrameworkSlot) {
     if let Some(pending) = cluster.pending_updates.get_mut(&slot) {
         pending.retries.clear();
+        pending.waiting.clear();
+        pending.bytes_in_flight = 0;
     }
 }
 
@@ -224,10 +307,11 @@ pub(crate) fn remove(cluster: &mut Cluster, slot: FrameworkSlot, key: &UpdateKey
     }
 }
 
+/// Returns true if some update belongs to no tracked task.
 pub(crate) fn has_untracked(cluster: &Cluster, slot: FrameworkSlot) -> bool {
     let pending = cluster.pending_updates.get(&slot);
     let last = pending.and_then(|pending| pending.updates.last_key_value());
-    matches!(last, Some((UpdateKey::Untracked(..), _)))
+    matches!(last, Some((UpdateKey::Untracked(..) | UpdateKey::Completed(_), _)))
 }
 
 pub(crate) fn count_untracked(cluster: &Cluster, slot: FrameworkSlot, agent: AgentSlot) -> usize {
@@ -249,7 +333,7 @@ pub(crate) fn remove_framework(cluster: &mut Cluster, slot: FrameworkSlot) -> Ve
     cluster.timers.cancel(Timer::UpdateRetry(slot));
     let pending = cluster.pending_updates.remove(&slot).unwrap_or_default();
     let agent_of = |key| match key {
-        UpdateKey::Task(_) => None,
+        UpdateKey::Task(_) | UpdateKey::Completed(_) => None,
         UpdateKey::Untracked(agent, _) => Some(agent),
     };
     pending.updates.into_keys().filter_map(agent_of).collect()
@@ -266,6 +350,7 @@ pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
                 UpdateKey::Task(task) => cluster.tasks.get(*task).is_some_and(|task| {
                     task.framework == *slot && task.record.unacknowledged().is_some_and(|uuid| *uuid == update.uuid)
                 }),
+                UpdateKey::Completed(_) => update.is_terminal,
                 UpdateKey::Untracked(agent, _) => cluster
                     .agents
                     .get(*agent)
@@ -277,14 +362,15 @@ pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
                     framework.id
                 ));
             }
-            if !awaits_replay && !pending.retries.contains(&(update.retry_at, key.clone())) {
+            let position = (update.retry_at, key.clone());
+            if !awaits_replay && !pending.retries.contains(&position) && !pending.waiting.contains(&position) {
                 return Err(format!(
                     "no retry is scheduled for the unacknowledged status update {key:?} of framework {}",
                     framework.id
                 ));
             }
         }
-        if pending.retries.len() > pending.updates.len() {
+        if pending.retries.len() + pending.waiting.len() > pending.updates.len() {
             return Err(format!(
                 "framework {} has retries scheduled for status updates that it has already acknowledged",
                 framework.id

@@ -2,7 +2,8 @@
 //!
 //! | the task is | the agent in the call is | response |
 //! |---|---|---|
-//! | known | | its latest state |
+//! | terminal, and its terminal update is the next to be acknowledged | | that update, as soon as the master has it |
+//! | otherwise known | | the state that was last sent |
 //! | waiting for an operation | | TASK_STAGING |
 //! | waiting in a gang | | TASK_STAGING |
 //! | unknown | not reregistered since the election | none: the framework retries |
@@ -14,14 +15,19 @@
 //!
 //! A framework that is not PARTITION_AWARE gets TASK_LOST in the last four cases. [`crate::cluster::update_replay`]
 //! sends the responses in batches.
+//!
+//! A scheduler acts on the first terminal status of a task. So the master never generates one while the agent's terminal
+//! update, which has the exit status, reason and data, can still be delivered.
 
 use proffer_proto::v1::scheduler::call::Reconcile;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 
 use crate::allocation::{waiting::gangs, withheld_resources};
+use crate::cluster::pending_updates::{self, UpdateKey};
 use crate::cluster::{Cluster, tasks, update_replay};
-use crate::state::agent::Phase;
+use crate::state::agent::{Agent, Phase};
+use crate::state::config::PlantedBug;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
@@ -59,8 +65,10 @@ pub(crate) fn send_if_active(cluster: &Cluster, step: &mut Step<'_>, slot: Frame
     let state = cluster.tasks[task].state();
     // For a framework that is not partition-aware, an unreachable task is lost, which is terminal.
     let aware = cluster.frameworks[slot].partition_aware();
-    if !state.is_terminal() && (aware || state != TaskState::TaskUnreachable) {
-        let status = current_status(cluster, step, task);
+    if !state.is_terminal()
+        && (aware || state != TaskState::TaskUnreachable)
+        && let Some(status) = current_status(cluster, step, task)
+    {
         send::event(cluster, step, slot, scheduler_events::update(status));
     }
 }
@@ -84,8 +92,11 @@ pub(crate) fn send_status(
     recovering: &mut Option<bool>,
 ) {
     let framework = &cluster.frameworks[slot];
+    let completed_key = UpdateKey::Completed(task_id.clone());
     let status = if let Some(task) = framework.tasks.get(task_id) {
-        Some(current_status(cluster, step, task))
+        current_status(cluster, step, task)
+    } else if pending_updates::is_terminal(cluster, slot, &completed_key) {
+        pending_updates::repeat(cluster, slot, &completed_key)
     } else if let Some(completed) = framework.completed.get(task_id) {
         Some(status_from_record(step, completed, completed.state()))
     } else if let Some((task, agent)) = withheld_resources::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
@@ -100,18 +111,24 @@ pub(crate) fn send_status(
     }
 }
 
-fn current_status(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskStatus {
+/// Returns the status of a tracked task, or `None` if its terminal update will follow.
+fn current_status(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Option<TaskStatus> {
     let task: &Task = &cluster.tasks[slot];
-    if task.state() == TaskState::TaskUnreachable
-        && let Some(since) = cluster.agents[task.agent].unreachable_since()
+    if let Some(since) = cluster.agents[task.agent].unreachable_since()
+        && !tasks::has_result(cluster, slot)
     {
-        return TaskStatus {
+        return Some(TaskStatus {
             reason: Some(Reason::Reconciliation as i32),
             ..tasks::unreachable_status(cluster, step.now, slot, since)
-        };
+        });
     }
     // Use the state that was last sent, so that the framework never sees states out of order.
-    status_from_record(step, &task.record, task.record.sent_state().unwrap_or(task.state()))
+    let state = task.record.sent_state().unwrap_or(task.state());
+    let would_overtake = state.is_terminal() && !task.is_result_acknowledged;
+    if would_overtake && !step.config.has_planted_bug(PlantedBug::ResultsOvertaken) {
+        return pending_updates::repeat(cluster, task.framework, &UpdateKey::Task(slot));
+    }
+    Some(status_from_record(step, &task.record, state))
 }
 
 fn status_from_record(step: &Step<'_>, record: &TaskRecord, state: TaskState) -> TaskStatus {
@@ -124,8 +141,20 @@ fn status_from_record(step: &Step<'_>, record: &TaskRecord, state: TaskState) ->
         executor_id: task.executor_id,
         ..status
     };
-    task_record::fill_missing(&mut status, task.statuses.pop().unwrap_or_default());
+    let mut latest = task.statuses.pop().unwrap_or_default();
+    if state.is_terminal() && latest.state() == state {
+        status.exit_status = latest.exit_status;
+        status.data = latest.data.take();
+        status.limitation = latest.limitation.take();
+    }
+    task_record::fill_missing(&mut status, latest);
     status
+}
+
+/// Returns true if the leader expects the agent's first list of tasks. That includes an unreachable agent whose return
+/// is committed, but whose registration is not complete.
+fn is_recovering(agent: &Agent) -> bool {
+    !agent.has_reported_tasks && agent.unreachable_since().is_none()
 }
 
 fn unknown_task_status(
@@ -138,23 +167,23 @@ fn unknown_task_status(
 ) -> Option<TaskStatus> {
     let agent = agent_id.and_then(|id| cluster.agent_ids.get(id));
     let agent = agent.map(|agent| &cluster.agents[*agent]);
+    if agent.is_some_and(is_recovering) {
+        return None;
+    }
     let mut since = None;
     let (state, message) = match (agent_id, agent.map(|agent| &agent.phase)) {
-        (_, Some(Phase::Recovered)) => return None,
-        (_, Some(Phase::Attached(_) | Phase::Disconnected)) => {
-            (TaskState::TaskGone, "the agent does not know the task")
-        }
         (_, Some(Phase::Unreachable { since: time })) => {
             since = Some(*time);
             (TaskState::TaskUnreachable, "the agent is unreachable")
         }
+        (_, Some(_)) => (TaskState::TaskGone, "the agent does not know the task"),
         (Some(id), None) if step.registry.is_gone(id) => (
             TaskState::TaskGoneByOperator,
             "the agent was marked gone by an operator",
         ),
         (Some(_), None) => (TaskState::TaskUnknown, "neither the task nor the agent is known"),
         (None, None) => {
-            let any_recovering = || cluster.agents.iter().any(|(_, agent)| agent.phase == Phase::Recovered);
+            let any_recovering = || cluster.agents.values().any(is_recovering);
             if *recovering.get_or_insert_with(any_recovering) {
                 return None;
             }

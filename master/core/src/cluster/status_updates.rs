@@ -167,6 +167,12 @@ pub(crate) fn acknowledge(
             return send_acknowledgement(cluster, step, framework, agent, call.task_id, call.uuid);
         }
     }
+    if pending_updates::has_untracked(cluster, framework) {
+        let key = UpdateKey::Completed(call.task_id.clone());
+        if pending_updates::acknowledge(cluster, step, framework, &key, &call.uuid) {
+            return step.effects.answer(request, Answer::Accepted);
+        }
+    }
     let task = cluster.frameworks[framework].tasks.get(&call.task_id);
     match check_acknowledge(cluster, task, &call) {
         Ok(()) => step.effects.answer(request, Answer::Accepted),
@@ -184,6 +190,11 @@ pub(crate) fn acknowledge(
         return;
     }
     if cluster.agents[agent].connection().is_none() {
+        if let Some(task) = task.map(|task| &mut cluster.tasks[task])
+            && task.record.unacknowledged() == Some(&call.uuid)
+        {
+            task.is_result_acknowledged |= task.record.sent_state().is_some_and(TaskState::is_terminal);
+        }
         // The agent will resend the update when it reconnects.
         return;
     }

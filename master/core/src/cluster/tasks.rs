@@ -14,7 +14,7 @@ use proffer_proto::v1::{self, TaskState, TaskStatus};
 
 use crate::allocation::{framework_roles, task_resources, waiting::gangs};
 use crate::cluster::pending_updates::{self, UpdateKey};
-use crate::cluster::{Cluster, orphans};
+use crate::cluster::{Cluster, orphans, pending_kills};
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
@@ -56,26 +56,34 @@ pub(crate) fn orphan_all(cluster: &mut Cluster, framework: FrameworkSlot) {
     }
 }
 
-/// Gives a task a terminal status without a report from its agent, and notifies the framework.
+/// Returns true if the scheduler needs nothing more from the agent to learn how a task terminated: the master holds the
+/// terminal update, or the scheduler has acknowledged it. The master can know the terminal state earlier.
+pub(crate) fn has_result(cluster: &Cluster, slot: TaskSlot) -> bool {
+    let task = &cluster.tasks[slot];
+    task.is_result_acknowledged || pending_updates::is_terminal(cluster, task.framework, &UpdateKey::Task(slot))
+}
+
+/// Completes a task of which its agent will report nothing more. The framework gets the agent's terminal update if the
+/// master holds it, and otherwise `termination`.
 fn terminate(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, termination: Termination) {
+    if has_result(cluster, slot) {
+        pending_updates::keep_after_completion(cluster, step, slot);
+        return complete(cluster, step, slot);
+    }
     let base = &mut cluster.base;
     let task = &mut base.tasks[slot];
-    let (framework, agent) = (task.framework, task.agent);
+    let framework = task.framework;
     let was_terminal = task.state().is_terminal();
     let state = base.frameworks[framework].compatible_state(termination.state);
-    task.advance(state);
+    task.record.set_state(state);
+
+    let reason = Some(termination.reason);
+    let mut status = scheduler_events::master_status(step.now, &task.record.id(), state, reason, termination.message);
+    status.agent_id = Some(base.agents[task.agent].id.clone());
+    task.record.fill_status(&mut status);
+    base.record(slot, &status);
+    send::event(cluster, step, framework, scheduler_events::update(status));
     if !was_terminal {
-        let mut status = scheduler_events::master_status(
-            step.now,
-            &task.record.id(),
-            state,
-            Some(termination.reason),
-            termination.message,
-        );
-        status.agent_id = Some(base.agents[agent].id.clone());
-        task.record.fill_status(&mut status);
-        base.record(slot, &status);
-        send::event(cluster, step, framework, scheduler_events::update(status));
         gangs::task_state_changed(cluster, step, slot);
     }
     complete(cluster, step, slot);
@@ -92,14 +100,20 @@ pub(crate) fn terminate_all(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
 pub(crate) fn mark_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, since: Timestamp) {
     for slot in cluster.agents[agent].tasks.clone() {
         task_resources::release(cluster, slot);
-        let task = &mut cluster.tasks[slot];
-        if task.state().is_terminal() {
+        if has_result(cluster, slot) {
             continue;
         }
+        let task = &mut cluster.tasks[slot];
         task.advance(TaskState::TaskUnreachable);
+        let is_terminal = task.state().is_terminal();
         let framework = task.framework;
         let mut status = unreachable_status(cluster, step.now, slot, since);
         status.reason = Some(Reason::AgentRemoved as i32);
+        if is_terminal {
+            // The task keeps its state, but the scheduler must not wait for an update that only the agent has.
+            send::event(cluster, step, framework, scheduler_events::update(status));
+            continue;
+        }
         cluster.record(slot, &status);
         send::event(cluster, step, framework, scheduler_events::update(status));
         gangs::task_state_changed(cluster, step, slot);
@@ -150,6 +164,7 @@ pub(crate) fn reconcile_reported(
             }
             None if !has_former_agent_id => {
                 let slot = adopt(cluster, framework, agent, message);
+                pending_kills::on_task_adopted(cluster, step, slot);
                 if was_missing && !cluster.tasks[slot].state().is_terminal() {
                     report_reachable(cluster, step, slot, v1::TaskStatus::default());
                 }
@@ -179,13 +194,19 @@ pub(crate) fn reconcile_reported(
         terminate(cluster, step, slot, termination);
     }
     send_kills(cluster, step, agent);
+    pending_kills::on_agent_resolved(cluster, agent);
 }
 
 /// Updates a known task from the agent's report.
 fn update_from_report(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut message: v1::Task) {
     // The agent resends the task's unacknowledged update next. After an agent restart, that may be an older update than
     // the one stored here.
-    pending_updates::remove(cluster, cluster.tasks[slot].framework, &UpdateKey::Task(slot));
+    let task = &cluster.tasks[slot];
+    let is_same_result =
+        has_result(cluster, slot) && task.record.unacknowledged() == message.status_update_uuid.as_ref();
+    if !is_same_result {
+        pending_updates::remove(cluster, task.framework, &UpdateKey::Task(slot));
+    }
     let task = &mut cluster.tasks[slot];
     let was_unreachable = task.state() == TaskState::TaskUnreachable;
     let state = message.state();
@@ -249,10 +270,12 @@ fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, message
     send::to_agent(cluster, step, agent, ToAgent::Kill(kill));
 }
 
-/// Sends the kills that were requested while the agent was disconnected.
+/// Sends the kills that the agent may have missed.
 fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
     for slot in cluster.agents[agent].tasks.clone() {
-        if let Some(kill_policy) = cluster.tasks[slot].pending_kill.take() {
+        if let Some(kill_policy) = cluster.tasks[slot].pending_kill.take()
+            && !cluster.tasks[slot].state().is_terminal()
+        {
             send::kill(cluster, step, slot, *kill_policy);
         }
     }

@@ -26,6 +26,8 @@ pub(crate) struct Agent {
     pub(crate) phase: Phase,
     /// True if the agent was unreachable before its current reregistration.
     pub(crate) was_unreachable: bool,
+    /// True once the agent has registered with this leader, which therefore knows all its tasks.
+    pub(crate) has_reported_tasks: bool,
     /// The time at which the agent disconnected, possibly under an earlier leader. Meaningless while it is attached.
     pub(crate) disconnected_since: Timestamp,
     /// True if the current disconnection needs no further entry (`agent-away`) in the event history.

@@ -86,6 +86,8 @@ pub enum PlantedBug {
     AcknowledgementsDropped,
     /// Updates that a connected scheduler does not acknowledge are never retried.
     UpdatesNotRetried,
+    /// Reconciliation reports a terminal state before the scheduler has received the terminal update.
+    ResultsOvertaken,
     /// Quota limits are not enforced.
     LimitsIgnored,
     /// A gang is launched without one of its members.

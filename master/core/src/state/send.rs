@@ -35,11 +35,11 @@ pub(crate) fn to_agent(base: &BaseState, step: &mut Step<'_>, agent: AgentSlot, 
     }
 }
 
-/// Sends a kill to the task's agent, or stores it until the agent reconnects.
+/// Sends a kill to the task's agent, and stores it in case the agent is disconnected or the connection breaks.
 pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, kill_policy: Option<KillPolicy>) {
     let task = &mut base.tasks[slot];
+    task.pending_kill = Some(Box::new(kill_policy));
     let Some(connection) = base.agents[task.agent].connection() else {
-        task.pending_kill = Some(Box::new(kill_policy));
         return;
     };
     let kill = link::Kill {

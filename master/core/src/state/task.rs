@@ -33,7 +33,9 @@ pub(crate) struct Task {
     pub(crate) launch_sequence: u64,
     /// The uuid of the last acknowledged update.
     pub(crate) acknowledged: Option<[u8; 16]>,
-    /// A kill that was requested while the agent was disconnected, with its optional kill policy.
+    /// True if the scheduler has acknowledged the terminal update while the agent was disconnected.
+    pub(crate) is_result_acknowledged: bool,
+    /// The latest kill, with its optional kill policy. It is sent again whenever the agent reregisters.
     pub(crate) pending_kill: Option<Box<Option<KillPolicy>>>,
     pub(crate) lifetime: Lifetime,
     /// The long-running workload that the task belongs to, until it has left its resources to a successor.

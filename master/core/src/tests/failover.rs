@@ -100,8 +100,6 @@ fn calls_that_the_old_leader_took_are_the_frameworks_to_repeat() {
            propose back f1
            answer accepted
            f1 <- subscribed as m1-F0001
-         > 102ms f1 kills t1 a1
-           answer accepted
          > 103ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32
            a1 <- registered as m1-A0001
            f1 <- offers o1 a1 cpus:3;mem:992

@@ -41,6 +41,7 @@ mod operator;
 mod optimistic;
 mod orphans;
 mod ownership;
+mod pending_kills;
 mod private_ports;
 mod random;
 mod reconcile;
@@ -56,6 +57,7 @@ mod stalls;
 mod state_model;
 mod successors;
 mod task_bounds;
+mod terminal_updates;
 mod transcript;
 mod update_retries;
 mod updates;
@@ -513,7 +515,7 @@ impl World {
     /// - `tick`, `clock` (it was set), `commit`, `drop`, `commit-dropped` (the oldest proposal), `leads m2`, `loses`, `restarts as m2` (from a snapshot)
     /// - `a1 registers cpus:4 [tasks=f1/t1:RUNNING:cpus,1;mem,32+f1/t2:...] [executors=f1/e1:cpus,1] [old=yes]`,
     ///   `a1 disconnects|leaves|pongs`, `a1 applies [fail=web/v1+...]` (the layout that it was sent last),
-    ///   `a1 resizes cpus:2`, `a1 updates f1/t1 RUNNING #1 [latest=FINISHED] [checked=healthy]`
+    ///   `a1 resizes cpus:2`, `a1 updates f1/t1 RUNNING #1 [latest=FINISHED] [checked=healthy] [data=BYTES]`
     /// - `f1 subscribes [timeout=10] [roles=a,b] [suppressed=a] [can=PARTITION_AWARE] [user=root] [role=a] [shared=true]`,
     ///   `f1 updates` with the same,
     ///   `f1 disconnects`, `f1 accepts o1 [o2] [launch=t1:cpus,1;mem,32+t2:...] [refuse=5] [on=a1]`,
@@ -660,6 +662,7 @@ impl World {
                         task_id: task.into(),
                         state: state as i32,
                         uuid: number.map(uuid),
+                        data: words.options.get("data").map(|bytes| vec![0; bytes.parse().unwrap()]),
                         ..oom_events::status(&words).unwrap_or_else(|| v1::TaskStatus {
                             source: Some(v1::task_status::Source::Executor as i32),
                             ..(words.options.get("checked").map(|healthy| checked(healthy))).unwrap_or_default()

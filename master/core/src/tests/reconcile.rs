@@ -89,7 +89,7 @@ fn implicit_reconciliation_tells_of_all_that_have_not_ended() {
            answer accepted
            f1 <- update t1 STAGING on a1 (reconciliation): the latest state of the task
            f1 <- update t2 RUNNING on a1 (reconciliation): the latest state of the task
-           f1 <- update t3 FINISHED on a1 (reconciliation): the latest state of the task",
+           f1 <- update t3 FINISHED on a1 #2",
     );
 }
 

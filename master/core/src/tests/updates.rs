@@ -253,13 +253,14 @@ fn kill_reaches_the_agent_now_or_when_it_is_back() {
            answer accepted
          > 12ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32:#1+f1/t2:RUNNING:cpus,1;mem,32:#2
            a1 <- registered as m1-A0001
+           a1 <- kill f1/t1
            a1 <- kill f1/t2
          > 13ms a1 updates f1/t1 KILLED #3
            f1 <- update t1 KILLED on a1 #3
            f1 <- offers o2 a1 cpus:3;mem:992
          > 14ms f1 kills t1
            answer accepted
-           f1 <- update t1 KILLED on a1 (reconciliation): the latest state of the task",
+           f1 <- update t1 KILLED on a1 #3",
     );
 }
 

@@ -84,6 +84,7 @@ impl Executor {
         news.extend(over.map(|(task, _)| (task, TaskState::TaskFinished)));
         let updates = news.into_iter().map(|(task_id, state)| call::Update {
             status: TaskStatus {
+                data: state.is_terminal().then(|| task_id.value.clone().into_bytes()),
                 task_id,
                 state: state.into(),
                 uuid: Some([now, rng.range(0, 1 << 62)].map(u64::to_be_bytes).concat()),

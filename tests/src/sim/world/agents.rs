@@ -117,8 +117,14 @@ impl World {
                     return Err(Violation::new("ports_exclusive", what));
                 }
                 AgentAction::Ends(key) => self.no_task_lost.ended(&key)?,
-                AgentAction::Generated(key, status) => self.updates.generated(&key, &status),
-                AgentAction::Lost(key, status) => self.updates.lost(&key, &status)?,
+                AgentAction::Generated(key, status) => {
+                    self.updates.generated(&key, &status);
+                    self.results.generated(&key, &status);
+                }
+                AgentAction::Lost(key, status) => {
+                    self.updates.lost(&key, &status)?;
+                    self.results.lost(&key, &status);
+                }
                 AgentAction::Forgot(key) => {
                     self.updates.forgot(&key);
                     self.no_task_lost.forgot(key);

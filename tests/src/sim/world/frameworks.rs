@@ -132,7 +132,8 @@ impl World {
         let key = (id, status.task_id.clone());
         let runs = self.agents.iter().any(|agent| agent.runs(&key));
         self.no_task_lost.told(&key, status, runs)?;
-        self.updates.saw(&key, status)
+        self.updates.saw(&key, status)?;
+        self.results.saw(&key, status)
     }
 
     /// Sends a call on a separate connection to the master of the event stream.

@@ -29,8 +29,8 @@ use proffer_proto::v1::scheduler::Call;
 use super::agent::{Agent, AgentEvent};
 use super::checkers::{
     CommittedNeverLost, ConfigurationsEqual, DurableBeforeVisible, FrameworksKept, GangsAtomic, GrantsHeeded,
-    NoRemovedLeader, NoTaskLost, NoTaskTwice, OffersExclusive, OneLeaderATerm, Operation, StatesEqual, UpdatesNotLost,
-    Violation, VolumesKept,
+    NoRemovedLeader, NoTaskLost, NoTaskTwice, OffersExclusive, OneLeaderATerm, Operation, ResultsIntact, StatesEqual,
+    UpdatesNotLost, Violation, VolumesKept,
 };
 use super::features::Features;
 use super::framework::ModelFramework;
@@ -143,6 +143,7 @@ struct World {
     no_task_twice: NoTaskTwice,
     offers: OffersExclusive,
     updates: UpdatesNotLost,
+    results: ResultsIntact,
     volumes: VolumesKept,
 }
 

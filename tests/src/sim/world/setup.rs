@@ -96,6 +96,7 @@ impl World {
             no_task_twice: NoTaskTwice::default(),
             offers: OffersExclusive::default(),
             updates: UpdatesNotLost::default(),
+            results: ResultsIntact::default(),
             volumes: VolumesKept::default(),
             options,
             rng,

@@ -196,6 +196,8 @@ pub(super) fn check_kill_task(
             Ok(()) => return Ok(()),
             Err(denial) => denial,
         },
+        // The task may be on an agent that has not reregistered, in any of the framework's roles.
+        None if target.check_all(Right::Manage).is_ok() => return Ok(()),
         None if target.is_visible() => Denial::HiddenRole,
         None => Denial::HiddenFramework,
     };

@@ -373,8 +373,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
         agent.reregistered = Some(step.now);
     }
     let was_unreachable = std::mem::take(&mut agent.was_unreachable);
-    // The address is empty only if this master has not seen the agent before.
-    let is_new = agent.address.is_empty();
+    let is_new = !std::mem::replace(&mut agent.has_reported_tasks, true);
     if was_unreachable || is_new {
         let id = agent.id.clone();
         cluster.changes.track(|| TrackedChange::AgentAdded(id));

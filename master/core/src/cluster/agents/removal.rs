@@ -11,7 +11,7 @@ use crate::allocation::{self, evacuation};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{self, Proposal, propose};
 use crate::cluster::{
-    Cluster, drain, executors, maintenance, operation_status, pending_accept, pending_updates, tasks,
+    Cluster, drain, executors, maintenance, operation_status, pending_accept, pending_kills, pending_updates, tasks,
 };
 use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::Answer;
@@ -122,6 +122,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, terminati
     let Some(agent) = allocation::remove_agent(cluster, slot) else {
         return;
     };
+    pending_kills::on_agent_resolved(cluster, slot);
     crate::cluster::private_ports::on_removed(cluster, step, &agent.id);
     if agent.unreachable_since().is_none() {
         cluster.changes.track(|| TrackedChange::AgentRemoved(agent.id.clone()));

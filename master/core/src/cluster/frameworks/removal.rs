@@ -55,6 +55,7 @@ pub(crate) fn on_removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Frame
         step.effects.push(Effect::CloseStream { stream });
         cluster.streams.remove(&stream);
     }
+    cluster.pending_kills.remove_framework(slot);
     let with_untracked_tasks = pending_updates::remove_framework(cluster, slot);
     let agents: BTreeSet<AgentSlot> = cluster.frameworks[slot]
         .tasks

@@ -24,6 +24,11 @@ const fn test(limit: &'static str, file: &'static str, name: &'static str) -> Ro
 }
 
 pub(super) const ROWS: &[Row] = &[
+    test(
+        "kills that wait for an agent",
+        "master/core/src/tests/pending_kills.rs",
+        "one_teams_kills_leave_room_for_another",
+    ),
     Row {
         limit: "such requests pending for one scheduler",
         check: Check::Cluster {
