@@ -82,7 +82,7 @@ pub(crate) fn router(
         networks,
         access,
     };
-    let grpc = tonic::service::Routes::new(ExecutorServer::new(api.clone()));
+    let grpc = tonic::service::Routes::new(ExecutorServer::new(api.clone()).max_decoding_message_size(BODY_BYTES_MAX));
     // The agent's main router, into which this one is merged, provides the fallback.
     axum::Router::new()
         .route(PATH, axum::routing::post(handle_http).with_state(api))

@@ -11,6 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
 use super::options::Options;
+use crate::connection::MESSAGE_BYTES_MAX;
 use crate::{masters, platform};
 
 /// The timeout for connecting and receiving SUBSCRIBED.
@@ -29,9 +30,11 @@ impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let text = format!("{:?}: {}", status.code(), status.message());
         match status.code() {
-            Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented => {
-                Failure::Rejected(text)
-            }
+            Code::InvalidArgument
+            | Code::OutOfRange
+            | Code::Unauthenticated
+            | Code::PermissionDenied
+            | Code::Unimplemented => Failure::Rejected(text),
             _ => Failure::Unavailable(text),
         }
     }
@@ -52,7 +55,7 @@ pub(super) async fn subscribe(
 ) -> Result<(Subscribed, Events, Calls), Failure> {
     let attempt = async {
         let mut calls = Calls {
-            client: ExecutorClient::new(channel(options).await?),
+            client: ExecutorClient::new(channel(options).await?).max_decoding_message_size(MESSAGE_BYTES_MAX),
             options: options.clone(),
         };
         let call = Call {

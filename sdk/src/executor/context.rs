@@ -82,6 +82,9 @@ impl<M> Context<M> {
 
     /// Queues a status update, and fills in its uuid and timestamp. An update for an unknown or terminated task is
     /// ignored with a warning.
+    ///
+    /// An update above 4 MiB is replaced by a `TASK_FAILED` that names the limit. If it was not terminal,
+    /// [`Executor::kill`](super::Executor::kill) is called first.
     pub fn update(&mut self, mut status: TaskStatus) {
         status.uuid = Some(uuid::Uuid::new_v4().as_bytes().to_vec());
         status.timestamp.get_or_insert_with(|| unix_time::now().as_secs_f64());

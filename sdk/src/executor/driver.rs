@@ -1,8 +1,8 @@
 //! The driver, which keeps an [`Executor`] subscribed and resends unacknowledged updates.
 //!
 //! One Tokio task owns the executor and calls its handlers sequentially. Calls to the agent are sent in order from a
-//! queue, which is dropped when the subscription ends. The next SUBSCRIBE call carries all tasks and updates that are
-//! still unacknowledged.
+//! queue, which is dropped when the subscription ends. The next SUBSCRIBE call lists the unacknowledged tasks and as many
+//! of the unacknowledged updates as fit. The others follow it.
 //!
 //! While too many calls are queued, the driver delivers no events or messages, because their handlers may add calls.
 
@@ -161,6 +161,7 @@ impl<E: Executor> Driver<E> {
         let backlog = CallBacklog::default();
         let (queue, mut failures, mut sending) = spawn_sender(calls.clone(), backlog.clone());
         loop {
+            self.kill_failing_tasks().await;
             self.send_queued(calls, &queue, &backlog);
             if self.should_exit() {
                 drop(queue);
@@ -228,12 +229,19 @@ impl<E: Executor> Driver<E> {
         self.apply_stop_request();
     }
 
-    /// Drops a rejected update, so that it is not resent.
+    /// Stops the running tasks that have sent an oversized update, because their failure frees their resources.
+    async fn kill_failing_tasks(&mut self) {
+        while let Some(task_id) = self.context.outbound.next_failing() {
+            self.executor.kill(&mut self.context, task_id.clone(), None).await;
+            self.context.outbound.fail(&task_id);
+            self.apply_stop_request();
+        }
+    }
+
     fn on_rejected(&mut self, call: &Call, reason: &str) {
         tracing::error!(kind = ?call.r#type(), reason, "the agent rejected a call");
         if let Some(update) = &call.update {
-            let uuid = update.status.uuid.as_deref().unwrap_or_default();
-            self.context.outbound.acknowledge(&update.status.task_id, uuid);
+            self.context.outbound.reject(&update.status, reason);
         }
     }
 

@@ -12,6 +12,7 @@
 //! This executor counts the characters in each task's `data`, and returns the count in the `data` of the final update.
 //!
 //! ```no_run
+//! use proffer_sdk::tokio;
 //! use proffer_sdk::executor::{Context, Executor, Options, run};
 //! use proffer_sdk::proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 //!
@@ -68,7 +69,8 @@ pub use options::{BadEnvironment, Options};
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
-/// use proffer_proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState};
+/// use proffer_sdk::tokio;
+/// use proffer_sdk::proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState};
 /// use proffer_sdk::executor::{Context, Executor, run};
 /// use proffer_sdk::testing::FakeAgent;
 ///

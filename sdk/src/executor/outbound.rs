@@ -2,11 +2,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use proffer_proto::abridge::STATUS_BYTES_MAX;
+use proffer_proto::limits::DESCRIPTION_BYTES_MAX;
 use proffer_proto::v1::executor::call;
-use proffer_proto::v1::{TaskId, TaskInfo, TaskStatus};
+use proffer_proto::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
+use prost::Message as _;
 
 use crate::call_backlog::CALLS_MAX;
 use crate::tasks::is_terminal;
+
+/// The size of the updates in a SUBSCRIBE call, and also that of its complete tasks. Older agents accept 4 MiB in all.
+const SUBSCRIBE_PART_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
@@ -14,6 +20,8 @@ pub(super) struct Outbound {
     /// The unacknowledged updates, oldest first.
     updates: VecDeque<PendingUpdate>,
     messages: Vec<Vec<u8>>,
+    /// The failures of running tasks that sent an oversized update. Each is queued once its task has been killed.
+    failing: BTreeMap<TaskId, TaskStatus>,
 }
 
 #[derive(Debug)]
@@ -59,33 +67,84 @@ impl Outbound {
         Some(&entry.info)
     }
 
-    /// Queues an update. Returns false if the task is unknown or terminal.
-    pub(super) fn update(&mut self, status: TaskStatus) -> bool {
+    /// Queues an update, or fails its task if it is too large. Returns false if the task is unknown or terminal.
+    pub(super) fn update(&mut self, mut status: TaskStatus) -> bool {
         let Some(entry) = self.tasks.get_mut(&status.task_id).filter(|entry| !entry.is_terminated) else {
             return false;
         };
+        if self.failing.contains_key(&status.task_id) {
+            return true;
+        }
         entry.is_terminated = is_terminal(status.state());
+        let bytes = status.encoded_len();
+        if bytes > DESCRIPTION_BYTES_MAX {
+            let problem = format!(
+                "has {bytes} bytes, and the limit is {} MiB",
+                DESCRIPTION_BYTES_MAX >> 20
+            );
+            status = failure(&status, &problem);
+            if !entry.is_terminated {
+                self.failing.insert(status.task_id.clone(), status);
+                return true;
+            }
+        }
         self.updates.push_back(PendingUpdate { status, sent: false });
         true
+    }
+
+    /// Returns a running task that must be killed, and then passed to [`Self::fail`].
+    pub(super) fn next_failing(&self) -> Option<TaskId> {
+        self.failing.keys().next().cloned()
+    }
+
+    pub(super) fn fail(&mut self, task_id: &TaskId) {
+        if let Some(status) = self.failing.remove(task_id) {
+            self.update(status);
+        }
+    }
+
+    /// Drops an update that the agent has rejected. A terminal one is replaced, or its task would never terminate.
+    pub(super) fn reject(&mut self, rejected: &TaskStatus, reason: &str) {
+        let is_plain_failure = rejected.state() == TaskState::TaskFailed && rejected.encoded_len() <= STATUS_BYTES_MAX;
+        if is_terminal(rejected.state()) && !is_plain_failure {
+            let status = failure(rejected, &format!("was rejected by the agent: {reason}"));
+            self.updates.push_back(PendingUpdate { status, sent: false });
+        }
+        self.acknowledge(&rejected.task_id, rejected.uuid());
     }
 
     pub(super) fn message(&mut self, data: Vec<u8>) {
         self.messages.push(data);
     }
 
-    /// Builds the SUBSCRIBE payload, and marks its updates as sent.
+    /// Builds the SUBSCRIBE payload with the oldest updates. The others are left to be sent after it.
     pub(super) fn subscribe(&mut self) -> call::Subscribe {
-        let tasks = self.tasks.values().filter(|entry| !entry.acknowledged);
-        let updates = self.updates.iter_mut().map(|update| {
-            update.sent = true;
-            call::Update {
-                status: update.status.clone(),
+        let mut subscribe = call::Subscribe::default();
+        let mut update_bytes = 0;
+        for update in &mut self.updates {
+            update_bytes += update.status.encoded_len();
+            update.sent = update_bytes <= SUBSCRIBE_PART_BYTES_MAX;
+            if update.sent {
+                let status = update.status.clone();
+                subscribe.unacknowledged_updates.push(call::Update { status });
             }
-        });
-        call::Subscribe {
-            unacknowledged_updates: updates.collect(),
-            unacknowledged_tasks: tasks.map(|entry| entry.info.clone()).collect(),
         }
+
+        let mut task_bytes = 0;
+        for entry in self.tasks.values().filter(|entry| !entry.acknowledged) {
+            task_bytes += entry.info.encoded_len();
+            let task = if task_bytes <= SUBSCRIBE_PART_BYTES_MAX {
+                entry.info.clone()
+            } else {
+                // The agent needs only the id.
+                TaskInfo {
+                    task_id: entry.info.task_id.clone(),
+                    ..TaskInfo::default()
+                }
+            };
+            subscribe.unacknowledged_tasks.push(task);
+        }
+        subscribe
     }
 
     /// Returns the unsent updates in order, and marks them as sent.
@@ -117,7 +176,7 @@ impl Outbound {
     }
 
     pub(super) fn is_settled(&self) -> bool {
-        self.updates.is_empty() && self.messages.is_empty()
+        self.updates.is_empty() && self.failing.is_empty() && self.messages.is_empty()
     }
 
     /// Returns true if so many updates and messages are queued that a disconnected executor must be paused.
@@ -126,10 +185,25 @@ impl Outbound {
     }
 }
 
+/// Builds the `TASK_FAILED` that replaces an undeliverable update.
+fn failure(replaced: &TaskStatus, problem: &str) -> TaskStatus {
+    TaskStatus {
+        task_id: replaced.task_id.clone(),
+        state: TaskState::TaskFailed.into(),
+        message: Some(format!(
+            "its status update {} {problem}",
+            replaced.state().as_str_name()
+        )),
+        executor_id: replaced.executor_id.clone(),
+        source: replaced.source,
+        timestamp: replaced.timestamp,
+        uuid: Some(uuid::Uuid::new_v4().as_bytes().to_vec()),
+        ..TaskStatus::default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use proffer_proto::v1::TaskState;
-
     use super::*;
 
     fn status(id: &str, state: TaskState, uuid: u8) -> TaskStatus {

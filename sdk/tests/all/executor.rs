@@ -5,7 +5,7 @@ use std::time::Duration;
 use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::executor::event::Subscribed;
 use proffer_proto::v1::executor::{call, event};
-use proffer_proto::v1::{KillPolicy, TaskId, TaskInfo, TaskStatus};
+use proffer_proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use proffer_sdk::executor::{Context, Executor, Options, RunError, run};
 use proffer_sdk::testing::FakeAgent;
 use tokio::sync::mpsc;
@@ -30,6 +30,13 @@ impl Executor for Teller {
     async fn launch(&mut self, context: &mut Context<TaskId>, task: TaskInfo) {
         self.tell(format!("launch {}", task.task_id));
         context.running(&task.task_id);
+        // A name such as `TASK_FINISHED 100` requests an update with that many bytes of data.
+        if let Some((state, bytes)) = task.name.split_once(' ') {
+            context.update(TaskStatus {
+                data: Some(vec![0; bytes.parse().unwrap()]),
+                ..context.status(&task.task_id, TaskState::from_str_name(state).unwrap())
+            });
+        }
         if task.data() == b"ends" {
             context.sender().send(task.task_id).expect("the run goes on");
         }
@@ -183,6 +190,58 @@ async fn an_executor_ends_without_its_agent() {
     agent.subscribed().await;
     agent.go_offline(Status::unavailable("gone for good"));
     assert!(matches!(running.await.unwrap().err(), Some(RunError::AgentLost(_))));
+}
+
+#[tokio::test]
+async fn large_tasks_and_results_do_not_prevent_a_resubscription() {
+    let mut agent = FakeAgent::start().await;
+    let (running, _told) = start(agent.options());
+    agent.subscribed().await;
+    let large = |id| TaskInfo {
+        name: "TASK_FINISHED 1500000".into(),
+        ..task(id, &"x".repeat(2 << 20))
+    };
+    agent.launch_group(["a", "b", "c"].map(large).into());
+    let mut sent = Vec::new();
+    for _ in 0..6 {
+        sent.push(agent.update().await);
+    }
+    agent.go_offline(Status::unavailable("restarting"));
+    agent.go_online();
+    let again = agent.subscribed().await;
+    assert_eq!(again.unacknowledged_tasks.len(), 3);
+    let mut resent = Vec::from_iter(again.unacknowledged_updates.into_iter().map(|update| update.status));
+    while resent.len() < sent.len() {
+        resent.push(agent.update().await);
+    }
+    assert!(resent == sent);
+    running.abort();
+}
+
+#[tokio::test]
+async fn an_oversized_update_fails_only_its_task() {
+    let mut agent = FakeAgent::start().await;
+    let (running, mut told) = start(agent.options());
+    agent.subscribed().await;
+    for (id, name, limit) in [
+        ("a", "TASK_FINISHED 5000000", "4 MiB"),
+        ("b", "TASK_RUNNING 5000000", "4 MiB"),
+        // Like older agents, this one applies the limit to the whole call.
+        ("c", "TASK_FINISHED 4194240", "4194304"),
+    ] {
+        agent.launch(TaskInfo {
+            name: name.into(),
+            ..task(id, "")
+        });
+        assert_eq!(agent.update().await.state(), TaskRunning);
+        let failed = agent.update().await;
+        assert_eq!((failed.task_id.as_str(), failed.state()), (id, TaskFailed));
+        assert!(failed.message().contains(limit), "{}", failed.message());
+    }
+    for event in ["registered executor-1", "launch a", "launch b", "kill b", "launch c"] {
+        expect(&mut told, event).await;
+    }
+    running.abort();
 }
 
 fn event_error(message: &str) -> proffer_proto::v1::executor::Event {

@@ -12,11 +12,10 @@ use prost::Message as _;
 
 use super::super::task::{SentToExecutor, Task};
 use super::super::{
-    Core, Effect, ExecutorName, Phase as TaskPhase, TaskName, Timestamp, container_events, status_updates,
+    Core, Effect, ExecutorName, Phase as TaskPhase, TaskName, Timestamp, cause_status, container_events, status_updates,
 };
 use super::{Executor, Membership, Phase, task_name, terminate, update_share};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::record::Cause;
 
 const UUID_BYTES: usize = 16;
 /// The limit on the total size of one task's status updates that its scheduler has not acknowledged. Small and terminal
@@ -334,6 +333,7 @@ fn handle_update(
         effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
         return Ok(());
     }
+    let status = fail_oversized_result(status);
     check_update_size(&status, &task.updates)?;
     let delegated = core.tasks.values().filter(|task| task.is_delegated());
     let all = delegated.map(|task| (&task.info, &task.updates));
@@ -369,6 +369,26 @@ fn handle_update(
         terminate::task_terminated(core, now, &member, true, effects);
     }
     Ok(())
+}
+
+/// Replaces a terminal update that is too large with a failure. After a rejection, its task would never terminate.
+fn fail_oversized_result(status: v1::TaskStatus) -> v1::TaskStatus {
+    let bytes = status.encoded_len();
+    if bytes <= DESCRIPTION_BYTES_MAX || !status.state().is_terminal() {
+        return status;
+    }
+    let message = format!(
+        "its status update {} has {bytes} bytes, and the limit is {} MiB",
+        status.state().as_str_name(),
+        DESCRIPTION_BYTES_MAX >> 20
+    );
+    v1::TaskStatus {
+        task_id: status.task_id,
+        state: v1::TaskState::TaskFailed.into(),
+        message: Some(message),
+        uuid: status.uuid,
+        ..v1::TaskStatus::default()
+    }
 }
 
 fn check_update_size(status: &v1::TaskStatus, pending: &VecDeque<v1::TaskStatus>) -> Result<(), Rejection> {
@@ -444,11 +464,18 @@ fn fill_in_status(
         executor_pid: reported.executor_pid.or(agent_view.executor_pid),
         ..reported
     };
-    let cause = task.pending_kill().map(|kill| kill.cause);
-    let drained = status.state() == v1::TaskState::TaskKilled && cause == Some(Cause::Drained);
-    let drained = drained.then(|| v1::task_status::Reason::AgentDraining.into());
+    // The executor does not know why the agent has killed the task, or has shut the executor down.
+    let shutdown_cause = match core.executors.get(executor).map(|executor| executor.phase) {
+        Some(Phase::Terminating(termination)) => Some(termination.cause),
+        _ => None,
+    };
+    let cause = task.pending_kill().map(|kill| kill.cause).or(shutdown_cause);
+    let kill_reason = match cause.map(cause_status) {
+        Some((_, reason, _)) if status.state() == v1::TaskState::TaskKilled => reason,
+        _ => None,
+    };
     v1::TaskStatus {
-        reason: status.reason.or(drained),
+        reason: status.reason.or(kill_reason.map(Into::into)),
         agent_id: Some(task.info.agent_id.clone()),
         executor_id: Some(executor.executor.as_str().into()),
         source: Some(v1::task_status::Source::Executor.into()),
@@ -539,6 +566,17 @@ mod tests {
             state: state.into(),
             data: Some(vec![0; data_bytes]),
             ..v1::TaskStatus::default()
+        }
+    }
+
+    #[test]
+    fn an_oversized_result_becomes_a_failure() {
+        use v1::TaskState::{TaskFailed, TaskFinished, TaskRunning};
+        let failed = fail_oversized_result(status(TaskFinished, 5 << 20));
+        assert_eq!(failed.state(), TaskFailed);
+        assert!(failed.message().ends_with("the limit is 4 MiB") && failed.data.is_none());
+        for kept in [status(TaskFinished, 3 << 20), status(TaskRunning, 5 << 20)] {
+            assert!(fail_oversized_result(kept.clone()) == kept);
         }
     }
 

@@ -649,7 +649,7 @@ fn executors_end_with_their_framework_and_with_the_agent() {
           tell 8 SHUTDOWN
         > 10 update e t2 killed 4
           checkpoint update killed
-          send u4 t2 killed
+          send u4 t2 killed agent_removed_by_operator
           tell 8 ACKNOWLEDGED t2 u4
           answer
         > 11 exit c2 code 0
