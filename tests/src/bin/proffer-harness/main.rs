@@ -1,6 +1,7 @@
-//! The command line of the test harness: the simulator, the fixture recorder and a streaming job for scenarios.
+//! The command line of the test harness: the simulator, the fixture recorder and the programs of scenarios.
 
 mod record;
+mod result_executor;
 mod sim;
 #[cfg(feature = "streaming")]
 mod slow_job;
@@ -16,6 +17,8 @@ enum Command {
     Sim(sim::Args),
     /// Record the work directory of a released master.
     Record(record::Args),
+    /// Run as a custom executor whose tasks return results of a chosen size.
+    ResultExecutor,
     /// Print the specification of a slow streaming job, or run as its worker.
     #[cfg(feature = "streaming")]
     SlowJob,
@@ -24,6 +27,7 @@ enum Command {
 fn main() -> anyhow::Result<ExitCode> {
     match Command::parse() {
         Command::Sim(args) => Ok(sim::main(&args)),
+        Command::ResultExecutor => result_executor::run().map(|()| ExitCode::SUCCESS),
         Command::Record(args) => record::run(&args).map(|()| ExitCode::SUCCESS),
         #[cfg(feature = "streaming")]
         Command::SlowJob => Ok(slow_job::main()),
