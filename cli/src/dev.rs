@@ -19,7 +19,7 @@ use rustix::process::Signal;
 
 use crate::credentials::{Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::Failure;
-use crate::local::{ClusterOptions, LocalCluster, program_for_all, rootless};
+use crate::local::{ClusterOptions, ClusterProcesses, program_for_all, rootless};
 use crate::preflight;
 use addresses::Subnet;
 use schedulers::{SchedulerOptions, Schedulers};
@@ -114,7 +114,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         has_key: true,
         own_process_group: true,
     };
-    let mut cluster = LocalCluster::start(options).await?;
+    let mut cluster = ClusterProcesses::start(options).await?;
     let mut schedulers = match args.no_schedulers {
         true => None,
         false => {
@@ -131,7 +131,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     };
     let leader = cluster.leader(Duration::from_secs(10)).await?;
     if is_rootless {
-        eprintln!("{}", rootless::notice(&cluster.not_enforced()?));
+        eprintln!("{}", rootless::notice(&cluster)?);
     }
     eprintln!("{} shows the cluster", cluster.pages(leader));
     eprintln!("ready after {} ms", started.elapsed().as_millis());
@@ -225,7 +225,7 @@ fn lock_against_cleanup(directory: &Path) -> Option<File> {
 }
 
 /// Returns on an interrupt. Restarts a killed agent. Fails when an agent exits otherwise or the masters lose their quorum.
-async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) -> Result<(), Failure> {
+async fn watch(cluster: &mut ClusterProcesses, schedulers: &mut Option<Schedulers>) -> Result<(), Failure> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

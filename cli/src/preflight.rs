@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+pub use proffer_sdk::internal::local::is_rootless;
+
 use crate::exit::Failure;
 
 /// An unmet requirement.
@@ -13,17 +15,6 @@ pub struct UnmetRequirement {
 
 /// The cgroup controllers that an agent needs to isolate containers.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
-
-/// Returns true if this process lacks the privileges of the host's root: it runs as another user, in a user namespace,
-/// or without `CAP_SYS_ADMIN`, as in an unprivileged container.
-pub fn is_rootless() -> bool {
-    use rustix::thread::{CapabilitySet, capabilities};
-    // The file is missing if the kernel has no user namespaces.
-    let map = std::fs::read_to_string("/proc/self/uid_map");
-    let in_user_namespace = map.is_ok_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]));
-    let is_administrator = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_ADMIN));
-    !rustix::process::geteuid().is_root() || in_user_namespace || !is_administrator
-}
 
 /// Fails if root runs a local cluster on a machine that cannot isolate its tasks.
 pub(crate) fn check_unless_rootless() -> Result<(), Failure> {

@@ -12,6 +12,7 @@ use proffer_settings::Origins;
 #[cfg(feature = "demo")]
 use crate::demo;
 use crate::exit::Failure;
+use crate::local::guard;
 use crate::{block_on, dev, exit};
 
 #[derive(Debug, Subcommand)]
@@ -21,6 +22,9 @@ pub(crate) enum Program {
     /// Run a demo: a cluster with a web service, a streaming job, a batch job and injected failures.
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
+    /// Remove a test's local cluster when standard input closes (started by the SDK).
+    #[command(hide = true)]
+    GuardCluster(guard::GuardArgs),
     /// Validate settings files, and show a program's effective settings.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -76,6 +80,7 @@ pub(crate) fn run(command: Program, origins: Origins) -> ExitCode {
         Program::Dev(args) => block_on(async { dev::run(&args).await.map(|()| ExitCode::SUCCESS) }),
         #[cfg(feature = "demo")]
         Program::Demo(args) => block_on(async { demo::run(&args).await.map(|()| ExitCode::SUCCESS) }),
+        Program::GuardCluster(args) => block_on(async { guard::run(args).await.map(|()| ExitCode::SUCCESS) }),
         Program::Daemon(Daemon::Master(args)) => {
             program(proffer_master::main_with(proffer_master::Args { origins, ..*args }))
         }

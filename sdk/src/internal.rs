@@ -8,6 +8,7 @@
 
 mod admission;
 mod call;
+pub mod local;
 mod permits;
 mod request_error;
 mod request_id;

@@ -1,21 +1,26 @@
-//! Test support for frameworks and executors: a scripted master, a scripted agent, builders for offers and updates, and
-//! a local cluster of real processes.
+//! Test support for frameworks and executors: a scripted master, a scripted agent, builders for offers and updates, a
+//! local cluster of real processes, and the [standard faults](StandardFaults) on it.
 
 mod fake_agent;
 mod fake_master;
 mod fake_state;
+mod fake_tasks;
+mod fault;
 mod local_cluster;
 mod mailbox;
+mod standard_faults;
 
 use std::ops::RangeInclusive;
 
 pub use fake_agent::FakeAgent;
 pub use fake_master::FakeMaster;
-pub use local_cluster::{LocalCluster, LocalClusterBuilder, LocalClusterError};
+pub use fault::Fault;
+pub use local_cluster::{LocalCluster, LocalClusterBuilder, LocalClusterError, Process};
 use proffer_proto::v1::{
     AgentId, FrameworkId, Offer, OfferId, OperationId, OperationState, OperationStatus, Resource, TaskId, TaskState,
     TaskStatus, Uuid, resource, value,
 };
+pub use standard_faults::{FaultReport, StandardFaults};
 
 /// Builds an offer to the role `*` with 1024 MiB of disk. The agent's host name is its id.
 ///
@@ -68,7 +73,7 @@ pub fn dedicated(mut offer: Offer, request: &str) -> Offer {
 /// Builds a status update from an agent, with a fresh uuid.
 ///
 /// ```
-/// use proffer_proto::v1::{TaskId, TaskState};
+/// use proffer_sdk::proto::v1::{TaskId, TaskState};
 ///
 /// let id = TaskId { value: "t1".into() };
 /// let status = proffer_sdk::testing::status(&id, "agent1", TaskState::TaskRunning);
@@ -87,7 +92,7 @@ pub fn status(task_id: &TaskId, agent: &str, state: TaskState) -> TaskStatus {
 /// Builds an operation status. An outcome that needs an acknowledgement gets a fresh uuid.
 ///
 /// ```
-/// use proffer_proto::v1::OperationState;
+/// use proffer_sdk::proto::v1::OperationState;
 ///
 /// let status = proffer_sdk::testing::operation_status("reserve", "agent1", OperationState::OperationFinished);
 /// assert_eq!(status.uuid.unwrap().value.len(), 16);

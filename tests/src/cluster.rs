@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use proffer::local::{AgentOptions, ClusterOptions, LocalCluster, LocalProcess, ProcessSpec, cgroups_left};
+use proffer::local::{AgentOptions, ClusterOptions, ClusterProcesses, LocalProcess, ProcessSpec, cgroups_left};
 use proffer_identity::Authority;
 use proffer_proto::api::masters_client::MastersClient;
 use proffer_proto::masters::{ListMasters, Master, MastersList};
@@ -37,7 +37,7 @@ pub const AS_RELEASED: &str = "--compatibility=3";
 #[derive(Debug)]
 pub struct Cluster {
     name: String,
-    local: Option<LocalCluster>,
+    local: Option<ClusterProcesses>,
     ports: Vec<(u16, u16)>,
     expected_errors: Vec<String>,
 }
@@ -196,7 +196,7 @@ impl Builder {
             has_key: self.has_key,
             own_process_group: false,
         };
-        let local = LocalCluster::start(options).await?;
+        let local = ClusterProcesses::start(options).await?;
         let mut cluster = Cluster {
             name: self.name,
             local: Some(local),
@@ -242,7 +242,7 @@ impl Cluster {
     }
 
     /// The cluster's processes.
-    pub fn local(&mut self) -> &mut LocalCluster {
+    pub fn local(&mut self) -> &mut ClusterProcesses {
         self.local.as_mut().expect("the cluster is running")
     }
 

@@ -17,7 +17,7 @@ use super::job::{self, Job};
 use super::{ErrorContext, SERVICE, announce, failed, with_timeout};
 use crate::dev::schedulers::{SchedulerOptions, Schedulers};
 use crate::exit::Failure;
-use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all, rootless};
+use crate::local::{AgentOptions, ClusterOptions, ClusterProcesses, cgroups_left, copy_for_all, rootless};
 use crate::preflight;
 
 pub(crate) const MASTERS: usize = 3;
@@ -34,7 +34,7 @@ pub(crate) struct DemoCluster {
     /// The container image that is being built. `None` without root, and after the image is deployed.
     image: Option<Image>,
     pub(crate) is_rootless: bool,
-    pub(crate) cluster: LocalCluster,
+    pub(crate) cluster: ClusterProcesses,
     services: Option<proffer_services::Handle>,
     streaming: Option<proffer_streaming::scheduler::Handle>,
     jobs: Option<Schedulers>,
@@ -68,7 +68,7 @@ impl DemoCluster {
             .map(|index| agent(first_port + index * PORTS_PER_AGENT, &directory))
             .collect();
         let started = Instant::now();
-        let cluster = LocalCluster::start(ClusterOptions {
+        let cluster = ClusterProcesses::start(ClusterOptions {
             program: program.clone(),
             directory: directory.clone(),
             masters: MASTERS,
@@ -86,7 +86,7 @@ impl DemoCluster {
             directory.display()
         ));
         if is_rootless {
-            announce(rootless::notice(&cluster.not_enforced()?));
+            announce(rootless::notice(&cluster)?);
         }
         Ok(DemoCluster {
             directory,

@@ -9,7 +9,7 @@ use proffer_sdk::operator::OperatorClient;
 use super::DevArgs;
 use super::addresses::Subnet;
 use crate::exit::Failure;
-use crate::local::{AgentOptions, LocalCluster};
+use crate::local::{AgentOptions, ClusterProcesses};
 use crate::preflight;
 
 /// A directory that tasks may write to besides their sandboxes, because streaming jobs often write their results there.
@@ -77,7 +77,7 @@ fn can_forward_dns(address: Ipv4Addr) -> bool {
 
 /// Returns the addresses of the agents that have persistent volumes or reservations. If the masters do not answer, any
 /// agent may have some.
-pub(super) async fn stateful_addresses(cluster: &LocalCluster) -> Vec<Ipv4Addr> {
+pub(super) async fn stateful_addresses(cluster: &ClusterProcesses) -> Vec<Ipv4Addr> {
     let mut operator = OperatorClient::new(cluster.masters()).timeout(LIST_TIMEOUT);
     let Ok(response) = operator.get_agents().await else {
         let addresses = cluster.agent_addresses().iter();

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use proffer_files::modes;
 use proffer_identity::administrators;
+use proffer_sdk::internal::local::{ClusterProcesses, LocalError};
 
 use crate::exit::Failure;
 
@@ -35,9 +36,14 @@ pub(crate) fn create_private_directory(directory: &Path) -> Result<(), Failure> 
 }
 
 /// Returns the line that lists the isolators that the agents do not enforce.
-pub(crate) fn notice(not_enforced: &[String]) -> String {
-    format!(
+pub(crate) fn notice(cluster: &ClusterProcesses) -> Result<String, LocalError> {
+    let path = cluster
+        .agent_runtime_directory(0)
+        .join(proffer_agent::NOT_ENFORCED_FILE);
+    let text = std::fs::read_to_string(&path).map_err(LocalError::file("read", &path))?;
+    let not_enforced: Vec<&str> = text.lines().collect();
+    Ok(format!(
         "rootless: not enforced: {}. Tasks run as your user, without images or networks of their own",
         not_enforced.join(", ")
-    )
+    ))
 }

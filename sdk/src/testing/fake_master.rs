@@ -12,7 +12,8 @@ use proffer_proto::api::scheduler_server::{Scheduler, SchedulerServer};
 use proffer_proto::api::state_server::{self, StateServer};
 use proffer_proto::v1::scheduler::{Call, Event, Response as CallResponse, call, event};
 use proffer_proto::v1::{
-    FrameworkId, MasterInfo, Offer, OfferId, OperationStatus, TaskId, TaskState, TaskStatus, master, task_status,
+    AgentId, FrameworkId, MasterInfo, Offer, OfferId, OperationStatus, TaskId, TaskState, TaskStatus, master,
+    task_status,
 };
 use proffer_proto::{calls, state as wire};
 use tokio::net::TcpListener;
@@ -23,6 +24,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::fake_state::{FakeState, InjectedFault};
+use super::fake_tasks::FakeTasks;
+use super::fault::Fault;
 use super::mailbox::Mailbox;
 use crate::calls::STREAM_ID_METADATA;
 use crate::masters::{LEADER_METADATA, Masters};
@@ -36,7 +39,8 @@ type EventSender = mpsc::UnboundedSender<Result<Event, Status>>;
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
-/// use proffer_proto::v1::{TaskState, scheduler::call};
+/// use proffer_sdk::tokio;
+/// use proffer_sdk::proto::v1::{TaskState, scheduler::call};
 /// use proffer_sdk::testing::{self, FakeMaster};
 /// use proffer_sdk::{Context, Framework, Offers, Options, Scheduler, Task, offers::Matcher, run};
 ///
@@ -48,7 +52,7 @@ type EventSender = mpsc::UnboundedSender<Result<Event, Status>>;
 ///         let place = Matcher::new(&offers).place(task.shape()).unwrap();
 ///         context.launch(place, task);
 ///     }
-///     async fn update(&mut self, context: &mut Context<()>, _: proffer_proto::v1::TaskStatus) {
+///     async fn update(&mut self, context: &mut Context<()>, _: proffer_sdk::proto::v1::TaskStatus) {
 ///         context.teardown();
 ///     }
 /// }
@@ -93,6 +97,9 @@ struct State {
     lacks_call_streams: bool,
     /// True while agents are still reregistering, so that no task is reported as unknown.
     is_recovering: bool,
+    tasks: FakeTasks,
+    /// True from the first fault on. Until then, the test scripts reconciliation.
+    reports_tasks: bool,
 }
 
 impl FakeMaster {
@@ -123,6 +130,8 @@ impl FakeMaster {
             state_store,
             lacks_call_streams: false,
             is_recovering: false,
+            tasks: FakeTasks::default(),
+            reports_tasks: false,
         })));
         let server = tonic::transport::Server::builder()
             .add_service(SchedulerServer::new(state.clone()))
@@ -213,10 +222,25 @@ impl FakeMaster {
 
     /// Sends any event. Does nothing if no framework is subscribed.
     pub fn send(&self, event: Event) {
-        if let Some((_, stream)) = &self.state.lock().stream {
-            // The framework may have disconnected.
-            let _ = stream.send(Ok(event));
-        }
+        let mut state = self.state.lock();
+        state.tasks.record_event(&event);
+        state.send(event);
+    }
+
+    /// Sends what real masters send in a fault. `agent` is the id of the agent that is restarted, lost or drained; the
+    /// other faults ignore it. After a kill or a takeover, the test starts the next scheduler.
+    ///
+    /// From the first fault on, this master answers RECONCILE, and repeats unacknowledged updates to a new subscription.
+    /// It knows the tasks from the scheduler's launches and the test's updates.
+    pub fn inject(&self, fault: Fault, agent: &str) {
+        self.state.lock().inject(fault, &agent.into());
+    }
+
+    /// Brings an agent back after [`Fault::LostAgent`], with its tasks.
+    pub fn return_agent(&self, agent: &str) {
+        let mut state = self.state.lock();
+        let updates = state.tasks.return_agent(&agent.into());
+        state.send_updates(updates);
     }
 
     /// Sends offers.
@@ -229,11 +253,7 @@ impl FakeMaster {
 
     /// Rescinds an offer.
     pub fn rescind(&self, offer_id: &str) {
-        let offer_id = OfferId { value: offer_id.into() };
-        self.send(Event {
-            rescind: Some(event::Rescind { offer_id }),
-            ..event_of(event::Type::Rescind)
-        });
+        self.send(rescind_event(offer_id.into()));
     }
 
     /// Sends a status update.
@@ -251,11 +271,7 @@ impl FakeMaster {
 
     /// Sends an ERROR event.
     pub fn error(&self, message: &str) {
-        let message = message.to_owned();
-        self.send(Event {
-            error: Some(event::Error { message }),
-            ..event_of(event::Type::Error)
-        });
+        self.send(error_event(message));
     }
 
     /// Breaks the stream. Calls with its stream id are rejected from then on.
@@ -342,6 +358,21 @@ fn event_of(kind: event::Type) -> Event {
     }
 }
 
+fn rescind_event(offer_id: OfferId) -> Event {
+    Event {
+        rescind: Some(event::Rescind { offer_id }),
+        ..event_of(event::Type::Rescind)
+    }
+}
+
+fn error_event(message: &str) -> Event {
+    let message = message.to_owned();
+    Event {
+        error: Some(event::Error { message }),
+        ..event_of(event::Type::Error)
+    }
+}
+
 fn update_event(status: TaskStatus) -> Event {
     Event {
         update: Some(event::Update { status }),
@@ -364,6 +395,68 @@ impl Shared {
 }
 
 impl State {
+    fn send(&self, event: Event) {
+        if let Some((_, stream)) = &self.stream {
+            // The framework may have disconnected.
+            let _ = stream.send(Ok(event));
+        }
+    }
+
+    fn send_updates(&self, updates: Vec<TaskStatus>) {
+        for status in updates {
+            self.send(update_event(status));
+        }
+    }
+
+    fn inject(&mut self, fault: Fault, agent: &AgentId) {
+        self.reports_tasks = true;
+        match fault {
+            Fault::SchedulerKill => self.stream = None,
+            Fault::Takeover => {
+                self.send(error_event("Framework failed over"));
+                self.stream = None;
+            }
+            Fault::Election => {
+                self.stream = None;
+                self.state_store.break_watches();
+            }
+            Fault::AgentRestart => self.rescind_offers(agent),
+            Fault::LostAgent => {
+                self.rescind_offers(agent);
+                let updates = self.tasks.lose_agent(agent);
+                self.send_updates(updates);
+                let mut failure = event_of(event::Type::Failure);
+                failure.failure.get_or_insert_default().agent_id = Some(agent.clone());
+                self.send(failure);
+            }
+            Fault::Drain => {
+                self.rescind_offers(agent);
+                let updates = self.tasks.drain(agent);
+                self.send_updates(updates);
+            }
+        }
+    }
+
+    fn rescind_offers(&mut self, agent: &AgentId) {
+        for offer_id in self.tasks.take_offers(agent) {
+            self.send(rescind_event(offer_id));
+        }
+    }
+
+    /// Records the effect of an accepted call on the tasks, and reports them if the call asks for that.
+    fn apply_to_tasks(&mut self, call: &Call) {
+        self.tasks.record_call(call);
+        if !self.reports_tasks || self.is_recovering {
+            return;
+        }
+        if call.subscribe.is_some() {
+            self.send_updates(self.tasks.unacknowledged());
+        }
+        if let Some(reconcile) = &call.reconcile {
+            self.send_updates(self.tasks.reconcile(reconcile));
+        }
+    }
+
     fn check_is_leader(&self) -> Result<(), Status> {
         let Some(leader) = &self.redirect_to else { return Ok(()) };
         let mut status = Status::unavailable("this master does not lead");
@@ -396,6 +489,9 @@ impl State {
             return Ok(());
         }
         let refused = self.take_injected_error(call.r#type());
+        if refused.is_ok() {
+            self.apply_to_tasks(&call);
+        }
         self.record_call(call);
         refused
     }
@@ -457,6 +553,7 @@ impl Scheduler for Shared {
         let stream_id_value = stream_id.parse().expect("a uuid is ASCII");
         response.metadata_mut().insert(STREAM_ID_METADATA, stream_id_value);
         state.stream = Some((stream_id, sender));
+        state.apply_to_tasks(&call);
         state.record_call(call);
         Ok(response)
     }

@@ -1,86 +1,71 @@
-//! A cluster of real processes for integration tests. It is started with `proffer dev`.
+//! A cluster of real processes for integration tests.
 
-use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io;
+mod builder;
+mod error;
+mod guard;
+mod process;
+
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::credential::{CREDENTIAL_VARIABLE, Credential};
+use proffer_errors::with_causes;
+use proffer_proto::v1::{AgentId, DrainState};
+
+pub use self::builder::LocalClusterBuilder;
+pub use self::error::LocalClusterError;
+use self::guard::Guard;
+pub use self::process::Process;
+use self::process::ProcessId;
+use crate::calls::CallError;
+use crate::credential::CREDENTIAL_VARIABLE;
+use crate::internal::local::guard_protocol::MARKER_VARIABLE;
+use crate::internal::local::{ClusterProcesses, LocalProcess};
 use crate::masters::Masters;
 use crate::operator::OperatorClient;
 
 /// The variable with the path of the `proffer` program.
 const PROGRAM_VARIABLE: &str = "PROFFER_PROGRAM";
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// Longer than `proffer dev` waits for its agents and masters.
-const STOP_TIMEOUT: Duration = Duration::from_secs(90);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The ports of tasks come from this range, which is below the ephemeral ports.
-const PORTS: std::ops::Range<u32> = 10_000..19_000;
-const PORTS_PER_AGENT: u32 = 20;
+/// The timeout of each wait. It is long because test machines are busy.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+/// With short timeouts: how long a scheduler waits for an unreachable task.
+pub(super) const LOST_AFTER: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 
-/// A master and its agents on this machine. It needs Linux and the `proffer` program, but not root.
+/// Masters and agents on this machine. It needs Linux and the `proffer` program, but not root.
 ///
-/// Each cluster has its own ports and a temporary directory, so tests can run in parallel. Dropping it stops all
-/// processes and tasks, and so does the death of the test's process. The directory is kept if the test panics.
+/// Each cluster has its own ports and a temporary directory, so tests can run in parallel. Dropping it removes all
+/// processes, tasks and files, and so does the death of the test's process. The directory is kept after a panic or a
+/// failed operation. With [`LocalClusterBuilder::run`], it is kept whenever the test fails.
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
-/// use proffer_sdk::testing::LocalCluster;
-/// use proffer_sdk::{Framework, Options};
+/// use std::process::Command;
 ///
-/// let cluster = LocalCluster::builder().agents(2).start().await?;
-/// let options = Options::new(cluster.masters(), Framework::new("mine"));
+/// use proffer_sdk::testing::LocalCluster;
+///
+/// let mut cluster = LocalCluster::builder().masters(3).agents(2).start().await?;
+/// let scheduler = cluster.start_scheduler(&Command::new("target/debug/mine"))?;
+/// let leader = cluster.leader().await?;
+/// cluster.master(leader).kill();
+/// cluster.agent(0).restart().await?;
+/// assert!(cluster.scheduler(scheduler).wait().await?.success());
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
 pub struct LocalCluster {
-    masters: Masters,
-    process: DevProcess,
+    schedulers: Vec<LocalProcess>,
+    processes: ClusterProcesses,
+    agent_ids: Vec<AgentId>,
+    pub(super) has_short_timeouts: bool,
+    /// It is dropped last, after the processes have been killed and reaped.
+    guard: Guard,
 }
 
-/// The settings of a [`LocalCluster`].
-#[derive(Debug, Clone)]
-#[must_use]
-pub struct LocalClusterBuilder {
-    program: OsString,
-    agents: u8,
-    resources: String,
-    agent_flags: Vec<String>,
-}
-
-/// The failed start of a [`LocalCluster`].
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum LocalClusterError {
-    /// The program cannot be executed.
-    #[error("failed to run {}; install `proffer`, or set {PROGRAM_VARIABLE} to its path", program.display())]
-    Program {
-        /// The program's name or path.
-        program: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// The cluster's log file cannot be created.
-    #[error("failed to create {}", path.display())]
-    Log {
-        /// The file's path.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// The cluster exited, or was not ready in time.
-    #[error("the local cluster did not start: {reason}; its output:\n{output}")]
-    NotReady {
-        /// The cause.
-        reason: String,
-        /// The output of `proffer dev`.
-        output: String,
-    },
-}
+// A `Command` may hold closures, which makes it opt out. The cluster's commands hold none.
+impl std::panic::UnwindSafe for LocalCluster {}
+impl std::panic::RefUnwindSafe for LocalCluster {}
 
 impl LocalCluster {
     /// Starts a master and one agent, with the defaults of [`builder`](Self::builder).
@@ -91,175 +76,211 @@ impl LocalCluster {
         Self::builder().start().await
     }
 
-    /// Returns the default settings: one agent with 4 CPUs, 4 GiB of memory, 4 GiB of disk and 20 ports. The program is
-    /// the one that `PROFFER_PROGRAM` names, or else `proffer` in `PATH`.
+    /// Returns the default settings: one master, and one agent with 4 CPUs, 4 GiB of memory, 4 GiB of disk and 20
+    /// ports. The program is the one that `PROFFER_PROGRAM` names, or else `proffer` in `PATH`.
     pub fn builder() -> LocalClusterBuilder {
-        LocalClusterBuilder {
-            program: std::env::var_os(PROGRAM_VARIABLE).unwrap_or_else(|| "proffer".into()),
-            agents: 1,
-            resources: "cpus:4;mem:4096;disk:4096".to_owned(),
-            agent_flags: Vec::new(),
-        }
+        LocalClusterBuilder::new()
     }
 
-    /// Returns the master's address, with the administrator's credential.
+    /// Returns the settings for the [standard faults](super::StandardFaults): three masters, three agents and short
+    /// timeouts.
+    pub fn for_faults() -> LocalClusterBuilder {
+        Self::builder().masters(3).agents(3).short_timeouts()
+    }
+
+    /// Returns the masters' addresses, with the administrator's credential.
     pub fn masters(&self) -> Masters {
-        self.masters.clone()
+        self.processes.masters()
+    }
+
+    /// Returns a client of the operator API, with the administrator's credential.
+    pub fn operator(&self) -> OperatorClient {
+        OperatorClient::new(self.masters()).timeout(TIMEOUT)
     }
 
     /// Returns the directory with the logs and the sandboxes. Tasks may write to it, if file permissions allow it.
     pub fn directory(&self) -> &Path {
-        &self.process.directory
-    }
-}
-
-impl LocalClusterBuilder {
-    /// Sets the path of the `proffer` program.
-    pub fn program(mut self, program: impl Into<PathBuf>) -> Self {
-        self.program = program.into().into();
-        self
+        self.processes.directory()
     }
 
-    /// Sets the number of agents, from 1 to 50.
-    pub fn agents(mut self, agents: u8) -> Self {
-        self.agents = agents;
-        self
+    /// Returns a directory that the test, its schedulers and the tasks of every user can write to.
+    pub fn shared_directory(&self) -> PathBuf {
+        self.directory().join("shared")
     }
 
-    /// Sets the resources of each agent, such as `cpus:2;mem:1024`.
-    pub fn resources(mut self, resources: impl Into<String>) -> Self {
-        self.resources = resources.into();
-        self
+    /// Returns the file that the [standard faults](super::StandardFaults) create after the last fault. A task that waits
+    /// for it runs through all faults, however slow the machine is.
+    pub fn faults_over_file(&self) -> PathBuf {
+        self.shared_directory().join("faults-over")
     }
 
-    /// Adds a flag for every agent, such as `--attributes=rack:r1`.
-    pub fn agent_flag(mut self, flag: impl Into<String>) -> Self {
-        self.agent_flags.push(flag.into());
-        self
+    /// Returns the id of each agent, by index.
+    pub fn agent_ids(&self) -> &[AgentId] {
+        &self.agent_ids
     }
 
-    /// Starts the cluster, and waits until its agents have registered.
+    /// Returns a master by its index, from 0.
+    pub fn master(&mut self, index: usize) -> Process<'_> {
+        self.process(ProcessId::Master(index))
+    }
+
+    /// Returns an agent by its index, from 0.
+    pub fn agent(&mut self, index: usize) -> Process<'_> {
+        self.process(ProcessId::Agent(index))
+    }
+
+    /// Returns a scheduler by the index from [`start_scheduler`](Self::start_scheduler).
+    pub fn scheduler(&mut self, index: usize) -> Process<'_> {
+        self.process(ProcessId::Scheduler(index))
+    }
+
+    /// Starts a scheduler program with `PROFFER_MASTER` and `PROFFER_CREDENTIAL`, and returns its index.
+    ///
+    /// Only the command's program, arguments, variables and working directory are used. Its variables take precedence.
     ///
     /// # Errors
-    /// The program is missing, or the cluster does not start.
-    pub async fn start(self) -> Result<LocalCluster, LocalClusterError> {
-        let mut process = self.spawn()?;
-        let ready = tokio::time::timeout(START_TIMEOUT, process.wait_for_agents(self.agents.into())).await;
-        match ready.unwrap_or_else(|_| Err(format!("timed out after {START_TIMEOUT:?}"))) {
-            Ok(masters) => Ok(LocalCluster { masters, process }),
-            Err(reason) => Err(LocalClusterError::NotReady {
-                reason,
-                output: fs::read_to_string(&process.log).unwrap_or_default(),
-            }),
-        }
+    /// The program cannot be executed.
+    pub fn start_scheduler(&mut self, command: &Command) -> Result<usize, LocalClusterError> {
+        let index = self.schedulers.len();
+        let name = format!("scheduler-{index}");
+        let directory = self.directory().join(&name);
+        let process = LocalProcess::start_custom(name, directory, self.scheduler_command(command));
+        let process = process.map_err(|error| self.failure(with_causes(&error)))?;
+        self.schedulers.push(process);
+        Ok(index)
     }
 
-    fn spawn(&self) -> Result<DevProcess, LocalClusterError> {
-        // `proffer dev` creates the directory, because its mode depends on whether tasks run as other users.
-        let directory = std::env::temp_dir().join(format!("proffer-{:016x}", uuid::Uuid::new_v4().as_u64_pair().1));
-        let log = directory.with_extension("log");
-        let output = File::create_new(&log).map_err(|source| LocalClusterError::Log {
-            path: log.clone(),
-            source,
-        })?;
-        let mut command = Command::new(&self.program);
-        command.args(["dev", "--listen=127.0.0.1:0", "--no-schedulers", "--until-eof"]);
-        // A framework's tasks run as the user of its process by default, who may be root.
-        command.arg("--allow-root-tasks").arg("--dir").arg(&directory);
-        command.arg("--address-file").arg(directory.join("address"));
-        command.arg(format!("--agents={}", self.agents));
-        command.arg(format!("--resources={}", self.resources));
-        command.arg(format!("--ports={}", port_range(self.agents)));
-        command.arg("--").args(&self.agent_flags);
-        // The cluster neither uses the user's credentials nor leaves files in the user's directories.
-        command.env_remove(CREDENTIAL_VARIABLE).env_remove("XDG_RUNTIME_DIR");
-        command.env("XDG_STATE_HOME", &directory);
-        match command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(output)
-            .spawn()
-        {
-            Ok(child) => Ok(DevProcess { child, directory, log }),
-            Err(source) => {
-                let _ = fs::remove_file(log);
-                let program = self.program.clone().into();
-                Err(LocalClusterError::Program { program, source })
-            }
-        }
+    /// Waits until a master leads, and returns its index.
+    ///
+    /// # Errors
+    /// No master leads within 60 s.
+    pub async fn leader(&mut self) -> Result<usize, LocalClusterError> {
+        let leader = self.processes.leader(TIMEOUT).await;
+        leader.map_err(|error| self.failure(with_causes(&error)))
     }
-}
 
-/// Returns the next ports of this process. Concurrent test processes start at different offsets.
-fn port_range(agents: u8) -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let count = PORTS_PER_AGENT * u32::from(agents.max(1));
-    let offset = std::process::id()
-        .wrapping_mul(997)
-        .wrapping_add(NEXT.fetch_add(count, Ordering::Relaxed));
-    let first = PORTS.start + offset % (PORTS.end - PORTS.start);
-    format!("{first}-{}", first + count - 1)
-}
+    /// Drains an agent, and waits until its tasks have stopped and their schedulers have acknowledged that.
+    ///
+    /// # Errors
+    /// The drain is rejected, or does not finish within 60 s.
+    pub async fn drain(&mut self, agent: usize) -> Result<(), LocalClusterError> {
+        let id = self.agent_ids[agent].clone();
+        let mut operator = self.operator();
+        let mark_gone = false;
+        self.check_call(operator.drain_agent(id.clone(), None, mark_gone).await)?;
 
-/// A running `proffer dev`, which stops when its standard input closes.
-#[derive(Debug)]
-struct DevProcess {
-    child: Child,
-    directory: PathBuf,
-    log: PathBuf,
-}
-
-impl DevProcess {
-    async fn wait_for_agents(&mut self, agents: usize) -> Result<Masters, String> {
+        let wait = Wait::new("the agent to be drained", TIMEOUT);
         loop {
-            if let Some(status) = self.child.try_wait().map_err(|error| error.to_string())? {
-                return Err(format!("`proffer dev` exited ({status})"));
+            let agents = self.check_call(operator.get_agents().await)?.agents;
+            let agent = agents
+                .into_iter()
+                .find(|agent| agent.agent_info.id.as_ref() == Some(&id));
+            let drain = agent.and_then(|agent| agent.drain_info);
+            if drain.is_some_and(|drain| drain.state() == DrainState::Drained) {
+                return Ok(());
             }
-            if let Ok(address) = fs::read_to_string(self.directory.join("address")) {
-                let token = format!("@{}", self.directory.join("master/work/admin").display());
-                let credential = Credential::read(&token).map_err(|error| error.to_string())?;
-                let masters = address.parse::<Masters>().map_err(|error| error.to_string())?;
-                let masters = masters.with_credential(Some(credential));
-                let listed = OperatorClient::new(masters.clone()).get_agents().await;
-                if listed.is_ok_and(|listed| listed.agents.len() >= agents) {
-                    return Ok(masters);
-                }
+            wait.tick(self).await?;
+        }
+    }
+
+    /// Offers the resources of a drained agent again.
+    ///
+    /// # Errors
+    /// The call is rejected, or no master leads.
+    pub async fn reactivate(&mut self, agent: usize) -> Result<(), LocalClusterError> {
+        let id = self.agent_ids[agent].clone();
+        let result = self.operator().reactivate_agent(id).await;
+        self.check_call(result)
+    }
+
+    /// Returns an error that names the logs, and keeps them.
+    pub(super) fn failure(&mut self, reason: impl Into<String>) -> LocalClusterError {
+        self.guard.keeps_directory = true;
+        LocalClusterError::Operation {
+            reason: reason.into(),
+            logs: self.directory().to_owned(),
+        }
+    }
+
+    pub(super) fn check_call<T>(&mut self, result: Result<T, CallError>) -> Result<T, LocalClusterError> {
+        result.map_err(|error| self.failure(format!("a call to the masters failed: {}", with_causes(&error))))
+    }
+
+    fn process(&mut self, id: ProcessId) -> Process<'_> {
+        Process { cluster: self, id }
+    }
+
+    fn scheduler_command(&self, template: &Command) -> Command {
+        let mut command = Command::new(template.get_program());
+        command.args(template.get_args());
+        if let Some(directory) = template.get_current_dir() {
+            command.current_dir(directory);
+        }
+        command.env(MARKER_VARIABLE, self.directory());
+        command.env("PROFFER_MASTER", self.masters().to_string());
+        command.env(CREDENTIAL_VARIABLE, administrator_token(&self.processes));
+        if self.has_short_timeouts {
+            command.env("PROFFER_LOST_AFTER", format!("{}s", LOST_AFTER.as_secs()));
+        }
+        for (name, value) in template.get_envs() {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        command
+    }
+
+    /// Waits until all agents have registered, and records their ids.
+    async fn wait_for_agents(&mut self) -> Result<(), LocalClusterError> {
+        let mut operator = self.operator();
+        let wait = Wait::new("the agents to register", TIMEOUT);
+        loop {
+            let agents = self.check_call(operator.get_agents().await)?.agents;
+            let id_at = |address: &String| {
+                let agent = agents
+                    .iter()
+                    .find(|agent| crate::operator::agent_address(agent) == *address)?;
+                agent.agent_info.id.clone()
+            };
+            if let Some(ids) = self.processes.agent_addresses().iter().map(id_at).collect() {
+                self.agent_ids = ids;
+                return Ok(());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.tick(self).await?;
         }
     }
 }
 
-impl Drop for DevProcess {
-    fn drop(&mut self) {
-        drop(self.child.stdin.take());
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
+/// The pace and the deadline of a polling loop.
+pub(super) struct Wait<'a> {
+    what: &'a str,
+    timeout: Duration,
+    started: Instant,
+}
+
+impl<'a> Wait<'a> {
+    pub(super) fn new(what: &'a str, timeout: Duration) -> Self {
+        Wait {
+            what,
+            timeout,
+            started: Instant::now(),
         }
-        if std::thread::panicking() || Instant::now() >= deadline {
-            eprintln!("the files of the local cluster are in {}", self.directory.display());
-            return;
+    }
+
+    /// Sleeps until the next poll, or fails after the timeout.
+    pub(super) async fn tick(&self, cluster: &mut LocalCluster) -> Result<(), LocalClusterError> {
+        if self.started.elapsed() > self.timeout {
+            return Err(cluster.failure(format!("timed out after {:?} waiting for {}", self.timeout, self.what)));
         }
-        let _ = fs::remove_dir_all(&self.directory);
-        let _ = fs::remove_file(&self.log);
+        // A long wait polls less often, which leaves the CPU to the cluster.
+        let interval = self.started.elapsed() / 4;
+        tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
+        Ok(())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_failed_start_names_its_cause() {
-        let start = async |program| LocalCluster::builder().program(program).start().await.unwrap_err();
-        let missing = start("/nonexistent/proffer").await.to_string();
-        assert!(missing.contains("set PROFFER_PROGRAM"), "{missing}");
-        // A shell fails to open the script `dev`, and reports that.
-        let exited = start("sh").await.to_string();
-        assert!(
-            exited.contains("exited (exit status") && exited.contains("sh: "),
-            "{exited}"
-        );
-    }
+/// Returns the administrator's token as `@FILE`.
+fn administrator_token(processes: &ClusterProcesses) -> String {
+    format!("@{}", processes.master_work_directory(0).join("admin").display())
 }

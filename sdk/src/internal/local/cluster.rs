@@ -6,21 +6,23 @@ use std::time::{Duration, SystemTime};
 
 use proffer_files::atomic::write_private;
 use proffer_files::modes;
+use proffer_identity::join::AGENT_TOKEN_TTL;
 use proffer_identity::{Authority, JoinToken, Kind, random};
-use proffer_master::access::keys;
-use proffer_master::access::welcome::AGENT_TOKEN_TTL;
-use proffer_sdk::operator::OperatorClient;
-use proffer_sdk::{CREDENTIAL_VARIABLE, Masters};
-use rustix::process::Signal;
 
+use super::platform::{Signal, is_rootless};
 use super::ports::ReservedPort;
 use super::process::{LocalError, LocalProcess, ProcessSpec};
-use crate::{preflight, ui_url};
+use crate::credential::{CREDENTIAL_VARIABLE, Credential};
+use crate::masters::Masters;
+use crate::operator::OperatorClient;
+use crate::platform::proc_uid;
 
 /// How long a process may take to start serving.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a process may take to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The cluster key in a master's work directory.
+const KEY_FILE: &str = "cluster.key";
 /// The variable that passes the browser login code to the masters.
 const LOGIN_CODE_VARIABLE: &str = "PROFFER_MASTER_PAGE_CODE";
 
@@ -46,6 +48,33 @@ pub struct ClusterOptions {
     pub own_process_group: bool,
 }
 
+impl ClusterOptions {
+    /// Creates the cluster key and the directories of masters and agents ahead of the start, as this process's user.
+    pub fn create_directories(&self) -> Result<(), LocalError> {
+        share_key(self)?;
+        let masters = (0..self.masters).map(|index| master_directory(&self.directory, index));
+        let agents = (0..self.agents.len()).map(|index| agent_directory(&self.directory, index));
+        for path in masters.chain(agents) {
+            modes::create_directory(&path, modes::PUBLIC_DIRECTORY).map_err(LocalError::file("create", &path))?;
+        }
+        Ok(())
+    }
+
+    /// Starts a killed agent without masters, and makes it leave. It then removes its containers, cgroups, mounts and
+    /// networks.
+    pub async fn clean_up_agent(&self, index: usize) -> Result<(), LocalError> {
+        let no_master = ReservedPort::consecutive("127.0.0.1:0", 1)?;
+        let masters = [no_master[0].address.to_string()];
+        let mut spec = agent_spec(self, index, &masters, "127.0.0.1:0", join_token(self)?);
+        // The agent's own log ends where the test did.
+        spec.directory.push("cleanup");
+        let mut agent = LocalProcess::start(spec)?;
+        agent.address(READY_TIMEOUT).await?;
+        stop_all(vec![&mut agent], Signal::USR1).await;
+        Ok(())
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct AgentOptions {
     /// The loopback address of the agent and its tasks; 127.0.0.1 when unset.
@@ -59,27 +88,36 @@ pub struct AgentOptions {
 
 /// A running local cluster; its processes are killed when it is dropped. Its agents are rootless if this process is.
 #[derive(Debug)]
-pub struct LocalCluster {
+pub struct ClusterProcesses {
     options: ClusterOptions,
     masters: Vec<LocalProcess>,
     /// The agents' join token; `None` for older masters, which have no cluster key.
     join_token: Option<String>,
+    /// The credential of clients. Without one they find their own.
+    credential: Option<Credential>,
     /// The random code that a URL of the web UI carries to log a browser in.
     login_code: String,
-    /// Held for the cluster's lifetime, so that a restarted master or agent finds its port free.
+    /// Held for the cluster's lifetime, so that a restarted master or agent finds its port free. Masters come first.
     ports: Vec<ReservedPort>,
     master_addresses: Vec<String>,
     agents: Vec<LocalProcess>,
     agent_addresses: Vec<String>,
 }
 
-impl LocalCluster {
+impl ClusterProcesses {
     /// Starts the masters, waits until one leads, starts the agents, and waits until all serve.
     ///
     /// # Errors
     /// A port is in use; a process failed to start, exited early or timed out (the error has the end of its log); or
     /// the directory holds a cluster with another number of masters.
     pub async fn start(options: ClusterOptions) -> Result<Self, LocalError> {
+        let mut cluster = Self::start_masters(options).await?;
+        cluster.start_agents().await?;
+        Ok(cluster)
+    }
+
+    /// Starts the masters, and waits until they serve.
+    pub(crate) async fn start_masters(options: ClusterOptions) -> Result<Self, LocalError> {
         check_masters(&options)?;
         let ports = ReservedPort::consecutive(&options.master_listen, options.masters)?;
         let master_addresses: Vec<String> = ports.iter().map(|port| port.address.to_string()).collect();
@@ -92,10 +130,11 @@ impl LocalCluster {
                 .push((LOGIN_CODE_VARIABLE.to_owned(), login_code.clone()));
             masters.push(LocalProcess::start_with_process_group(spec, options.own_process_group)?);
         }
-        let mut cluster = LocalCluster {
+        let mut cluster = ClusterProcesses {
             options,
             masters,
             join_token: None,
+            credential: None,
             login_code,
             ports,
             master_addresses,
@@ -105,14 +144,13 @@ impl LocalCluster {
         for master in &mut cluster.masters {
             master.address(READY_TIMEOUT).await?;
         }
-        cluster.leader(READY_TIMEOUT).await?;
-        cluster.join_token = join_token(&cluster.options)?;
-        cluster.start_agents().await?;
         Ok(cluster)
     }
 
     /// Agents start after the election, so that their first attempt finds a leader.
-    async fn start_agents(&mut self) -> Result<(), LocalError> {
+    pub(crate) async fn start_agents(&mut self) -> Result<(), LocalError> {
+        self.leader(READY_TIMEOUT).await?;
+        self.join_token = join_token(&self.options)?;
         for index in 0..self.options.agents.len() {
             let agent = self.start_agent(index)?;
             self.agents.push(agent);
@@ -121,6 +159,10 @@ impl LocalCluster {
             self.agent_addresses.push(agent.address(READY_TIMEOUT).await?);
         }
         Ok(())
+    }
+
+    pub(crate) fn set_credential(&mut self, credential: Credential) {
+        self.credential = Some(credential);
     }
 
     /// The masters' addresses, as `host:port`.
@@ -135,13 +177,21 @@ impl LocalCluster {
 
     /// Returns a URL that opens a master's web UI and logs the browser in. It is valid while that master runs.
     pub fn pages(&self, index: usize) -> String {
-        ui_url::address(&self.master_addresses[index], Some(&self.login_code))
+        let address = self.ports[index].address;
+        // The code could be intercepted on the way to a remote host.
+        let is_local = address.ip().is_loopback() || address.ip().is_unspecified();
+        let scheme = if is_local { "http" } else { "https" };
+        format!("{scheme}://{address}/ui/login?code={}", self.login_code)
     }
 
     /// Returns the address list for clients.
     pub fn masters(&self) -> Masters {
         let list = self.master_addresses.join(",");
-        list.parse().expect("socket addresses are valid master addresses")
+        let masters: Masters = list.parse().expect("socket addresses are valid master addresses");
+        match &self.credential {
+            Some(credential) => masters.with_credential(Some(credential.clone())),
+            None => masters,
+        }
     }
 
     pub fn master(&mut self) -> &mut LocalProcess {
@@ -203,25 +253,13 @@ impl LocalCluster {
         let port = ReservedPort::consecutive(&format!("{ip}:0"), 1)?.remove(0);
         let address = port.address.to_string();
         self.ports.push(port);
-        let mut environment = self.options.environment.clone();
-        // Set it even if empty, so that the agent does not inherit this process's credential.
-        environment.push((
-            CREDENTIAL_VARIABLE.to_owned(),
-            self.join_token.clone().unwrap_or_default(),
-        ));
-        // The agents share the host, so each would offer the same devices and cores.
-        for name in ["PROFFER_AGENT_CDI_SPEC_DIRS", "PROFFER_AGENT_MODULE_DIR"] {
-            if std::env::var_os(name).is_none() {
-                environment.insert(0, (name.to_owned(), String::new()));
-            }
-        }
-        let spec = ProcessSpec {
-            name: format!("agent-{index}"),
-            program: self.options.program.clone(),
-            args: agent_args(&self.options, index, &self.master_addresses, &address),
-            environment,
-            directory: agent_directory(&self.options.directory, index),
-        };
+        let spec = agent_spec(
+            &self.options,
+            index,
+            &self.master_addresses,
+            &address,
+            self.join_token.clone(),
+        );
         LocalProcess::start_with_process_group(spec, self.options.own_process_group)
     }
 
@@ -234,11 +272,8 @@ impl LocalCluster {
         agent_directory(&self.options.directory, index).join("work")
     }
 
-    /// Returns the isolators that the first agent of a rootless cluster does not enforce.
-    pub fn not_enforced(&self) -> Result<Vec<String>, LocalError> {
-        let path = runtime_directory(&self.options.directory, 0).join(proffer_agent::NOT_ENFORCED_FILE);
-        let text = std::fs::read_to_string(&path).map_err(LocalError::file("read", &path))?;
-        Ok(text.lines().map(str::to_owned).collect())
+    pub fn agent_runtime_directory(&self, index: usize) -> PathBuf {
+        runtime_directory(&self.options.directory, index)
     }
 
     /// The name prefix of the agents' cgroups.
@@ -293,9 +328,7 @@ fn check_masters(options: &ClusterOptions) -> Result<(), LocalError> {
 }
 
 fn key_file(options: &ClusterOptions, index: usize) -> PathBuf {
-    master_directory(&options.directory, index)
-        .join("work")
-        .join(keys::FILE)
+    master_directory(&options.directory, index).join("work").join(KEY_FILE)
 }
 
 /// Gives all masters of a new group the same cluster key.
@@ -377,6 +410,31 @@ fn cgroup_prefix(directory: &Path) -> String {
     format!("proffer-{hash:016x}")
 }
 
+fn agent_spec(
+    options: &ClusterOptions,
+    index: usize,
+    masters: &[String],
+    listen: &str,
+    join_token: Option<String>,
+) -> ProcessSpec {
+    let mut environment = options.environment.clone();
+    // Set it even if empty, so that the agent does not inherit this process's credential.
+    environment.push((CREDENTIAL_VARIABLE.to_owned(), join_token.unwrap_or_default()));
+    // The agents share the host, so each would offer the same devices and cores.
+    for name in ["PROFFER_AGENT_CDI_SPEC_DIRS", "PROFFER_AGENT_MODULE_DIR"] {
+        if std::env::var_os(name).is_none() {
+            environment.insert(0, (name.to_owned(), String::new()));
+        }
+    }
+    ProcessSpec {
+        name: format!("agent-{index}"),
+        program: options.program.clone(),
+        args: agent_args(options, index, masters, listen),
+        environment,
+        directory: agent_directory(&options.directory, index),
+    }
+}
+
 fn agent_args(options: &ClusterOptions, index: usize, masters: &[String], listen: &str) -> Vec<String> {
     let directory = agent_directory(&options.directory, index);
     let agent = &options.agents[index];
@@ -401,9 +459,9 @@ fn agent_args(options: &ClusterOptions, index: usize, masters: &[String], listen
         args.push(format!("--attributes={attributes}"));
     }
     args.extend(agent.args.iter().cloned());
-    if preflight::is_rootless() {
+    if is_rootless() {
         // Tasks run as the agent's user, who may be the root of an unprivileged container.
-        let as_root = rustix::process::geteuid().is_root().then_some("--allow-root-tasks");
+        let as_root = (proc_uid() == Some(0)).then_some("--allow-root-tasks");
         for flag in std::iter::once("--rootless").chain(as_root) {
             if !args.iter().any(|arg| arg.split('=').next() == Some(flag)) {
                 args.push(flag.to_owned());

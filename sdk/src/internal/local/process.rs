@@ -1,14 +1,14 @@
 //! Lifecycle of one process of a local cluster: start, readiness, signals, restart and stop.
 
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use proffer_files::modes;
-use rustix::process::{Pid, Signal, kill_process};
+use proffer_files::platform::OpenOptionsExt as _;
+
+use super::platform::{Signal, set_own_process_group, signal_group, signal_process};
 
 /// An error of a local cluster or one of its processes.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ pub enum LocalError {
 }
 
 impl LocalError {
-    pub(crate) fn file(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+    pub fn file(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.display().to_string();
         move |source| LocalError::File { action, path, source }
     }
@@ -86,7 +86,10 @@ pub struct LocalProcess {
     spec: ProcessSpec,
     /// True if it has its own process group, so that Ctrl-C in a terminal does not reach it.
     own_process_group: bool,
+    /// The command of a program that is not Proffer's. It replaces the arguments and variables of `spec`.
+    custom_command: Option<Command>,
     child: Option<Child>,
+    exit_status: Option<ExitStatus>,
 }
 
 impl LocalProcess {
@@ -97,14 +100,33 @@ impl LocalProcess {
     }
 
     /// Like [`Self::start`], optionally in its own process group, where Ctrl-C in a terminal does not reach it.
-    pub(crate) fn start_with_process_group(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
+    pub fn start_with_process_group(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
+        Self::create(spec, own_process_group, None)
+    }
+
+    /// Starts any program, without `--address-file`. Signals go to its process group, because it may be a wrapper script.
+    pub(crate) fn start_custom(name: String, directory: PathBuf, command: Command) -> Result<Self, LocalError> {
+        let spec = ProcessSpec {
+            name,
+            program: command.get_program().into(),
+            args: Vec::new(),
+            environment: Vec::new(),
+            directory,
+        };
+        let own_process_group = true;
+        Self::create(spec, own_process_group, Some(command))
+    }
+
+    fn create(spec: ProcessSpec, own_process_group: bool, custom_command: Option<Command>) -> Result<Self, LocalError> {
         // The directory must be public, because the sandboxes of tasks are below it.
         modes::create_directory(&spec.directory, modes::PUBLIC_DIRECTORY)
             .map_err(LocalError::file("create", &spec.directory))?;
         let mut process = LocalProcess {
             spec,
             own_process_group,
+            custom_command,
             child: None,
+            exit_status: None,
         };
         process.restart()?;
         Ok(process)
@@ -124,15 +146,17 @@ impl LocalProcess {
         }
         let log = self.open_log()?;
         let errors = log.try_clone().map_err(LocalError::file("open", &self.log_file()))?;
-        let mut command = Command::new(&self.spec.program);
-        if self.own_process_group {
-            command.process_group(0);
-        }
-        let child = command
+        let mut standard_command = Command::new(&self.spec.program);
+        standard_command
             .args(&self.spec.args)
             .arg("--address-file")
             .arg(&address_file)
-            .envs(self.spec.environment.iter().map(|(name, value)| (name, value)))
+            .envs(self.spec.environment.iter().cloned());
+        let command = self.custom_command.as_mut().unwrap_or(&mut standard_command);
+        if self.own_process_group {
+            set_own_process_group(command);
+        }
+        let child = command
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)
@@ -143,6 +167,7 @@ impl LocalProcess {
                 source,
             })?;
         self.child = Some(child);
+        self.exit_status = None;
         Ok(())
     }
 
@@ -203,11 +228,21 @@ impl LocalProcess {
     /// Sends a signal, unless the process has exited.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_running()
-            && let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()))
+            && let Some(child) = &mut self.child
         {
             // It may exit between the check and the signal, but the pid of an unreaped child cannot be reused.
-            let _ = kill_process(pid, signal);
+            if self.custom_command.is_some() {
+                signal_group(child, signal);
+            } else {
+                signal_process(child, signal);
+            }
         }
+    }
+
+    /// Returns the exit status, or `None` while the process runs.
+    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.try_wait();
+        self.exit_status
     }
 
     /// Waits for the process to exit, and kills it after `timeout`.
@@ -226,7 +261,8 @@ impl LocalProcess {
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self) -> Option<ExitStatus> {
         self.signal(Signal::KILL);
-        self.child.take().and_then(|mut child| child.wait().ok())
+        self.exit_status = self.child.take()?.wait().ok();
+        self.exit_status
     }
 
     pub fn log_tail(&self) -> String {
@@ -252,9 +288,10 @@ impl LocalProcess {
     }
 
     /// Returns the exit status once, if the process has exited.
-    pub(crate) fn try_wait(&mut self) -> Option<ExitStatus> {
+    pub fn try_wait(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
+        self.exit_status = Some(status);
         Some(status)
     }
 }
