@@ -411,13 +411,9 @@ async fn the_local_cluster_of_the_sdk_runs_a_framework_and_leaves_nothing() -> a
     let cluster = builder.agents(2).start().await?;
     let directory = cluster.directory().to_owned();
     assert_eq!(fs::metadata(&directory)?.uid(), home.uid);
-    let args = proffer_examples::sleeper::Args {
-        master: cluster.masters(),
-        tasks: 3,
-        seconds: 0.0,
-        role: "*".to_owned(),
-    };
-    tokio::time::timeout(DEADLINE, proffer_examples::sleeper::run(args)).await??;
+    let args: proffer_examples::sleeper::Args = proffer_sdk::clap::Parser::parse_from(["sleeper", "--seconds=0"]);
+    let sleeper = proffer_examples::run_embedded(cluster.masters(), "sleeper", args);
+    tokio::time::timeout(DEADLINE, sleeper).await??;
     drop(cluster);
     let name = directory.display().to_string();
     assert!(!directory.exists() && !command_lines().iter().any(|line| line.contains(&name)));
