@@ -123,6 +123,29 @@ pub(crate) fn deny_agent_data(path: &Path, allowed: &Path) -> io::Result<()> {
     }
 }
 
+/// Denies access to the canonical `path` if it is a master's work directory or one of its files, below `allowed`. A
+/// volume bypasses the permissions of its parents, and the files may belong to the user of a task.
+///
+/// # Errors
+/// The path is such a directory, or is in one.
+pub(crate) fn deny_master_data(path: &Path, allowed: &Path) -> io::Result<()> {
+    // For units with `DynamicUser=`, systemd 257 stores files as `nobody`, protected only by `/var/lib/private`.
+    let is_private = |directory: &Path| directory == Path::new("/var/lib/private/proffer");
+    let is_work_directory = |directory: &Path| {
+        ["lock", "identity", "log"]
+            .iter()
+            .all(|name| directory.join(name).exists())
+    };
+    let mut ancestors_below = path.ancestors().take_while(|directory| *directory != allowed);
+    match ancestors_below.find(|directory| is_private(directory) || is_work_directory(directory)) {
+        Some(directory) => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            format!("{} holds the data of a master", directory.display()),
+        )),
+        None => Ok(()),
+    }
+}
+
 fn is_agent_data(directory: &Path) -> bool {
     let Some(parent) = directory.parent() else {
         return false;
@@ -170,6 +193,20 @@ mod tests {
         assert_eq!(["work/sandboxes", "work/sandboxes/f/ended"].map(mode), [0o755; 2]);
         repair_modes(&layout, &path("run"), &running, true);
         assert_eq!(expected.map(|(name, _)| (name, mode(name))), expected);
+    }
+
+    #[test]
+    fn the_directory_of_a_master_is_refused() {
+        let top = tempfile::tempdir().unwrap();
+        let path = |name: &str| top.path().join(name);
+        for name in ["m/lock", "m/identity", "m/log", "other/log"] {
+            std::fs::create_dir_all(path(name)).unwrap();
+        }
+        for name in ["m", "m/cluster.key", "m/log/1.wal"] {
+            assert!(deny_master_data(&path(name), top.path()).is_err(), "{name}");
+        }
+        assert!(deny_master_data(&path("other/log"), top.path()).is_ok());
+        assert!(deny_master_data(&path("m/data/a"), &path("m/data")).is_ok());
     }
 
     #[test]

@@ -110,6 +110,7 @@ fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
     let source = rustix::fs::openat2(&root, path, flags, Mode::empty(), scope | ResolveFlags::NO_MAGICLINKS)?;
     let canonical = std::fs::read_link(format!("/proc/self/fd/{}", source.as_raw_fd()))?;
     file_modes::deny_agent_data(&canonical, allowed)?;
+    file_modes::deny_master_data(&canonical, allowed)?;
     Ok(canonical.strip_prefix(allowed).map_err(io::Error::other)?.to_owned())
 }
 
