@@ -18,7 +18,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Start programs",
-        "dev demo master agent services jobs streaming config completions",
+        "init join dev demo master agent services jobs streaming config completions",
     ),
 ];
 

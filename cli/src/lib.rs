@@ -42,6 +42,8 @@ mod platform;
 pub mod preflight;
 #[cfg_attr(not(target_os = "linux"), path = "programs/unsupported.rs")]
 mod programs;
+#[cfg(target_os = "linux")]
+mod setup;
 mod suggestion;
 mod times;
 mod ui_url;
@@ -235,6 +237,7 @@ fn block_on(execution: impl Future<Output = Result<ExitCode, Failure>>) -> ExitC
     let result = runtime.map_err(Failure::from).and_then(|runtime| {
         cluster_selection::warn_about_expiry();
         runtime.block_on(async {
+            cluster_selection::check_single_cluster().await?;
             let refresh = cluster_selection::AddressRefresh::start();
             let result = execution.await;
             if let Some(refresh) = refresh {
@@ -336,7 +339,7 @@ mod tests {
         "open, access add, access renew, access key, access ca, service render, service template, stream peek, \
          package connect, completions, pool, job run, job start, job status",
         // Logs.
-        "dev, master, agent, services, jobs, streaming",
+        "init, join, dev, master, agent, services, jobs, streaming",
     ];
 
     fn check_formats(path: &str, command: &clap::Command) {

@@ -1,5 +1,5 @@
-//! The commands that need Linux: masters, agents, bundled schedulers and local clusters. On other platforms,
-//! `programs/unsupported.rs` replaces this module.
+//! The commands that need Linux: set-up, masters, agents, bundled schedulers and local clusters. On other
+//! platforms, `programs/unsupported.rs` replaces this module.
 
 mod config;
 
@@ -13,10 +13,18 @@ use proffer_settings::Origins;
 use crate::demo;
 use crate::exit::Failure;
 use crate::local::guard;
+use crate::setup::command as setup;
 use crate::{block_on, dev, exit};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Program {
+    /// Set up this machine as the first server of a cluster, and print the commands that join others.
+    ///
+    /// A server runs a master, an agent and all schedulers under systemd. On an existing server, the command adds only
+    /// what is missing, and prints new join commands.
+    Init(setup::InitArgs),
+    /// Set up this machine as an agent of a cluster, or as a further server.
+    Join(setup::JoinArgs),
     /// Start a cluster on this machine and run it until Ctrl-C.
     Dev(dev::DevArgs),
     /// Run a demo: a cluster with a web service, a streaming job, a batch job and injected failures.
@@ -77,6 +85,8 @@ pub(crate) fn run_if_stream_worker() -> Option<ExitCode> {
 
 pub(crate) fn run(command: Program, origins: Origins) -> ExitCode {
     match command {
+        Program::Init(args) => block_on(async { Box::pin(setup::init(args)).await.map(|()| ExitCode::SUCCESS) }),
+        Program::Join(args) => block_on(async { Box::pin(setup::join(args)).await.map(|()| ExitCode::SUCCESS) }),
         Program::Dev(args) => block_on(async { dev::run(&args).await.map(|()| ExitCode::SUCCESS) }),
         #[cfg(feature = "demo")]
         Program::Demo(args) => block_on(async { demo::run(&args).await.map(|()| ExitCode::SUCCESS) }),

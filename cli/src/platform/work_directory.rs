@@ -39,20 +39,12 @@ pub(crate) fn restore<T>(
     path: &Path,
     describe: impl FnOnce(&BackupHead, &Registry) -> T,
 ) -> Result<T, Failure> {
-    let backup = Backup::read(path).map_err(failed)?;
+    let backup = read_backup(path)?;
     let description = describe(&backup.head, &backup.registry);
     let directory = real_directory(&std::path::absolute(work_dir)?, Path::new(SYSTEMD_STATE_ROOT));
-    // The master often runs as another user than this command. So the restored files get the owner of the directory, or
-    // of its nearest existing parent.
-    let owner = directory.ancestors().find_map(|path| path.metadata().ok());
     let is_new = !directory.exists();
-    backup.restore(&directory, "", version::full()).map_err(failed)?;
-    let owner = owner.filter(|_| rustix::process::geteuid().is_root());
-    protect_work_directory(&directory, owner.as_ref()).map_err(|error| {
-        let text = format!("cannot set the owner and mode of {}: {error}", directory.display());
-        Failure::failed(text)
-    })?;
-    if is_new && owner.is_some_and(|owner| owner.uid() == 0) {
+    create_from(backup, &directory)?;
+    if is_new && directory.metadata()?.uid() == 0 {
         eprintln!(
             "{0} belongs to root; for a master of another user, run `chown -R USER: {0}` (the packaged unit does this itself)",
             directory.display()
@@ -69,8 +61,26 @@ pub(crate) fn restore<T>(
         "start the master with --work-dir {}; the other masters need empty work directories and --join, then `proffer masters add ADDRESS`",
         work_dir.display()
     );
-    eprintln!("credentials that were revoked after the backup are valid again: revoke them once more");
     Ok(description)
+}
+
+pub(crate) fn read_backup(path: &Path) -> Result<Backup, Failure> {
+    Backup::read(path).map_err(failed)
+}
+
+/// Writes the state of a backup to a work directory that has none.
+pub(crate) fn create_from(backup: Backup, directory: &Path) -> Result<(), Failure> {
+    // The master often runs as another user than this command. So the restored files get the owner of the directory, or
+    // of its nearest existing parent.
+    let owner = directory.ancestors().find_map(|path| path.metadata().ok());
+    backup.restore(directory, "", version::full()).map_err(failed)?;
+    let owner = owner.filter(|_| rustix::process::geteuid().is_root());
+    protect_work_directory(directory, owner.as_ref()).map_err(|error| {
+        let text = format!("cannot set the owner and mode of {}: {error}", directory.display());
+        Failure::failed(text)
+    })?;
+    eprintln!("credentials that were revoked after the backup are valid again: revoke them once more");
+    Ok(())
 }
 
 /// Resolves the directory that a master will use for an absolute path, which need not exist.

@@ -10,6 +10,10 @@ use crate::platform::linux_only;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Program {
+    /// Set up the first server of a cluster (Linux only).
+    Init(Ignored),
+    /// Join this machine to a cluster (Linux only).
+    Join(Ignored),
     /// Start a cluster on this machine (Linux only).
     Dev(Ignored),
     /// Run a demo (Linux only).
@@ -43,6 +47,8 @@ pub(crate) fn run_if_stream_worker() -> Option<ExitCode> {
 
 pub(crate) fn run(command: Program, _origins: Origins) -> ExitCode {
     let name = match command {
+        Program::Init(_) => "init",
+        Program::Join(_) => "join",
         Program::Dev(_) => "dev",
         Program::Demo(_) => "demo",
         Program::Master(_) => "master",

@@ -324,6 +324,14 @@ pub fn refusal(path: &Path) -> Option<String> {
     }
 }
 
+/// Reads the membership of a directory whose master may be running.
+///
+/// # Errors
+/// The `identity` file is unreadable or corrupt.
+pub fn read_membership(path: &Path) -> Result<Option<Membership>, Error> {
+    identity::read(path)
+}
+
 /// Generates a random cluster id.
 pub fn new_cluster_id() -> String {
     uuid::Uuid::new_v4().to_string()

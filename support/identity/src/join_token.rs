@@ -87,6 +87,12 @@ impl JoinToken {
         }
     }
 
+    /// Returns the expiry time that a join token states, without verifying the token.
+    #[doc(hidden)]
+    pub fn expiry_of(token: &Token) -> Option<SystemTime> {
+        Self::from_id(token.kind, &token.id)?.ends
+    }
+
     /// Layout: the serial number, the expiry in Unix seconds (5 bytes), and the use limit (2 bytes). Zero means no
     /// limit.
     fn id(&self) -> Vec<u8> {

@@ -15,7 +15,7 @@ use crate::output;
 /// cause an outage.
 const DEFAULT_TTL: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct AddArgs {
     /// Name of the principal: a user or a program.
     name: String,
@@ -75,6 +75,16 @@ impl AddArgs {
             namespaces,
         }
     }
+}
+
+/// Returns the permissions of `proffer access add NAME --scheduler`.
+pub(crate) fn scheduler_grants(name: &str) -> Grants {
+    let args = AddArgs {
+        name: name.to_owned(),
+        scheduler: true,
+        ..AddArgs::default()
+    };
+    args.grants()
 }
 
 pub(super) async fn run(cluster: &ClusterArgs, args: &AddArgs) -> Result<(), Failure> {

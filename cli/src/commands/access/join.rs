@@ -104,7 +104,7 @@ fn format_expiry(time: SystemTime) -> String {
     format_timestamp(i64::try_from(unix_time::from_system_time(time).as_secs()).unwrap_or(i64::MAX))
 }
 
-pub(super) fn authority(path: &Path) -> Result<Authority, Failure> {
+pub(crate) fn authority(path: &Path) -> Result<Authority, Failure> {
     let fail = |kind, problem: String| Failure::new(kind, format!("{}: {problem}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| {
         let hint = "the cluster key is `cluster.key` in a master's work directory, readable only by its owner; use --key \

@@ -1,10 +1,10 @@
 //! `proffer access`: manages principals, permissions, join tokens and the cluster key.
 
-mod add;
+pub(crate) mod add;
 mod change;
 mod file;
 pub(super) mod grants;
-mod join;
+pub(crate) mod join;
 mod ls;
 mod renew;
 mod rotate_key;

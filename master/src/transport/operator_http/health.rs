@@ -7,6 +7,7 @@ use http::{StatusCode, header};
 use proffer_http::HttpError;
 use proffer_proto::masters::MastersList;
 use proffer_proto::masters::master::Role;
+use proffer_units::unix_time;
 use serde_json::json;
 
 use super::Context;
@@ -36,6 +37,7 @@ pub(super) async fn health(context: Context) -> Response {
         "cluster_id": me.cluster_id,
         "address": me.address,
         "log": handle.log_totals(),
+        "time_ms": unix_time::milliseconds(unix_time::now()),
     }))
     .into_response()
 }

@@ -29,7 +29,7 @@ use crate::state::step::Step;
 /// The first feature level (registry format version) that supports principals.
 const REQUIRED_LEVEL: u32 = 4;
 /// The maximum number of tokens per principal, including expired ones. The oldest are dropped.
-const TOKENS_MAX: usize = 8;
+const TOKENS_MAX: usize = 64;
 const PRINCIPALS_MAX: usize = 10_000;
 const SHA256_BYTES: usize = 32;
 
