@@ -1,4 +1,4 @@
-"""A cluster on separate hosts, set up as in docs/guides/install-a-cluster.md."""
+"""A cluster on separate hosts, set up as in docs/reference/cluster/manual-setup.md."""
 
 import os
 import shutil

@@ -17,6 +17,7 @@ use crate::hosts::Hosts;
 
 /// The timeout of a script.
 const SCRIPT_SECONDS: &str = "180";
+const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin:/root/.cargo/bin";
 /// Dropbear is the server because its package has no service that would start on this machine.
 const START_SSH: &str = "
     install -D -m 600 -t /root/.ssh /mnt/id_ed25519
@@ -57,6 +58,16 @@ pub fn missing() -> Option<String> {
     Some(format!("{program} is not here (on Debian: apt-get install {package})"))
 }
 
+/// Like [`missing`], for hosts with this root file system.
+pub fn missing_for(root: &Path) -> Option<String> {
+    missing().or_else(|| (!root.exists()).then(|| format!("{} is not here (.ci/install tools)", root.display())))
+}
+
+/// The root file system that `system/fetch-debian` creates.
+pub fn debian_13() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/debian-13")
+}
+
 /// The text of a script in `tests/system`.
 pub fn script(name: &str) -> std::io::Result<String> {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("system").join(name))
@@ -65,6 +76,11 @@ pub fn script(name: &str) -> std::io::Result<String> {
 impl Systems {
     /// Boots hosts that resolve each other's names. Only the journal runs on them.
     pub fn boot(name: &str, hosts: &[&str]) -> anyhow::Result<Self> {
+        Self::boot_from(Path::new("/"), name, hosts)
+    }
+
+    /// Like [`Self::boot`], with another root file system than this machine's.
+    pub fn boot_from(root: &Path, name: &str, hosts: &[&str]) -> anyhow::Result<Self> {
         let prefix = format!("proffer-{name}-{}-", std::process::id());
         let directory = PathBuf::from(format!("/var/tmp/{prefix}systems"));
         let mut systems = Systems {
@@ -80,7 +96,7 @@ impl Systems {
         }
         std::fs::write(systems.directory.join("hosts"), names)?;
         for host in hosts {
-            systems.start(host)?;
+            systems.start(host, root)?;
         }
         for host in hosts {
             let booted = systems.until(host, "systemctl is-active test.target");
@@ -90,13 +106,14 @@ impl Systems {
         Ok(systems)
     }
 
-    fn start(&mut self, host: &str) -> anyhow::Result<()> {
+    fn start(&mut self, host: &str, root: &Path) -> anyhow::Result<()> {
         let log = std::fs::File::create(self.directory.join(format!("{host}.log")))?;
         let process = Command::new("nsenter")
             .arg(format!("--net={}", self.network.namespace_file(host).display()))
             .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("system/boot"))
             .arg(&self.directory)
             .args([host, &format!("{}{host}", self.prefix)])
+            .arg(root)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -114,6 +131,20 @@ impl Systems {
     /// Packs the program that was built with the tests. Returns the path of the Debian package on the hosts.
     pub fn build_package(&self) -> anyhow::Result<String> {
         Ok(format!("/mnt/{}", package("deb", &self.directory)?))
+    }
+
+    /// Puts a host's `/var/lib/proffer` on this machine's disk, instead of the overlay.
+    pub fn mount_disk(&self, host: &str) -> anyhow::Result<()> {
+        let paths = format!("/mnt/{host}.disk /var/lib/proffer");
+        self.run(host, &format!("mkdir -p {paths}; mount --bind {paths}"))
+            .map(drop)
+    }
+
+    /// Disconnects a host, and kills all its processes.
+    pub fn power_off(&self, host: &str) -> anyhow::Result<()> {
+        self.network.cut(host, &[])?;
+        kill_process(self.init(host).context("the host has not booted")?, Signal::KILL)?;
+        Ok(std::fs::remove_file(self.directory.join(format!("{host}.pid")))?)
     }
 
     /// Lets root of each host log in to all of them.
@@ -145,7 +176,7 @@ impl Systems {
             ])
             .args(["bash", "-euo", "pipefail", "-c", &format!("umask 022; cd\n{script}")])
             .env_clear()
-            .envs([("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("HOME", "/root")]);
+            .envs([("PATH", PATH), ("HOME", "/root")]);
         output(&mut command).with_context(|| format!("on {host}: {script}"))
     }
 

@@ -17,9 +17,11 @@ echo 'join_token = "@/etc/proffer/join-token"' >> /etc/proffer/agent.toml
 for scheduler in services streaming; do
     echo "PROFFER_CREDENTIAL=$(proffer access add $scheduler --role all --user nobody)" > /etc/proffer/$scheduler.env
 done"#;
-/// The last release has no unit for tasks. Without `blkio`, systemd would delete the agent's empty cgroup on a hybrid host.
+/// The last release has dynamic users, and no unit for tasks. Without `blkio`, systemd would
+/// delete the agent's empty cgroup on a hybrid host.
 const AS_RELEASED: &str =
     "sed -i '/^Requires=/d; /^Delegate=/a Delegate=blkio' /lib/systemd/system/proffer-agent.service
+sed -i '/^Requires=/d; s/^User=.*/DynamicUser=yes/; s: proffer/backups::' /lib/systemd/system/proffer-master.service
 systemctl daemon-reload";
 /// Cleans `/var/tmp` as systemd's own configuration does, but without waiting 30 days.
 const CLEAN_UP: &str = "mkdir -p /var/tmp/{proffer-streams,other}; touch /var/tmp/{proffer-streams,other}/file
@@ -50,7 +52,7 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
         run(&system::script("check-tasks-unit")?)?;
 
         // The manual's commands add only what is missing, so they can be repeated.
-        let issue_tokens = manual_block("proffer access join")?;
+        let issue_tokens = manual_block("for scheduler in")?;
         run(issue_tokens)?;
         let settings = run("cat /etc/proffer/*")?;
         run(issue_tokens)?;
@@ -96,9 +98,9 @@ async fn the_image_can_be_pushed_and_its_client_reaches_a_cluster() -> anyhow::R
     cluster.stop().await
 }
 
-/// Returns the commands on the page about installation that contain `text`.
+/// Returns the commands on the page about the manual set-up that contain `text`.
 fn manual_block(text: &str) -> anyhow::Result<&'static str> {
-    let blocks = include_str!("../../../docs/reference/cluster/install.md").split("```");
+    let blocks = include_str!("../../../docs/reference/cluster/manual-setup.md").split("```");
     let mut blocks = blocks.filter_map(|block| block.strip_prefix("sh\n"));
     blocks.find(|block| block.contains(text)).context("no such commands")
 }

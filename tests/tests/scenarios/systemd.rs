@@ -1,7 +1,9 @@
 //! The unit files in `docs/systemd` pass `systemd-analyze verify`, and use only commands and settings that exist.
 
+mod guide;
 pub(crate) mod page;
 mod procedures;
+mod setup;
 mod tasks_unit;
 
 use std::path::Path;
@@ -42,7 +44,7 @@ fn systemd_reads_the_units_without_a_complaint() -> anyhow::Result<()> {
     let binary = binary.to_str().context("the path of the binary is text")?;
     let mut verify = Command::new("systemd-analyze");
     verify.arg("verify");
-    for name in PROGRAMS.into_iter().chain(["tasks", "nginx"]) {
+    for name in PROGRAMS.into_iter().chain(["tasks", "nginx", "prepare@"]) {
         let path = directory.path().join(format!("proffer-{name}.service"));
         std::fs::write(&path, unit(name)?.replace(BINARY, binary))?;
         verify.arg(path);

@@ -1,4 +1,4 @@
-//! The cluster of `docs/guides/install-a-cluster.md` on simulated machines, and the commands that an operator runs on it.
+//! The cluster of `docs/reference/cluster/manual-setup.md` on simulated machines, and the commands that an operator runs on it.
 
 use std::fs::{self, File};
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! The procedures of `docs/guides/install-a-cluster.md` and `docs/reference/cluster/backup.md`, with the Debian package on three hosts under systemd.
+//! The procedures of `docs/reference/cluster/manual-setup.md` and `docs/reference/cluster/backup.md`, with the Debian package on three hosts under systemd.
 
 use anyhow::ensure;
 use proffer_tests::require_isolation;
@@ -48,9 +48,8 @@ fn set_up(systems: &Systems) -> anyhow::Result<()> {
         systems,
         "mkdir -p /mnt/shared /srv/proffer; mount --bind /mnt/shared /srv/proffer",
     )?;
-    let mut page = Page::parse(systems, &doc("guides/install-a-cluster.md")?);
+    let mut page = Page::parse(systems, &doc("reference/cluster/manual-setup.md")?);
     page.run("From three empty machines")?;
-    page.finish()?;
     systems.run(
         "n1",
         &format!("echo \"{JOB}\" > job.sql; proffer stream run job.sql --detach"),
@@ -71,15 +70,6 @@ fn return_to_a_backup(systems: &Systems, page: &mut Page<'_>) -> anyhow::Result<
     let as_anna = "PROFFER_CREDENTIAL=@anna proffer agents";
     systems.run("n1", "proffer access rm anna; proffer state put notes version new")?;
     ensure!(systems.run("n1", as_anna).is_err(), "a removed person has access");
-    // Without its link, the old state is still where systemd looks for it.
-    let without_link = "systemctl stop proffer-master; rm /var/lib/proffer/master
-        proffer masters restore /var/backups/proffer-* 2>&1 || systemctl start proffer-master";
-    let refusal = systems.run("n1", without_link)?;
-    ensure!(
-        refusal.contains("/var/lib/private/proffer/master already belongs to a master"),
-        "{refusal}"
-    );
-    wait_until_healthy(systems)?;
 
     restore(systems, page)?;
     systems.run("n1", "test $(proffer state get notes version) = old")?;
@@ -89,10 +79,7 @@ fn return_to_a_backup(systems: &Systems, page: &mut Page<'_>) -> anyhow::Result<
 fn go_on_with_one_master(systems: &Systems, page: &mut Page<'_>) -> anyhow::Result<()> {
     systems.run("n1", "proffer state put notes version last")?;
     for host in ["n2", "n3"] {
-        systems.run(
-            host,
-            "systemctl stop proffer-master; rm -r /var/lib/proffer/master /var/lib/private/proffer",
-        )?;
+        systems.run(host, "systemctl stop proffer-master; rm -r /var/lib/proffer/master")?;
     }
     page.run("Continue with one master")?;
     restore(systems, page)?;
