@@ -1,13 +1,16 @@
-//! The owner and mode of a persistent volume's directory.
+//! The owner and mode of a persistent volume's directory, and the owner of its files.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use rustix::fs::Mode;
+use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
 
 use crate::spec::ContainerSpec;
+use crate::storage::confined_path::resolve;
 
 /// The mode of a volume that is mounted by a task without an image.
 const MODE: u32 = 0o750;
@@ -39,10 +42,38 @@ pub(super) fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io:
     }
     let (new_owner, new_mode) = initial_access(target, spec)?;
     if new_owner != owner && rustix::process::geteuid().is_root() {
+        // The directory comes last, so that the next launch finishes an interrupted transfer.
+        transfer_files(&directory, owner, new_owner)?;
         std::os::unix::fs::fchown(&directory, Some(new_owner.0), Some(new_owner.1))?;
     }
     if new_mode != mode && (is_new || spec.image.is_none()) {
         rustix::fs::fchmod(&directory, Mode::from_raw_mode(new_mode))?;
+    }
+    Ok(())
+}
+
+/// Gives the files of a volume's previous user and group to the new ones. One user may have another ID on each host, so
+/// a moved volume would be unreadable otherwise. Follows no symlink.
+fn transfer_files(volume: &File, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
+    let mut pending = vec![PathBuf::new()];
+    while let Some(path) = pending.pop() {
+        let directory = resolve(volume, &path, OFlags::DIRECTORY | OFlags::NOFOLLOW, Mode::empty())?;
+        for entry in Dir::read_from(&directory)? {
+            let entry = entry?;
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
+            if name == "." || name == ".." {
+                continue;
+            }
+            let status = rustix::fs::statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+            let uid = (status.st_uid == old.0).then(|| Uid::from_raw(new.0));
+            let gid = (status.st_gid == old.1).then(|| Gid::from_raw(new.1));
+            if uid.is_some() || gid.is_some() {
+                rustix::fs::chownat(&directory, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?;
+            }
+            if FileType::from_raw_mode(status.st_mode).is_dir() {
+                pending.push(path.join(name));
+            }
+        }
     }
     Ok(())
 }
@@ -75,4 +106,42 @@ fn make_parent_private(volume: &Path) -> io::Result<bool> {
         rustix::fs::chmod(parent, Mode::from_raw_mode(ROOT_ONLY))?;
     }
     Ok(was_private)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_files_of_the_previous_owner_are_transferred() {
+        if !rustix::process::geteuid().is_root() {
+            proffer_skip::skip!("not root");
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let script = "mkdir -p volume/base outside && touch volume/base/table volume/shared outside/file \
+                      && ln -s ../outside volume/link && chown -hR 901:801 . && chown 7 volume/shared";
+        let mut shell = std::process::Command::new("sh");
+        assert!(
+            shell
+                .args(["-c", script])
+                .current_dir(&directory)
+                .status()
+                .unwrap()
+                .success()
+        );
+
+        let volume = File::open(directory.path().join("volume")).unwrap();
+        transfer_files(&volume, (901, 801), (902, 802)).unwrap();
+        for (path, owner) in [
+            ("volume/base/table", (902, 802)),
+            ("volume/link", (902, 802)),
+            ("volume/shared", (7, 802)),
+            ("outside", (901, 801)),
+            ("outside/file", (901, 801)),
+        ] {
+            let status = directory.path().join(path).symlink_metadata().unwrap();
+            assert_eq!((status.uid(), status.gid()), owner, "{path}");
+        }
+    }
 }
