@@ -26,7 +26,7 @@ const MARKER_KEY: &str = "control-tls";
 /// How often to check for a new cluster key and for changed permissions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
 /// The delay before masters that issued no certificate are asked again. They may have been upgraded.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(30);
 
@@ -99,7 +99,18 @@ impl ControlTls {
     async fn renew(&self, masters: &Masters, renewal: &mut Renewal) -> Result<(), CallError> {
         let connect = || AccessClient::new(masters.clone()).timeout(REQUEST_TIMEOUT);
         let access = renewal.access.get_or_insert_with(connect);
-        let me = access.whoami().await?;
+        let me = access.whoami().await;
+        let is_revoked = match &me {
+            Ok(me) => me.closed && !me.grants.has(Right::Run),
+            Err(error) => error.is_rejection(),
+        };
+        if is_revoked {
+            // Clients would keep sending their tokens here until the certificate expires.
+            self.server.set(None);
+            renewal.last.take_if(|_| me.is_err());
+        }
+
+        let me = me?;
         let is_current = |(known, until): &(Me, Instant)| *known == me && Instant::now() < *until;
         if renewal.last.as_ref().is_some_and(is_current) {
             return Ok(());

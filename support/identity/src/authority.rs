@@ -22,7 +22,8 @@ const PKCS8_PREFIX: [u8; 36] = [
 /// more than 825 days, or 398 days for public CAs.
 const HOST_VALIDITY_DAYS: u64 = 397;
 /// The validity period of a scheduler's certificate. It limits the time for which a removed principal keeps its name.
-const SCHEDULER_VALIDITY: Duration = Duration::from_secs(48 * 3600);
+/// Schedulers of 0.1.3 renew it once an hour.
+const SCHEDULER_VALIDITY: Duration = Duration::from_secs(2 * 3600);
 
 /// The cluster's certificate authority.
 pub struct Authority {

@@ -148,7 +148,7 @@ fn a_scheduler_is_trusted_only_under_the_name_of_its_principal() {
             assert!(!is_trusted(of_team(principal), client::settings(pin, None), name));
         }
     }
-    let expired = shared(&authority, now - Duration::from_secs(49 * 3600));
+    let expired = shared(&authority, now - Duration::from_secs(2 * 3600 + 60));
     assert!(!is_trusted(expired, trusting(&[]), SCHEDULER_NAME));
     let other = Authority::generate();
     assert!(!is_trusted(shared(&other, now), trusting(&[]), SCHEDULER_NAME));
