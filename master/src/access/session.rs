@@ -2,7 +2,11 @@
 //!
 //! A cookie contains no secret that is usable elsewhere. The session ends when the token used to log in expires or is
 //! revoked.
+//!
+//! Browsers send a cookie to every port of its host name, where a task may listen. So a session is bound to the
+//! browser's address, if the master knows it.
 
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
@@ -27,6 +31,8 @@ struct Session {
     token: Vec<u8>,
     /// The expiry, in milliseconds since the Unix epoch.
     ends_ms: i64,
+    /// The only address from which the cookie is accepted.
+    address: Option<IpAddr>,
 }
 
 /// Returns the cookie's name. It is unique to the cluster, because browsers send cookies to every port of a host.
@@ -37,7 +43,12 @@ pub fn cookie_name(authority: &Authority) -> String {
 
 /// Starts a session, and returns the cookie's value and lifetime. Returns `None` for a task or an unauthenticated
 /// caller, which cannot log in.
-pub fn start_session(authority: &Authority, user: LoginUser, now: SystemTime) -> Option<(String, Duration)> {
+pub fn start_session(
+    authority: &Authority,
+    user: LoginUser,
+    address: Option<IpAddr>,
+    now: SystemTime,
+) -> Option<(String, Duration)> {
     let LoginUser { owner, token } = user;
     let name = match &owner.caller {
         Caller::Principal(name) => Some(name.to_string()),
@@ -47,7 +58,12 @@ pub fn start_session(authority: &Authority, user: LoginUser, now: SystemTime) ->
     let now_ms = milliseconds(now);
     let latest_expiry = now_ms.saturating_add(i64::try_from(SESSION_TTL.as_millis()).unwrap_or(i64::MAX));
     let ends_ms = owner.ends_ms.map_or(latest_expiry, |expiry| expiry.min(latest_expiry));
-    let session = Session { name, token, ends_ms };
+    let session = Session {
+        name,
+        token,
+        ends_ms,
+        address,
+    };
     let payload = serde_json::to_vec(&session).ok()?;
     let mac = authority.derive(Purpose::Sessions).mac(&payload);
     let value = format!("{}.{}", URL_SAFE_NO_PAD.encode(payload), URL_SAFE_NO_PAD.encode(mac));
@@ -55,8 +71,14 @@ pub fn start_session(authority: &Authority, user: LoginUser, now: SystemTime) ->
     Some((value, Duration::from_millis(lifetime)))
 }
 
-/// Authenticates a request by its session cookie.
-pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: SystemTime) -> Option<CallerIdentity> {
+/// Authenticates a request by its session cookie. `source` is `None` if another master has checked it.
+pub fn owner(
+    authority: &Authority,
+    access: &Access,
+    headers: &HeaderMap,
+    source: Option<IpAddr>,
+    now: SystemTime,
+) -> Option<CallerIdentity> {
     let (payload, mac) = value(authority, headers)?.split_once('.')?;
     let (payload, mac) = (URL_SAFE_NO_PAD.decode(payload).ok()?, URL_SAFE_NO_PAD.decode(mac).ok()?);
     if !authority.derive(Purpose::Sessions).verify(&payload, &mac) {
@@ -64,7 +86,11 @@ pub fn owner(authority: &Authority, access: &Access, headers: &HeaderMap, now: S
     }
     let session: Session = serde_json::from_slice(&payload).ok()?;
     let now_ms = milliseconds(now);
-    if session.ends_ms <= now_ms {
+    let is_elsewhere = session
+        .address
+        .zip(source)
+        .is_some_and(|(bound, source)| bound != source);
+    if session.ends_ms <= now_ms || is_elsewhere {
         return None;
     }
     let (caller, token_id) = match session.name {
@@ -129,19 +155,33 @@ mod tests {
             owner: anna.clone(),
             token,
         };
-        let (value, lifetime) = start_session(&authority, user, now).unwrap();
+        let browser = Some(IpAddr::from([10, 0, 0, 7]));
+        let (value, lifetime) = start_session(&authority, user, browser, now).unwrap();
         assert_eq!(lifetime, SESSION_TTL);
         let headers = cookies(&authority, &value);
-        let look = |master: &Master, now| owner(&authority, master.access(), &headers, now).map(|owner| owner.caller);
+        let look =
+            |master: &Master, now| owner(&authority, master.access(), &headers, browser, now).map(|owner| owner.caller);
         assert_eq!(look(&master, now), Some(anna.caller.clone()));
         assert_eq!(look(&master, now + SESSION_TTL), None);
+        let elsewhere = Some(IpAddr::from([10, 0, 0, 1]));
+        assert_eq!(owner(&authority, master.access(), &headers, elsewhere, now), None);
+        assert!(owner(&authority, master.access(), &headers, None, now).is_some());
         let changed = format!("x{}", &value[1..]);
         assert_eq!(
-            owner(&authority, master.access(), &cookies(&authority, &changed), now),
+            owner(
+                &authority,
+                master.access(),
+                &cookies(&authority, &changed),
+                browser,
+                now
+            ),
             None
         );
         let other = Authority::generate();
-        assert_eq!(owner(&other, master.access(), &cookies(&other, &value), now), None);
+        assert_eq!(
+            owner(&other, master.access(), &cookies(&other, &value), browser, now),
+            None
+        );
         master.restore(registry(Vec::new()));
         assert_eq!(look(&master, now), None, "the token was revoked");
     }

@@ -7,6 +7,7 @@
 //! A machine is a master or an agent that presents a client certificate. A closed cluster is one that requires
 //! authentication.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -95,7 +96,8 @@ pub(super) async fn authenticate_request(
     {
         return state.plaintext.reject(&request);
     }
-    let owner = match state.authenticate_headers(request.uri().path(), request.headers(), access.is_closed()) {
+    let source = address.filter(|_| !is_machine);
+    let owner = match state.authenticate_headers(request.uri().path(), request.headers(), source, access.is_closed()) {
         Ok(Some(owner)) => owner,
         Ok(None) => CallerIdentity::permanent(Caller::Unknown(address)),
         Err(rejection) => {
@@ -182,6 +184,8 @@ fn caller_label(path: &str) -> Option<&'static str> {
         return (!is_known).then_some("requests over HTTP");
     };
     match required {
+        // It accompanies the calls that identify the client.
+        _ if path == "/proffer.api.v1.Membership/Watch" => None,
         RequiredPermission::Master => Some("a master without the cluster's key"),
         RequiredPermission::Agent
         | RequiredPermission::Run
@@ -233,12 +237,14 @@ impl Authentication {
         &self,
         path: &str,
         headers: &HeaderMap,
+        source: Option<IpAddr>,
         requires_authentication: bool,
     ) -> Result<Option<CallerIdentity>, credentials::CredentialError> {
         let Some(header) = headers.get(AUTHORIZATION) else {
             // Cookies are accepted only for the web UI, because browsers send them automatically.
             let authority = self.authority.as_deref().filter(|_| path.starts_with("/ui/"));
-            let session = |authority| session::owner(authority, &self.handle.access(), headers, SystemTime::now());
+            let session =
+                |authority| session::owner(authority, &self.handle.access(), headers, source, SystemTime::now());
             return Ok(authority.and_then(session));
         };
         let presented_secret = presented_secret(header).unwrap_or_default();

@@ -81,6 +81,8 @@ pub async fn serve(listener: TcpListener, config: ListenerConfig, mut stopped: w
         };
         match accepted {
             Ok((stream, address)) => {
+                // A listener on `[::]` reports IPv4 clients as `::ffff:a.b.c.d`.
+                let address = SocketAddr::new(address.ip().to_canonical(), address.port());
                 connections.spawn(connection(
                     stream,
                     address,

@@ -2,6 +2,7 @@
 //!
 //! A user logs in with a token, or with a single-use code from `proffer open`, and gets a session cookie.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -106,7 +107,8 @@ async fn page(State(login): State<Login>, request: Request) -> Response {
     };
     let to = Some(back).filter(|back| is_ui_path(back)).unwrap_or("/ui/");
     let user = login.codes.redeem(code, Instant::now());
-    match user.and_then(|user| login.start_session(user, SystemTime::now())) {
+    let address = browser_address(request.extensions(), headers);
+    match user.and_then(|user| login.start_session(user, address, SystemTime::now())) {
         Some(cookie) => cookie.set_and_redirect(to, uses_tls(request.extensions(), headers)),
         // The browser may have prefetched the link and be logged in already. If authentication is optional, no login is
         // needed.
@@ -136,7 +138,8 @@ async fn log_in(State(login): State<Login>, request: Request) -> Response {
     };
     let form = Query::read(LOG_IN, &String::from_utf8_lossy(&form));
     let back = form.get("back").filter(|back| is_ui_path(back)).unwrap_or("/ui/");
-    match login.log_in_with_token(form.get("token").unwrap_or_default(), SystemTime::now()) {
+    let address = browser_address(&head.extensions, &head.headers);
+    match login.log_in_with_token(form.get("token").unwrap_or_default(), address, SystemTime::now()) {
         Ok(cookie) => cookie.set_and_redirect(back, uses_tls(&head.extensions, &head.headers)),
         Err(rejection) => login_failed(&head.headers, back, &rejection),
     }
@@ -174,16 +177,26 @@ fn uses_tls(extensions: &Extensions, headers: &HeaderMap) -> bool {
         || is_https("x-forwarded-proto")
 }
 
+/// Returns the browser's address. It is unknown behind a proxy or a tunnel, whose next request may have another source.
+fn browser_address(extensions: &Extensions, headers: &HeaderMap) -> Option<IpAddr> {
+    let proxy_headers = ["forwarded", "x-forwarded-for", "x-forwarded-proto"];
+    let is_proxied = proxy_headers.iter().any(|name| headers.contains_key(*name));
+    let source = extensions.get::<Peer>()?.address.ip();
+    (!is_proxied && !source.is_loopback()).then_some(source)
+}
+
 impl Cookie {
     /// Sets the cookie and redirects to `page`.
     fn set_and_redirect(self, page: &str, is_encrypted: bool) -> Response {
         let secure = if is_encrypted { "; Secure" } else { "" };
         let Self { name, value, lifetime } = self;
         let age = lifetime.as_secs();
-        let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax; Max-Age={age}{secure}");
+        let cookie = format!("{name}={value}; Path=/ui/; HttpOnly; SameSite=Lax; Max-Age={age}{secure}");
+        // Masters of 0.1.3 set the cookie for all paths, and that one would outlast a logout.
+        let removal = format!("{name}=; Path=/; Max-Age=0{secure}");
         let mut response = Redirect::to(page).into_response();
-        if let Ok(cookie) = HeaderValue::from_str(&cookie) {
-            response.headers_mut().insert(header::SET_COOKIE, cookie);
+        for cookie in [cookie, removal].into_iter().flat_map(HeaderValue::try_from) {
+            response.headers_mut().append(header::SET_COOKIE, cookie);
         }
         response
     }
@@ -191,7 +204,7 @@ impl Cookie {
 
 impl Login {
     /// Starts a session for a token.
-    fn log_in_with_token(&self, token: &str, now: SystemTime) -> Result<Cookie, String> {
+    fn log_in_with_token(&self, token: &str, address: Option<IpAddr>, now: SystemTime) -> Result<Cookie, String> {
         let authority = self
             .authority
             .as_deref()
@@ -203,13 +216,15 @@ impl Login {
         let owner = credentials::authenticate(&token, &self.handle.access(), Some(authority), now);
         let owner = owner.map_err(|rejection| rejection.to_string())?;
         let user = LoginUser { owner, token: token.id };
-        Ok(self.start_session(user, now).ok_or("Task tokens cannot log in.")?)
+        Ok(self
+            .start_session(user, address, now)
+            .ok_or("Task tokens cannot log in.")?)
     }
 
     /// Starts a session. Returns `None` for a task, or without a cluster key.
-    fn start_session(&self, user: LoginUser, now: SystemTime) -> Option<Cookie> {
+    fn start_session(&self, user: LoginUser, address: Option<IpAddr>, now: SystemTime) -> Option<Cookie> {
         let authority = self.authority.as_deref()?;
-        let (value, lifetime) = session::start_session(authority, user, now)?;
+        let (value, lifetime) = session::start_session(authority, user, address, now)?;
         let name = session::cookie_name(authority);
         Some(Cookie { name, value, lifetime })
     }
