@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use proffer_files::atomic;
 use proffer_http::guard::Hosts;
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_network::Networks;
 use proffer_proto::v1;
 use proffer_units::unix_time;
@@ -184,8 +185,18 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
     let networks = create_networks(&config, &layout, address, dns_forwarder);
     let cpu_count = std::thread::available_parallelism().map_or(2, usize::from) as u64;
     let shares = Arc::new(Shares::new(config.fetch.parallel, (cpu_count * 2).max(4)));
+    let masters = LearnedAddresses::open(config.masters.clone(), Some(layout.masters()));
+    let dns_file = config.network.learns_dns_servers().then(|| layout.dns_servers());
+    let dns_servers = LearnedAddresses::open(config.network.configured_dns_servers(), dns_file);
     let dns = dns_forwarder.map(|address| {
-        let started = TaskDns::start(&config, address, &shares, &containerizer, &networks);
+        let started = TaskDns::start(
+            &config,
+            address,
+            dns_servers.clone(),
+            &shares,
+            &containerizer,
+            &networks,
+        );
         started.map_err(|source| Error::Dns { address, source })
     });
     let dns = dns.transpose()?;
@@ -224,6 +235,7 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
         persistent: Arc::new(persistent),
         networks,
         private_ports: private_ports.clone(),
+        masters: masters.clone(),
         dns,
         shares,
         fetcher: fetcher.map_err(system_error(format!("open {}", fetch_cache.display())))?,
@@ -247,8 +259,13 @@ pub async fn run(mut config: Config, stop: mpsc::Receiver<Stop>) -> Result<(), E
     let history = HistoryService::new(history, events.clone());
     background.spawn(history.clone().remove_old_records());
     background.spawn(forward_stop_requests(stop, events.clone()));
-    let masters = config.masters.clone();
-    let mut link = tokio::spawn(link::run(masters, identity, cluster, events, history, private_ports));
+    let handlers = link::Handlers {
+        masters,
+        dns_servers: config.network.learns_dns_servers().then_some(dns_servers),
+        history,
+        private_ports,
+    };
+    let mut link = tokio::spawn(link::run(identity, cluster, events, handlers));
     let outcome = driver.run(inbox, commits, initial_effects).await;
     launcher.cancel_all();
     if let Ok(Some(_departure)) = &outcome {
@@ -390,7 +407,7 @@ fn start_servers(
         agent_token,
         exchange: config
             .exchange_credentials
-            .then(|| Exchange::new(config.masters.clone(), access.clone())),
+            .then(|| Exchange::new(launcher.masters.clone(), access.clone())),
         access: access.clone(),
         usage_sampler: driver.usage_sampler(),
     };

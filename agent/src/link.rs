@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::HANDSHAKE_TIMEOUT;
+use proffer_proto::internal::address::MEMBERS_METADATA;
 use proffer_proto::internal::api::agent_link_client::AgentLinkClient;
 use proffer_proto::internal::link::{AgentMessage, Ping, master_message};
 use proffer_proto::internal::task_search::TASK_HISTORY;
@@ -38,6 +40,15 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// overflows, the agent registers again.
 const OUTBOUND_MAX: usize = 1 << 20;
 
+/// The receivers of the messages that the core does not need.
+pub(crate) struct Handlers {
+    pub(crate) masters: LearnedAddresses,
+    /// `None` if the agent uses only the configured ones.
+    pub(crate) dns_servers: Option<LearnedAddresses>,
+    pub(crate) history: HistoryService,
+    pub(crate) private_ports: PrivatePorts,
+}
+
 struct Disconnect {
     failure: MasterFailure,
     reason: String,
@@ -46,14 +57,12 @@ struct Disconnect {
 /// Connects to the leading master, and reconnects until the agent's event loop stops. Each connection attempt has a new
 /// `session` number. The agent sends its cluster ID, so masters of another cluster reject it.
 pub(crate) async fn run(
-    masters: Vec<String>,
     mut identity: Identity,
     mut cluster: Option<String>,
     events: mpsc::Sender<Event>,
-    history: HistoryService,
-    private_ports: PrivatePorts,
+    handlers: Handlers,
 ) {
-    let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
+    let mut search = LeaderSearch::new(handlers.masters.all(), SearchPolicy::LOW_LOAD);
     // The connection to a follower is cached, because the agent polls that follower until it knows a leader.
     let mut cached_channel: Option<(String, Channel)> = None;
     // The last logged failure of each master.
@@ -68,13 +77,13 @@ pub(crate) async fn run(
             Ok(channel) => {
                 cached_channel = Some((master.clone(), channel.clone()));
                 attach(
+                    &master,
                     channel,
                     session,
                     &mut identity,
                     &mut cluster,
                     &events,
-                    &history,
-                    &private_ports,
+                    &handlers,
                 )
                 .await
             }
@@ -98,6 +107,7 @@ pub(crate) async fn run(
         if !matches!(failure, MasterFailure::NotLeader(_)) {
             cached_channel = None;
         }
+        search.set_masters(handlers.masters.all());
         tokio::time::sleep(search.failed(failure)).await;
     }
 }
@@ -128,13 +138,13 @@ async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Chann
 }
 
 async fn attach(
+    master: &str,
     channel: Channel,
     session: u64,
     identity: &mut Identity,
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
-    history: &HistoryService,
-    private_ports: &PrivatePorts,
+    handlers: &Handlers,
 ) -> Disconnect {
     let (outbound, outbound_receiver) = mpsc::channel(OUTBOUND_MAX);
     // A strong sender would keep the stream open after the driver has closed it.
@@ -142,16 +152,23 @@ async fn attach(
     // Handles the messages that the core does not need, and returns the others.
     let intercept = |body| match body {
         master_message::Body::HistoryRequest(request) => {
-            history.handle(*request, responses.clone());
+            handlers.history.handle(*request, responses.clone());
+            None
+        }
+        master_message::Body::Members(members) => {
+            handlers.masters.learn_masters(master, members.masters);
+            if let Some(dns_servers) = &handlers.dns_servers {
+                dns_servers.learn(members.dns_servers);
+            }
             None
         }
         // Enforced before the next message, which may launch a task that it must restrict.
         master_message::Body::PrivatePorts(update) => {
-            private_ports.update(session, responses.clone(), update);
+            handlers.private_ports.update(session, responses.clone(), update);
             None
         }
         master_message::Body::Launch(_) => {
-            private_ports.note_launch(session);
+            handlers.private_ports.note_launch(session);
             Some(body)
         }
         _ => Some(body),
@@ -197,9 +214,11 @@ async fn receive(
     if let Some(cluster) = cluster.as_deref().and_then(|cluster| cluster.parse().ok()) {
         request.metadata_mut().insert(CLUSTER, cluster);
     }
-    request
-        .metadata_mut()
-        .insert(TASK_HISTORY, MetadataValue::from_static("true"));
+    for feature in [TASK_HISTORY, MEMBERS_METADATA] {
+        request
+            .metadata_mut()
+            .insert(feature, MetadataValue::from_static("true"));
+    }
     let mut timeout = REGISTER_TIMEOUT;
     let attached = proffer_http::timeout(timeout, client.attach(request)).await;
     let response = attached.map_err(|_| Disconnect::unreachable("the master did not respond"))??;

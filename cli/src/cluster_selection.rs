@@ -35,6 +35,8 @@ const REFRESH_GRACE: Duration = Duration::from_millis(100);
 pub(crate) static GLOBAL_CONTEXT: OnceLock<String> = OnceLock::new();
 /// The context whose token this process uses.
 static ACTIVE_CONTEXT: Mutex<Option<(Context, Masters)>> = Mutex::new(None);
+/// The masters that this process calls.
+static SELECTED_MASTERS: Mutex<Option<Masters>> = Mutex::new(None);
 
 /// The flags and variables that select a cluster.
 #[derive(Debug, Clone, Default)]
@@ -113,6 +115,7 @@ impl ClusterSelection {
             Some(context) => masters.with_credential(credential(context)?),
             None => masters,
         };
+        *SELECTED_MASTERS.lock() = Some(masters.clone());
         *ACTIVE_CONTEXT.lock() = context.map(|used| (used.clone(), masters.clone()));
         Ok((masters, context.map(|context| context.name.clone())))
     }
@@ -229,6 +232,13 @@ fn credential(context: &Context) -> Result<Option<Credential>, Failure> {
 
 fn active_context() -> Option<(Context, Masters)> {
     ACTIVE_CONTEXT.lock().clone()
+}
+
+/// Fails if the selected masters belong to two clusters.
+pub(crate) async fn check_single_cluster() -> Result<(), Failure> {
+    let masters = SELECTED_MASTERS.lock().clone();
+    let Some(masters) = masters else { return Ok(()) };
+    masters.check_single_cluster().await.map_err(Failure::failed)
 }
 
 /// Warns if the token in use expires soon. The masters report one that has expired.

@@ -18,6 +18,7 @@ use std::time::Duration;
 use proffer_files::atomic::write_private;
 use proffer_files::platform::{DirBuilderExt as _, mode};
 use proffer_identity::{Pin, Token};
+use proffer_proto::internal::address::{host, is_loopback};
 use proffer_proto::masters::MastersList;
 use proffer_proto::permissions::shell_word;
 use proffer_sdk::Masters;
@@ -274,17 +275,6 @@ pub(crate) fn age() -> Option<Duration> {
 
 pub(crate) fn file() -> Option<PathBuf> {
     Some(platform::config_directory()?.join("proffer").join("credentials"))
-}
-
-/// The host of `host:port`.
-pub(crate) fn host(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_matches(['[', ']'])
-}
-
-fn is_loopback(address: &str) -> bool {
-    let host = host(address);
-    host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
 }
 
 fn is_name_char(c: char) -> bool {

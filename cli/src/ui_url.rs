@@ -7,7 +7,7 @@ pub(crate) fn address(master: &str, code: Option<&str>) -> String {
     let Some(code) = code else {
         return format!("http://{master}/ui/");
     };
-    let host = crate::credentials::host(master);
+    let host = proffer_proto::internal::address::host(master);
     let address = host.parse::<IpAddr>();
     let is_local = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
     // Use TLS for remote hosts, where the code could be intercepted.

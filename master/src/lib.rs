@@ -30,6 +30,7 @@ mod logging;
 pub mod peers;
 mod program;
 pub mod reply_queue;
+mod scheduler_roster;
 pub mod secrets;
 pub mod server;
 mod team_lanes;

@@ -7,6 +7,7 @@
 
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -24,6 +25,7 @@ use proffer_proto::v1::{self, Flag};
 use proffer_settings::Effective;
 use proffer_settings::version;
 use proffer_units::unix_time;
+use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -34,7 +36,7 @@ use crate::access::login_codes::LoginCodes;
 use crate::access::{administrator, keys, welcome};
 use crate::config::{self, Bootstrap, Config};
 use crate::driver::{self, Request, Settings};
-use crate::formation::{self, BootstrapHandle, Formation};
+use crate::formation::{self, BootstrapHandle, Formation, RivalGroup};
 use crate::peers::Dial;
 use crate::transport;
 use crate::work_directory::{
@@ -46,6 +48,9 @@ use crate::work_directory::{
 const PEER_CALL_QUEUE_LENGTH: usize = 64;
 /// The interval at which the master checks whether to log a stalled disk.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a master with a key but no cluster listens before it founds one. A group redials a lost member within two
+/// seconds.
+const GROUP_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running master.
 #[derive(Debug)]
@@ -93,6 +98,7 @@ impl Server {
         let address = listener.local_addr().context("failed to get the listen address")?;
         let advertise = config.advertise.clone().unwrap_or_else(|| advertised(address));
         check_bootstrap(&config.bootstrap, &advertise)?;
+        RivalGroup::check(&config.work_dir)?;
         let path = config.work_dir.clone();
         let directory = blocking(move || {
             let mut directory = WorkDirectory::open(&path)?;
@@ -115,7 +121,7 @@ impl Server {
         let host_certificate = host_certificate.transpose().context("--tls-cert and --tls-key")?;
         let audit = Audit::open(config.audit_file.as_deref(), config.audit_rotation).context("--audit-file")?;
         let restart = watch::Sender::new(false);
-        let startup = Startup {
+        let mut startup = Startup {
             restart: restart.clone(),
             host_certificate,
             audit: audit.clone(),
@@ -131,13 +137,23 @@ impl Server {
             routers,
             started: unix_time::now().as_secs_f64(),
         };
-        let main_task = startup.spawn(directory, ended).await?;
         let listener_config = transport::ListenerConfig {
             routers: current,
             hosts,
             certificates: current_certificates,
             is_leader,
         };
+        let directory = startup.read_key(directory).await?;
+        if startup.may_have_lost_its_group(&directory)
+            && let Some(master) = startup.listen_for_group(&listener, &listener_config).await?
+        {
+            tracing::warn!(
+                master,
+                "a group with this key expects a master here; joining it instead of founding a cluster"
+            );
+            startup.config.bootstrap = Bootstrap::Join(vec![master]);
+        }
+        let main_task = startup.spawn(directory, ended).await?;
         let accepting = tokio::spawn(transport::serve(listener, listener_config, accepting_ended));
         if let Some(path) = &address_file {
             write_atomically(path, &advertise)
@@ -174,7 +190,7 @@ impl Server {
         ended.context("the master panicked")?
     }
 
-    /// Waits until a key rotation requires a restart.
+    /// Waits until a key rotation or a [`RivalGroup`] requires a restart.
     pub fn restart_requested(&self) -> impl Future<Output = ()> + use<> {
         let mut restart = self.restart.subscribe();
         async move { signalled(&mut restart).await }
@@ -198,10 +214,9 @@ impl Startup {
     /// Spawns the main Tokio task. If the master need not wait for peers, its driver is running on return.
     async fn spawn(
         mut self,
-        directory: WorkDirectory,
+        mut directory: WorkDirectory,
         stop: watch::Receiver<bool>,
     ) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
-        let mut directory = self.read_key(directory).await?;
         let method = match (directory.membership(), &self.config.bootstrap) {
             (Some(Membership::Formed(identity)), bootstrap) => {
                 if *bootstrap != Bootstrap::Alone {
@@ -258,6 +273,7 @@ impl Startup {
         let forming = BootstrapHandle {
             handshake: formation.handshake(),
             peer_calls: (method == BootstrapMethod::Peers).then_some(peer_call_sender),
+            group_contacts: None,
             blocker_messages: blockers,
         };
         drop(
@@ -292,6 +308,51 @@ impl Startup {
             };
             supervise(running, stop).await
         }))
+    }
+
+    /// Returns true if this master would found a cluster alone, at an address that a group could know.
+    fn may_have_lost_its_group(&self, directory: &WorkDirectory) -> bool {
+        let is_alone = match &self.config.bootstrap {
+            Bootstrap::Alone => true,
+            Bootstrap::Peers(peers) => peers.len() == 1,
+            Bootstrap::Join(_) => false,
+        };
+        let has_cluster = matches!(directory.membership(), Some(Membership::Formed(_)));
+        is_alone && !has_cluster && self.config.listen.port() != 0
+    }
+
+    /// Returns the address of a master that has this master's key, and sends raft messages here within a few seconds.
+    async fn listen_for_group(
+        &self,
+        listener: &TcpListener,
+        config: &transport::ListenerConfig,
+    ) -> anyhow::Result<Option<String>> {
+        let Some(authority) = self.authority.clone() else {
+            return Ok(None);
+        };
+        // This master has no id yet, and its callers check only the key.
+        let me = self.member(1);
+        let server = tls::Server::new(authority, me.id, self.hosts());
+        self.certificates.send_replace(Some(Arc::new(server)));
+        let (contact_sender, mut contacts) = mpsc::channel(1);
+        let forming = BootstrapHandle {
+            handshake: formation::handshake(&me),
+            peer_calls: None,
+            group_contacts: Some(contact_sender),
+            blocker_messages: watch::channel(Vec::new()).1,
+        };
+        drop(
+            self.routers
+                .send_replace(transport::forming(forming, self.description())),
+        );
+
+        let listener = TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())?;
+        let (stop, stopped) = watch::channel(false);
+        let serving = tokio::spawn(transport::serve(listener, config.clone(), stopped));
+        let contact = tokio::time::timeout(GROUP_CONTACT_TIMEOUT, contacts.recv()).await;
+        stop.send_replace(true);
+        serving.await.context("the listener panicked")?;
+        Ok(contact.ok().flatten())
     }
 
     /// Reads the cluster key, if there is one. A master that used a key before does not start without it.
@@ -483,7 +544,9 @@ impl Startup {
             .collect();
         let (routers, advertise) = (self.routers, self.advertise);
         let (config, address) = (self.config, self.address);
+        let backup_dir = config.backup_dir.clone();
         let plaintext = config.plaintext;
+        let rival_group = RivalGroup::new(&config.work_dir, self.restart);
         let codes = LoginCodes::new(config.page_code.as_deref());
         let other_addresses = match &config.bootstrap {
             Bootstrap::Alone => Vec::new(),
@@ -509,6 +572,13 @@ impl Startup {
                 running.handle.clone(),
             ));
         }
+        if let Some(path) = backup_dir {
+            tokio::spawn(crate::backup::daily::run(
+                path,
+                running.handle.clone(),
+                running.incoming.me().clone(),
+            ));
+        }
         tokio::spawn(log_disk_stalls(running.handle.clone()));
         let rotation = keys.map(|keys| Rotation::start(keys, advertise, running.handle.clone(), self.dial.clone()));
         let router = transport::router(
@@ -524,6 +594,7 @@ impl Startup {
                 audit: self.audit,
                 plaintext,
                 codes,
+                rival_group,
             },
         );
         tracing::debug!(target: "proffer::routes", ?router, "serving routes");

@@ -163,6 +163,59 @@ tests:
             exp_annotations:
               summary: '2 remote agents listen only on a loopback address'
               description: '`proffer status` shows which ones, and what to do.'
+  - name: 'master-unpromoted'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_members{role="learner",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+      - {series: 'proffer_master_leads{instance="n1:5050",job="proffer-master"}', values: 1x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: master-unpromoted, exp_alerts: []}
+      - eval_time: 35m
+        alertname: master-unpromoted
+        exp_alerts:
+          - exp_labels: {severity: warning, role: learner, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 masters are only learners'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'standby-away'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_scheduler_problems{finding="standby-away",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: standby-away, exp_alerts: []}
+      - eval_time: 35m
+        alertname: standby-away
+        exp_alerts:
+          - exp_labels: {severity: warning, finding: standby-away, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 standbys are down, and their schedulers have no other'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'credential-stale'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_scheduler_problems{finding="credential-stale",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: credential-stale, exp_alerts: []}
+      - eval_time: 35m
+        alertname: credential-stale
+        exp_alerts:
+          - exp_labels: {severity: warning, finding: credential-stale, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 schedulers need a new token before their next start'
+              description: '`proffer status` shows which ones, and what to do.'
+  - name: 'dns-loopback'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_scheduler_problems{finding="dns-loopback",instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: dns-loopback, exp_alerts: []}
+      - eval_time: 35m
+        alertname: dns-loopback
+        exp_alerts:
+          - exp_labels: {severity: warning, finding: dns-loopback, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 DNS servers answer with a loopback address'
+              description: '`proffer status` shows which ones, and what to do.'
   - name: 'volume-lost'
     interval: 1m
     input_series:
@@ -227,6 +280,45 @@ tests:
             exp_annotations:
               summary: 'The schedulers of 2 tasks are not connected'
               description: 'The tasks are killed when the failover timeout of their framework expires.'
+  - name: 'backup-old'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_backup_age_seconds{instance="n1:5050",job="proffer-master"}', values: 0x20 90000x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: backup-old, exp_alerts: []}
+      - eval_time: 35m
+        alertname: backup-old
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'A master has no backup of the last day'
+              description: 'It cannot write to its `backup_dir`. Its log has the cause.'
+  - name: 'restored'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_workload_findings{instance="n1:5050",job="proffer-master",finding="restored"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: restored, exp_alerts: []}
+      - eval_time: 35m
+        alertname: restored
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master, finding: restored}
+            exp_annotations:
+              summary: 'Workloads are held after a restore'
+              description: '`proffer status` lists them with their commands.'
+  - name: 'job-local-state'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_workload_findings{instance="n1:5050",job="proffer-master",finding="job-local-state"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-local-state, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-local-state
+        exp_alerts:
+          - exp_labels: {severity: info, instance: 'n1:5050', job: proffer-master, finding: job-local-state}
+            exp_annotations:
+              summary: 'Streaming jobs may have their state on only one host'
+              description: 'Give them a shared directory or a bucket as their store.'
   - name: 'team-at-share'
     interval: 1m
     input_series:

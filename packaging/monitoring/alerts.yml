@@ -47,6 +47,39 @@ groups:
           summary: '{{ $value }} masters do not keep up with the leader'
           description: '`proffer masters ls` shows which ones.'
 
+      - alert: master-unpromoted
+        expr: proffer_master_members{role="learner"} > 0 and on (instance) proffer_master_leads == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} masters are only learners'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: standby-away
+        expr: proffer_master_scheduler_problems{finding="standby-away"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} standbys are down, and their schedulers have no other'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: credential-stale
+        expr: proffer_master_scheduler_problems{finding="credential-stale"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} schedulers need a new token before their next start'
+          description: '`proffer status` shows which ones, and what to do.'
+
+      - alert: dns-loopback
+        expr: proffer_master_scheduler_problems{finding="dns-loopback"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} DNS servers answer with a loopback address'
+          description: '`proffer status` shows which ones, and what to do.'
+
       - alert: master-disk-stalled
         expr: proffer_master_log_write_pending_seconds > 5
         labels:
@@ -169,6 +202,30 @@ groups:
         annotations:
           summary: The schedulers of {{ $value }} tasks are not connected
           description: The tasks are killed when the failover timeout of their framework expires.
+
+      - alert: backup-old
+        expr: proffer_master_backup_age_seconds >= 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: A master has no backup of the last day
+          description: 'It cannot write to its `backup_dir`. Its log has the cause.'
+
+      - alert: restored
+        expr: proffer_master_workload_findings{finding="restored"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Workloads are held after a restore
+          description: '`proffer status` lists them with their commands.'
+
+      - alert: job-local-state
+        expr: proffer_master_workload_findings{finding="job-local-state"} > 0
+        labels:
+          severity: info
+        annotations:
+          summary: Streaming jobs may have their state on only one host
+          description: 'Give them a shared directory or a bucket as their store.'
 
       - alert: team-at-share
         expr: proffer_master_team_shares_reached > 0

@@ -6,16 +6,19 @@
 #[cfg(feature = "grpc")]
 pub use proffer::api::v1 as api;
 pub use proffer::certificates::v1 as certificates;
+pub use proffer::membership::v1 as membership;
 pub use proffer::principals::v1 as principals;
 pub use proffer::security::v1 as security;
 pub use proffer::{
     link::v1 as link, quota::v1 as quota, raft::v1 as raft, registry::v1 as registry, tasks::v1 as tasks,
 };
 
+pub mod address;
 pub mod audit_object;
 pub mod checks;
 pub mod pattern_cost;
 pub mod private_ports;
+pub mod restore;
 pub mod results;
 pub mod revocation;
 pub mod schedulers;
@@ -39,6 +42,11 @@ pub mod proffer {
     pub mod link {
         pub mod v1 {
             include!("generated/proffer.link.v1.rs");
+        }
+    }
+    pub mod membership {
+        pub mod v1 {
+            include!("generated/proffer.membership.v1.rs");
         }
     }
     pub mod quota {

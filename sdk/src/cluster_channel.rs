@@ -3,27 +3,34 @@
 //! The id is learned from the first leader that responds. Masters reject calls meant for another cluster, so a wrong
 //! address in the master list does no harm.
 
+use std::error::Error as _;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Request, Response};
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_proto::access::{AwaitKey, Call, Whoami, call};
 use proffer_proto::api::access_client::AccessClient;
 use proffer_proto::api::keys_client::KeysClient;
+use proffer_proto::internal::api::membership_client::MembershipClient;
+use proffer_proto::internal::membership::WatchRequest;
 use proffer_proto::metadata::CLUSTER;
 use tokio::task::JoinSet;
+use tonic::Code;
 use tonic::body::Body;
 use tonic::transport::{Channel, Error};
-use tower::Service;
+use tower::{Service, ServiceExt as _};
 
 use crate::credential::{Credential, RELOAD_INTERVAL};
 
 /// The gRPC status header. It is among the response headers only in a trailers-only response, which is how masters
 /// reject a call.
 const STATUS_HEADER: &str = "grpc-status";
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The id of the first cluster whose leader responded, shared between channels.
 #[derive(Debug, Clone, Default)]
@@ -53,8 +60,8 @@ pub struct MasterChannel {
     channel: Channel,
     cluster: ClusterId,
     credential: Option<Credential>,
-    /// Runs [`watch_key_rotation`] and [`present_renewed_tokens`] until the last clone is dropped.
-    _key_watcher: Option<Arc<JoinSet<()>>>,
+    /// Runs the tasks of [`Self::with_watchers`] until the last clone is dropped.
+    _watchers: Option<Arc<JoinSet<()>>>,
 }
 
 impl MasterChannel {
@@ -63,25 +70,56 @@ impl MasterChannel {
             channel,
             cluster,
             credential,
-            _key_watcher: None,
+            _watchers: None,
         }
     }
 
-    /// Starts Tokio tasks that watch for a rotation of the cluster key and for a renewed token, if the credential stays
-    /// valid after a rotation.
-    pub(crate) fn with_key_watcher(self) -> Self {
-        let credential = self.credential.clone().filter(Credential::survives_key_rotation);
-        let watcher = credential.map(|credential| {
-            let mut tasks = JoinSet::new();
+    /// Starts Tokio tasks that watch for changes of the masters. `address` is the one of this channel. With
+    /// `watches_key`, they also watch for a rotation of the cluster key and for a renewed token.
+    pub(crate) fn with_watchers(self, address: &str, masters: LearnedAddresses, watches_key: bool) -> Self {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(watch_masters(self.clone(), address.to_owned(), masters));
+        if watches_key && let Some(credential) = self.credential.clone().filter(Credential::survives_key_rotation) {
             if credential.is_reloaded() {
                 tasks.spawn(present_renewed_tokens(self.clone(), credential.clone()));
             }
             tasks.spawn(watch_key_rotation(self.clone(), credential));
-            Arc::new(tasks)
-        });
+        }
         MasterChannel {
-            _key_watcher: watcher,
+            _watchers: Some(Arc::new(tasks)),
             ..self
+        }
+    }
+
+    /// Asks the master for the id of its cluster. Returns `None` if it does not reveal the id to this caller.
+    pub(crate) async fn ask_cluster_id(self) -> Option<HeaderValue> {
+        let request = Request::get("/livez").body(Body::empty()).ok()?;
+        let response = self.oneshot(request).await.ok()?;
+        response.headers().get(CLUSTER).cloned()
+    }
+}
+
+/// Long-polls the master at `address` for the members of its group.
+async fn watch_masters(channel: MasterChannel, address: String, masters: LearnedAddresses) {
+    let cluster = channel.cluster.clone();
+    let mut client = MembershipClient::new(channel);
+    let mut known = Vec::new();
+    loop {
+        match client.watch(WatchRequest { known: known.clone() }).await {
+            Ok(response) => {
+                let (metadata, members, _) = response.into_parts();
+                // The request may have been sent before another master determined the cluster.
+                if metadata.into_headers().get(CLUSTER) != cluster.0.get() {
+                    return;
+                }
+                known = members.masters;
+                masters.learn_masters(&address, known.clone());
+            }
+            // The channel reconnects by itself, so its owner may never notice that the master has restarted.
+            Err(status) if status.code() == Code::Unavailable || status.source().is_some() => {
+                tokio::time::sleep(WATCH_RETRY_DELAY).await;
+            }
+            Err(_) => return,
         }
     }
 }

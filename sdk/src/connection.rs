@@ -110,6 +110,7 @@ impl Connector {
                 ..Default::default()
             };
             loop {
+                self.search.set_masters(self.masters.known_addresses());
                 let address = self.search.next_candidate();
                 let failed = match self.subscribe_at(&address, call.clone()).await {
                     Ok(subscription) => {

@@ -19,6 +19,8 @@ use http::{HeaderValue, Uri};
 use proffer_http::tls::{self, Connector};
 use proffer_identity::{Kind, Pin, Token, administrators, certificate_pem, client};
 
+use crate::state_directory::StoredPins;
+
 /// The reload interval of a token file, which can be replaced while the program runs. The administrator's token is
 /// replaced daily.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +37,8 @@ pub struct Credential(Arc<Shared>);
 struct Shared {
     active: Mutex<ActiveToken>,
     file: Option<PathBuf>,
+    /// The pin in the token as it was first read.
+    configured_pin: Pin,
 }
 
 struct ActiveToken {
@@ -46,6 +50,8 @@ struct ActiveToken {
     masters: Connector,
     /// During a key rotation: the pin of the next cluster key, as announced by the masters.
     next_pin: Option<Pin>,
+    /// True if a restart would lose the last key rotation.
+    is_stale: bool,
 }
 
 impl ActiveToken {
@@ -55,6 +61,7 @@ impl ActiveToken {
             loaded_at: Instant::now(),
             masters: connector(token.pin),
             next_pin: None,
+            is_stale: false,
             token,
         }
     }
@@ -86,7 +93,7 @@ impl Credential {
     /// assert!(refused.contains("truncated"));
     /// ```
     pub fn read(text: &str) -> Result<Self, InvalidCredential> {
-        let token =
+        let mut token =
             Token::from_setting(text).map_err(|error| InvalidCredential(proffer_errors::with_causes(&error)))?;
         if matches!(token.kind, Kind::Agent | Kind::Master) {
             let holders = token.kind.holders();
@@ -94,8 +101,17 @@ impl Credential {
                 "this is a join token for {holders}; it cannot authenticate a user or a program"
             )));
         }
+
+        let configured_pin = token.pin;
+        let stored = StoredPins::read().and_then(|stored| stored.of_token(&token.id, configured_pin));
+        let (pin, next_pin) = stored.unwrap_or((configured_pin, None));
+        token.pin = pin;
         Ok(Self(Arc::new(Shared {
-            active: Mutex::new(ActiveToken::new(token)),
+            active: Mutex::new(ActiveToken {
+                next_pin,
+                ..ActiveToken::new(token)
+            }),
+            configured_pin,
             file: text.trim().strip_prefix('@').map(PathBuf::from),
         })))
     }
@@ -106,22 +122,22 @@ impl Credential {
         Self::read(&format!("@{}", file.display())).ok()
     }
 
-    /// Returns the credential in `PROFFER_CREDENTIAL`, or `None` if the variable is unset. The result is cached.
+    /// Returns the credential in `PROFFER_CREDENTIAL`, or `None` if the variable is unset. The result is cached,
+    /// unless it is an error: the token file may appear later.
     ///
     /// # Errors
     /// See [`Credential::read`].
     pub fn from_environment() -> Result<Option<Self>, InvalidCredential> {
-        static CACHED: OnceLock<Result<Option<Credential>, InvalidCredential>> = OnceLock::new();
-        let found = CACHED.get_or_init(|| {
-            let text = env::var(CREDENTIAL_VARIABLE).unwrap_or_default();
-            if text.trim().is_empty() {
-                return Ok(None);
-            }
-            let read = Credential::read(&text);
-            read.map(Some)
-                .map_err(|error| InvalidCredential(format!("{CREDENTIAL_VARIABLE}: {error}")))
-        });
-        found.clone()
+        static CACHED: OnceLock<Option<Credential>> = OnceLock::new();
+        if let Some(cached) = CACHED.get() {
+            return Ok(cached.clone());
+        }
+        let text = env::var(CREDENTIAL_VARIABLE)
+            .ok()
+            .filter(|text| !text.trim().is_empty());
+        let credential = text.as_deref().map(Credential::read).transpose();
+        let credential = credential.map_err(|error| InvalidCredential(format!("{CREDENTIAL_VARIABLE}: {error}")))?;
+        Ok(CACHED.get_or_init(|| credential).clone())
     }
 
     /// Returns the secret token, for use with local programs that are reached without TLS.
@@ -157,7 +173,12 @@ impl Credential {
     /// Records the next pin, as announced by masters that were verified with the current one.
     pub(crate) fn set_next_pin(&self, next: Pin) {
         let mut active = self.active();
-        active.next_pin = Some(next).filter(|next| *next != active.token.pin);
+        let next = Some(next).filter(|next| *next != active.token.pin);
+        if active.next_pin != next {
+            active.next_pin = next;
+            // The program may be restarted before it sees the new key. A failure is reported once it has seen the key.
+            let _ = self.store_pins(&active);
+        }
     }
 
     /// Returns the token and the connector for the next cluster key. An administrator's token has to be reissued by its
@@ -173,7 +194,7 @@ impl Credential {
     }
 
     /// Switches to the next key after a master has presented it, stops trusting the old key, and updates the token
-    /// file.
+    /// file, or else the state directory.
     pub(crate) fn adopt_rotated_token(&self, token: Token) {
         let mut active = self.active();
         if active.token.pin == token.pin {
@@ -184,14 +205,37 @@ impl Credential {
             (Some(file), Some(stored)) if stored.id == token.id => rewrite(file, &token).is_ok(),
             _ => false,
         };
-        match is_stored {
-            true => tracing::info!("the cluster key was rotated"),
-            false => tracing::warn!(
+        *active = ActiveToken::new(token);
+        if !is_stored && let Err(error) = self.store_pins(&active) {
+            active.is_stale = true;
+            return tracing::warn!(
+                %error,
                 "the cluster key was rotated, but the stored token could not be updated; renew the token with `proffer \
                  access renew` before restarting this program"
-            ),
+            );
         }
-        *active = ActiveToken::new(token);
+        tracing::info!("the cluster key was rotated");
+    }
+
+    /// Returns true if the configured token would not work after a restart.
+    #[cfg(feature = "program")]
+    pub(crate) fn is_stale(&self) -> bool {
+        let active = self.active();
+        active.is_stale
+            && self
+                .read_token_file()
+                .is_none_or(|stored| stored.pin != active.token.pin)
+    }
+
+    fn store_pins(&self, active: &ActiveToken) -> io::Result<()> {
+        let configured = self.read_token_file().map_or(self.0.configured_pin, |token| token.pin);
+        let pins = StoredPins {
+            token_id: active.token.id.clone(),
+            configured: configured.to_string(),
+            current: active.token.pin.to_string(),
+            next: active.next_pin.map(|next| next.to_string()),
+        };
+        pins.write()
     }
 
     fn read_token_file(&self) -> Option<Token> {

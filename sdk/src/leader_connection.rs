@@ -102,6 +102,8 @@ impl Leader {
             }
             loop {
                 tokio::time::sleep_until(inner.next_attempt_at).await;
+                let masters = inner.masters.known_addresses();
+                inner.search.set_masters(masters);
                 let address = inner.search.next_candidate();
                 match inner
                     .masters

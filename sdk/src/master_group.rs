@@ -96,7 +96,7 @@ impl GroupClient {
     pub async fn list(&mut self) -> Result<MastersList, GroupError> {
         let deadline = Instant::now() + self.timeout;
         loop {
-            let (best, failure) = query_all(&self.masters, self.masters.addresses()).await;
+            let (best, failure) = query_all(&self.masters, &self.masters.known_addresses()).await;
             let Some(mut best) = best else {
                 if matches!(failure, GroupError::Rejected(_)) || Instant::now() >= deadline {
                     return Err(failure);

@@ -8,13 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use http::HeaderValue;
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_http::tls::{self, Connector};
 use proffer_identity::client::{is_other_cluster, speaks_no_tls};
+use proffer_proto::internal::address::KNOWN_MASTERS_VARIABLE;
 use proffer_proto::metadata;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::cluster_channel::{ClusterId, MasterChannel};
 use crate::credential::{Credential, InvalidCredential};
+use crate::state_directory;
 
 /// The gRPC metadata key in which a follower returns the leader's address.
 pub const LEADER_METADATA: &str = metadata::LEADER;
@@ -22,11 +28,18 @@ pub const LEADER_METADATA: &str = metadata::LEADER;
 pub const DEFAULT_PORT: u16 = 5050;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The check for two clusters waits this long for the first master, and then only briefly for the others, so that a
+/// dead machine hardly delays a command.
+const CLUSTER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const CLUSTER_CHECK_GRACE: Duration = Duration::from_millis(200);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Together with `KEEP_ALIVE_INTERVAL`, this timeout detects a dead or frozen peer after six seconds.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A non-empty list of one cluster's master addresses, as `host:port`.
+///
+/// One reachable master is enough: the leader names the others, and reports each change. If the variable
+/// `STATE_DIRECTORY` is set, they are stored there for the next start.
 ///
 /// ```
 /// use proffer_sdk::Masters;
@@ -38,6 +51,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone)]
 pub struct Masters {
     addresses: Vec<String>,
+    learned: LearnedAddresses,
     /// The cluster's id, learned from the first leader that responds. Clones share it.
     cluster: ClusterId,
     source: CredentialSource,
@@ -74,6 +88,7 @@ impl Eq for Masters {}
 impl Masters {
     fn new(addresses: Vec<String>) -> Self {
         Masters {
+            learned: LearnedAddresses::open(addresses.clone(), state_directory::masters_file()),
             addresses,
             cluster: ClusterId::default(),
             source: CredentialSource::default(),
@@ -82,9 +97,56 @@ impl Masters {
         }
     }
 
-    /// Returns the addresses in their original order.
+    /// Returns the configured addresses in their original order.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
+    }
+
+    /// Returns the masters that the leader has named, and the configured ones. Pass these on to other programs.
+    pub fn known_addresses(&self) -> Vec<String> {
+        let mut known = self.learned.all();
+        // A task's configuration may be older than all masters. If it means another cluster than that of the task's
+        // agent, the credential's pin rejects the agent's masters.
+        if !self.learned.has_learned()
+            && let Ok(of_agent) = std::env::var(KNOWN_MASTERS_VARIABLE)
+            && !self.uses_discovered_credential()
+            && matches!(self.credential(), Ok(Some(_)))
+        {
+            let of_agent = of_agent.split(',').filter_map(|address| parse_address(address).ok());
+            known.extend(of_agent.filter(|address| !self.addresses.contains(address)));
+        }
+        known
+    }
+
+    /// Checks that the configured masters belong to one cluster. Otherwise, calls would go to the cluster that responds
+    /// first. Masters that are slow or reject the credential are ignored.
+    ///
+    /// # Errors
+    /// Two masters belong to different clusters.
+    pub async fn check_single_cluster(&self) -> Result<(), DifferentClusters> {
+        if self.addresses.len() < 2 {
+            return Ok(());
+        }
+        let Ok(credential) = self.credential() else {
+            return Ok(());
+        };
+        let ask = |address: &String| cluster_at(address.clone(), credential.clone());
+        let mut responses: JoinSet<_> = self.addresses.iter().map(ask).collect();
+
+        let mut deadline = Instant::now() + CLUSTER_CHECK_TIMEOUT;
+        let mut first = None;
+        while let Ok(Some(response)) = timeout_at(deadline, responses.join_next()).await {
+            let Ok(Some((address, id))) = response else { continue };
+            match &first {
+                None => {
+                    deadline = Instant::now() + CLUSTER_CHECK_GRACE;
+                    first = Some((address, id));
+                }
+                Some((other, other_id)) if *other_id != id => return Err(DifferentClusters(other.clone(), address)),
+                Some(_) => {}
+            }
+        }
+        Ok(())
     }
 
     /// Sets the credential, overriding `PROFFER_CREDENTIAL`. With `None`, no credential is sent.
@@ -145,7 +207,7 @@ impl Masters {
         let credential = self.credential().map_err(|error| error.to_string())?;
         let credential = credential.ok_or("a credential is required to verify the cluster's CA certificate")?;
         let mut problem = String::new();
-        for address in &self.addresses {
+        for address in &self.known_addresses() {
             let opened = credential.fetch_ca_certificate(address).await;
             match opened {
                 Ok(certificate) => return Ok(certificate),
@@ -162,7 +224,7 @@ impl Masters {
             .map_err(|error| ConnectError::new(error.to_string()))?;
         let connector = credential.as_ref().map(Credential::to_masters);
         let error = match open(address, "master", timeout, connector).await {
-            Ok(channel) => return Ok(self.wrap_channel(channel, credential)),
+            Ok(channel) => return Ok(self.wrap_channel(address, channel, credential)),
             Err(error) if error.is_wrong_server => error,
             Err(error) => return Err(error),
         };
@@ -171,16 +233,16 @@ impl Masters {
         {
             let channel = open(address, "master", timeout, Some(connector)).await?;
             credential.adopt_rotated_token(token);
-            return Ok(self.wrap_channel(channel, Some(credential)));
+            return Ok(self.wrap_channel(address, channel, Some(credential)));
         }
         // The token file may be left over from an earlier master at this address, so fall back to plaintext. If the
         // token has worked before, a different key means that a rotation is in progress.
         let is_rotating = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
         if self.uses_discovered_credential() && !is_rotating {
             let channel = open(address, "master", timeout, None).await?;
-            return Ok(MasterChannel::new(channel, self.cluster.clone(), None));
+            return Ok(self.wrap_channel(address, channel, None));
         }
-        if error.has_other_key {
+        if error.has_other_key && self.addresses.iter().any(|configured| configured == address) {
             let mut key_mismatches = self.key_mismatches.lock().unwrap_or_else(PoisonError::into_inner);
             key_mismatches.insert(address.to_owned());
         }
@@ -194,15 +256,11 @@ impl Masters {
         !self.was_trusted.load(Ordering::Relaxed) && key_mismatches.len() * 2 >= self.addresses.len()
     }
 
-    fn wrap_channel(&self, channel: Channel, credential: Option<Credential>) -> MasterChannel {
+    fn wrap_channel(&self, address: &str, channel: Channel, credential: Option<Credential>) -> MasterChannel {
         self.was_trusted.fetch_or(credential.is_some(), Ordering::Relaxed);
         let channel = MasterChannel::new(channel, self.cluster.clone(), credential);
         // A discovered token is reloaded for each connection, so it needs no watcher.
-        if self.uses_discovered_credential() {
-            channel
-        } else {
-            channel.with_key_watcher()
-        }
+        channel.with_watchers(address, self.learned.clone(), !self.uses_discovered_credential())
     }
 
     /// Returns true if no credential was configured.
@@ -210,6 +268,22 @@ impl Masters {
         matches!(self.source, CredentialSource::Environment(_)) && matches!(Credential::from_environment(), Ok(None))
     }
 }
+
+/// Returns the address with the id of its master's cluster.
+async fn cluster_at(address: String, credential: Option<Credential>) -> Option<(String, HeaderValue)> {
+    let connector = credential.as_ref().map(Credential::to_masters);
+    let channel = open(&address, "master", CONNECT_TIMEOUT, connector).await.ok()?;
+    let channel = MasterChannel::new(channel, ClusterId::default(), credential);
+    Some((address, channel.ask_cluster_id().await?))
+}
+
+/// A list of masters names two clusters.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the masters at {0} and {1} belong to different clusters; compare `proffer masters ls -m '{0}'` with `proffer \
+     masters ls -m '{1}'`, and list only the masters of one"
+)]
+pub struct DifferentClusters(String, String);
 
 /// A master is unreachable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

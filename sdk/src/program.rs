@@ -63,6 +63,7 @@ mod authorization;
 mod config;
 mod control_tls;
 mod handle;
+mod heartbeat;
 mod peer_user;
 mod request_limits;
 mod run;
@@ -85,6 +86,7 @@ pub use workload_help::workload_help;
 pub use crate::deprecated::{Seat, Turn, insist};
 use crate::driver::{Driver, RunError};
 use crate::leadership::LeadershipError;
+use crate::masters::DifferentClusters;
 use crate::scheduler::Scheduler;
 
 /// A scheduler that is ready to run, and the handle for sending requests to it.
@@ -143,6 +145,9 @@ pub enum Error {
         /// The cause.
         source: std::io::Error,
     },
+    /// The list of masters names two clusters.
+    #[error(transparent)]
+    DifferentClusters(DifferentClusters),
     /// The leader election failed.
     #[error("failed to elect the active scheduler")]
     Leadership(#[from] LeadershipError),

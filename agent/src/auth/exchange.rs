@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use proffer_http::channel;
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::Connector;
 use proffer_identity::{ScopedToken, Token, client};
@@ -46,13 +47,13 @@ impl std::fmt::Debug for Principal {
 /// A client of the masters that presents callers' credentials.
 #[derive(Debug, Clone)]
 pub(crate) struct Exchange {
-    masters: Vec<String>,
+    masters: LearnedAddresses,
     access: Access,
     permits: Arc<Semaphore>,
 }
 
 impl Exchange {
-    pub(crate) fn new(masters: Vec<String>, access: Access) -> Self {
+    pub(crate) fn new(masters: LearnedAddresses, access: Access) -> Self {
         Self {
             masters,
             access,
@@ -89,7 +90,7 @@ impl Exchange {
     async fn call(&self, credential: &Token, body: call::Body) -> Result<Option<answer::Body>, Status> {
         let attempts = async {
             let _permit = self.permits.acquire().await;
-            let mut search = LeaderSearch::new(self.masters.clone(), SearchPolicy::LOW_LATENCY);
+            let mut search = LeaderSearch::new(self.masters.all(), SearchPolicy::LOW_LATENCY);
             loop {
                 let master = search.next_candidate();
                 let attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, submit(&master, credential, body.clone()));

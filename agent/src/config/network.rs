@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use proffer_network::{Resolver, Settings, Subnet};
 
 const DNS_PORT: u16 = 53;
+/// The entry of `--service-dns` that stands for the servers which the masters name.
+const AUTO: &str = "auto";
 
 /// The flags of container networks.
 #[derive(Debug, Clone, clap::Args)]
@@ -19,13 +21,14 @@ pub struct NetworkArgs {
         value_parser = |text: &str| text.parse::<Subnet>()
     )]
     pub container_subnet: Subnet,
-    /// DNS servers of the services scheduler. With them, all tasks resolve the names of services
+    /// DNS servers of the services scheduler, or `auto` to learn them from the masters. With them, all tasks resolve the
+    /// names of services
     #[arg(
         long,
         env = "PROFFER_AGENT_SERVICE_DNS",
         value_delimiter = ',',
         value_name = "HOST:PORT,...",
-        value_parser = super::host_port
+        value_parser = service_dns
     )]
     pub service_dns: Vec<String>,
     /// Domain of the names of services; the scheduler's `--dns-domain`
@@ -127,6 +130,15 @@ impl NetworkArgs {
         !self.service_dns.is_empty()
     }
 
+    pub(crate) fn learns_dns_servers(&self) -> bool {
+        self.service_dns.iter().any(|server| server == AUTO)
+    }
+
+    pub(crate) fn configured_dns_servers(&self) -> Vec<String> {
+        let servers = self.service_dns.iter().filter(|server| *server != AUTO);
+        servers.cloned().collect()
+    }
+
     pub(crate) fn resolver(&self) -> Resolver {
         Resolver::new(self.container_dns.clone(), self.search_domains())
     }
@@ -191,6 +203,13 @@ impl NetworkArgs {
             ("network-roles", self.network_roles.join(",")),
         ]
     }
+}
+
+fn service_dns(text: &str) -> Result<String, String> {
+    if text.trim() == AUTO {
+        return Ok(AUTO.to_owned());
+    }
+    super::host_port(text).map_err(|accepted| format!("`{AUTO}` or {accepted}"))
 }
 
 fn domain_name(text: &str) -> Result<String, String> {

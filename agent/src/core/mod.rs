@@ -570,7 +570,9 @@ impl Core {
             }
             Some(Body::FrameworkMessage(message)) => executors::message(self, message, effects),
             // Handled by the link.
-            Some(Body::Access(_) | Body::NextKey(_) | Body::HistoryRequest(_) | Body::PrivatePorts(_)) => {}
+            Some(
+                Body::Access(_) | Body::NextKey(_) | Body::HistoryRequest(_) | Body::PrivatePorts(_) | Body::Members(_),
+            ) => {}
             None => tracing::debug!("ignored a message of an unknown kind from the master"),
         }
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_network::Resolver;
 use proffer_proto::internal::shares::Tenant;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -61,8 +62,9 @@ struct Router {
     /// The forwarder's own address.
     address: SocketAddr,
     domain: String,
+    schedulers: LearnedAddresses,
     /// `HOST:PORT` of each scheduler, with its last known address.
-    schedulers: Vec<(String, Mutex<Option<SocketAddr>>)>,
+    scheduler_addresses: Mutex<Vec<(String, SocketAddr)>>,
     resolver: Resolver,
     services: Route,
     others: Route,
@@ -85,7 +87,7 @@ impl Forwarder {
     pub(super) fn start(
         address: SocketAddr,
         domain: String,
-        schedulers: Vec<String>,
+        schedulers: LearnedAddresses,
         resolver: Resolver,
         shares: &Shares,
         identify: Identify,
@@ -112,11 +114,11 @@ impl Forwarder {
         };
         let (shutdown, stopped) = oneshot::channel();
         let serve = async move {
-            router.look_up_schedulers().await;
+            let names = router.look_up_schedulers().await;
             tokio::select! {
                 () = serve_udp(Arc::new(udp), &router) => {}
                 () = serve_tcp(tcp, &router) => {}
-                () = router.refresh_scheduler_addresses() => {}
+                () = router.refresh_scheduler_addresses(names) => {}
                 _ = stopped => {}
             }
         };
@@ -133,7 +135,7 @@ impl Router {
     fn new(
         address: SocketAddr,
         domain: String,
-        schedulers: Vec<String>,
+        schedulers: LearnedAddresses,
         resolver: Resolver,
         shares: &Shares,
         identify: Identify,
@@ -147,7 +149,8 @@ impl Router {
         Self {
             address,
             domain,
-            schedulers: schedulers.into_iter().map(|name| (name, Mutex::default())).collect(),
+            schedulers,
+            scheduler_addresses: Mutex::default(),
             resolver,
             services: route(SERVICE_TIMEOUT, &shares.service_queries),
             others: route(RESOLVER_TIMEOUT, &shares.other_queries),
@@ -156,23 +159,33 @@ impl Router {
         }
     }
 
-    async fn refresh_scheduler_addresses(&self) {
+    /// Repeats the lookups periodically, and when the schedulers differ from `names`.
+    async fn refresh_scheduler_addresses(&self, mut names: Vec<String>) {
         loop {
-            sleep(LOOKUP_INTERVAL).await;
-            self.look_up_schedulers().await;
+            let _ = timeout(LOOKUP_INTERVAL, self.schedulers.changed_from(&names)).await;
+            names = self.look_up_schedulers().await;
         }
     }
 
-    /// Prefers IPv4. If a lookup fails, the scheduler keeps its previous address.
-    async fn look_up_schedulers(&self) {
-        for (name, address) in &self.schedulers {
+    /// Returns the names that it has looked up. Prefers IPv4. If a lookup fails, the scheduler keeps its previous
+    /// address.
+    async fn look_up_schedulers(&self) -> Vec<String> {
+        let names = self.schedulers.all();
+        let previous = self.scheduler_addresses.lock().clone();
+        let mut addresses = Vec::new();
+        for name in &names {
             let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name.as_str())).await;
             let found = found.ok().and_then(Result::ok).into_iter().flatten();
             match found.min_by_key(SocketAddr::is_ipv6) {
-                Some(found) => *address.lock() = Some(found),
-                None => tracing::warn!(server = name, "failed to resolve a host name in --service-dns"),
+                Some(found) => addresses.push((name.clone(), found)),
+                None => {
+                    tracing::warn!(server = name, "failed to resolve a host name in --service-dns");
+                    addresses.extend(previous.iter().find(|(known, _)| known == name).cloned());
+                }
             }
         }
+        *self.scheduler_addresses.lock() = addresses;
+        names
     }
 
     /// Returns `None` if the message is not a valid query.
@@ -180,8 +193,8 @@ impl Router {
         let query = Query::parse(message)?;
         let (route, mut servers) = match query.is_in(&self.domain) {
             true => {
-                let addresses = self.schedulers.iter().filter_map(|(_, address)| *address.lock());
-                (&self.services, addresses.collect())
+                let addresses = self.scheduler_addresses.lock();
+                (&self.services, addresses.iter().map(|(_, address)| *address).collect())
             }
             false => (&self.others, self.resolver.upstream_servers()),
         };
@@ -356,7 +369,7 @@ mod tests {
         Forwarder::start(
             address,
             "proffer".into(),
-            schedulers,
+            LearnedAddresses::open(schedulers, None),
             resolver,
             &Shares::new(1, 1),
             identify,

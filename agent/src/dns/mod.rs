@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proffer_files::{atomic, modes};
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_network::{DEFAULT, Network, Networks, Resolver};
 use proffer_proto::internal::shares::Tenant;
 
@@ -59,12 +60,13 @@ impl TaskDns {
     pub(crate) fn start(
         config: &Config,
         address: SocketAddrV4,
+        servers: LearnedAddresses,
         shares: &Arc<Shares>,
         containerizer: &Containerizer,
         networks: &Networks,
     ) -> io::Result<Self> {
-        let (resolver, network) = (config.network.resolver(), &config.network);
-        let (domain, servers) = (network.service_domain.clone(), network.service_dns.clone());
+        let resolver = config.network.resolver();
+        let domain = config.network.service_domain.clone();
         let (teams, containerizer, networks) = (Arc::clone(shares), containerizer.clone(), networks.clone());
         let identify = move |client, transport| {
             let caller = Caller::from_addresses(client, address.into(), transport == Transport::Udp);

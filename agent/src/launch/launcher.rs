@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proffer_errors::with_causes;
+use proffer_http::internal::learned_addresses::LearnedAddresses;
 use proffer_network::Networks;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -58,6 +59,7 @@ pub(crate) struct Launcher {
     pub(crate) networks: Networks,
     pub(crate) private_ports: PrivatePorts,
     pub(crate) dns: Option<TaskDns>,
+    pub(crate) masters: LearnedAddresses,
     pub(crate) endpoint: Endpoint,
     pub(crate) shares: Arc<Shares>,
     pub(crate) fetcher: Fetcher,

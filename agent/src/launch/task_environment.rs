@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use proffer_proto::internal::address::KNOWN_MASTERS_VARIABLE;
 use proffer_proto::{secrets, v1};
 
 use crate::container::images::ContainerImage;
@@ -19,6 +20,8 @@ pub(crate) struct HostContext<'a> {
     pub hostname: &'a str,
     /// The host's address, which the task shares.
     pub address: IpAddr,
+    /// The masters that the agent knows, separated by commas.
+    pub masters: &'a str,
     /// The role that the task's resources are allocated to.
     pub role: &'a str,
     pub sandbox: &'a Path,
@@ -66,6 +69,7 @@ pub(crate) fn variables(
         ("MESOS_FRAMEWORK_ID", framework_id),
         ("MESOS_EXECUTOR_ID", host.executor_id.unwrap_or(&task.task_id.value)),
         ("MESOS_CONTAINER_ID", id.as_str()),
+        (KNOWN_MASTERS_VARIABLE, host.masters),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()))
     .to_vec();

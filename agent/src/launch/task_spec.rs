@@ -276,6 +276,7 @@ mod tests {
             groups: vec![],
         };
         let host = HostContext {
+            masters: "n1:5050",
             hostname: "h",
             address: IpAddr::from([10, 0, 0, 7]),
             role: "web",

@@ -214,7 +214,7 @@ fn reachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
     registered.chain(&agents.recovered_agents)
 }
 
-fn unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
+pub(super) fn unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
     agents.unreachable_agents.iter().map(|agent| &agent.agent_info)
 }
 

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, Read as _};
 
 use proffer_identity::administrators;
+use proffer_proto::internal::address;
 use proffer_sdk::Credential;
 use proffer_units::format_timestamp;
 use serde::Serialize;
@@ -65,7 +66,7 @@ fn store(contexts: &mut Contexts, mut new: Context, name: Option<&str>, cluster:
     let name = match (name, existing, cluster) {
         (Some(name), ..) => name.to_owned(),
         (None, Some(old), _) => old.name.clone(),
-        (None, None, "") => contexts.unused_name(credentials::host(&new.addresses[0])),
+        (None, None, "") => contexts.unused_name(address::host(&new.addresses[0])),
         (None, None, cluster) => contexts.unused_name(cluster),
     };
     new.name.clone_from(&name);

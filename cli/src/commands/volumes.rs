@@ -301,5 +301,11 @@ async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure>
             row.state = "lost";
         }
     }
-    print_list(output, &rows, &operator)
+    print_list(output, &rows, &operator)?;
+
+    let unlisted = agents::unreachable(&agents).chain(&agents.recovered_agents);
+    if let Some(hosts) = super::abbreviated_list(unlisted.map(|agent| agent.hostname.as_str())) {
+        eprintln!("this list lacks the volumes of unreachable agents: {hosts}");
+    }
+    Ok(())
 }

@@ -68,7 +68,7 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
     let dns_server = config
         .dns
         .as_ref()
-        .map(|dns| dns::Server::start(dns, &config.program.role, directory_rx));
+        .map(|dns| dns::Server::start(dns, &config.program.role, directory_rx.clone()));
     let program = ServicesProgram {
         specs,
         standby_since: Some(Instant::now()),
@@ -77,7 +77,15 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
         mirror: None,
         config: config.clone(),
     };
-    Ok(Standby::at(listener, config.program, program)?)
+    let standby = Standby::at(listener, config.program, program)?;
+    // A server on a loopback address is private to its host, where a loopback address is a correct answer.
+    if let Some(address) = standby.program().dns() {
+        standby.report_dns(address, move || {
+            let directory = directory_rx.borrow().clone().filter(|_| !address.ip().is_loopback());
+            directory.map_or_else(Vec::new, |directory| directory.loopback_hosts())
+        });
+    }
+    Ok(standby)
 }
 
 /// Sets `TCP_USER_TIMEOUT`, so that the kernel closes a connection whose peer stops reading.
@@ -175,7 +183,7 @@ impl Program for ServicesProgram {
             .reconcile_timeout(Duration::ZERO);
         let mut driver = Driver::new(services, options);
         if let Some(store) = fenced_store {
-            driver = driver.with_store(store);
+            driver = driver.with_restores(store);
         }
         self.mirror = None;
         let guard = ClearDirectoryOnDrop(self.directory.clone());

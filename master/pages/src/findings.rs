@@ -7,9 +7,11 @@
 
 mod agent_problems;
 mod agents;
+mod backups;
 mod frameworks;
 mod masters;
 mod roles;
+mod schedulers;
 mod shares;
 mod stalls;
 #[cfg(test)]
@@ -35,13 +37,16 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 41] = [
+pub const KINDS: [(&str, Severity); 48] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
     ("master-behind", Severity::Warn),
+    ("master-unpromoted", Severity::Warn),
     ("master-disk-stalled", Severity::Bad),
     ("master-overloaded", Severity::Warn),
+    ("backup-old", Severity::Warn),
+    ("restored", Severity::Bad),
     ("mixed-versions", Severity::Note),
     ("agents-returning", Severity::Warn),
     ("agent-away", Severity::Bad),
@@ -55,6 +60,9 @@ pub const KINDS: [(&str, Severity); 41] = [
     ("network-failed", Severity::Bad),
     ("drain-slow", Severity::Warn),
     ("framework-away", Severity::Bad),
+    ("standby-away", Severity::Warn),
+    ("credential-stale", Severity::Warn),
+    ("dns-loopback", Severity::Warn),
     ("cluster-idle", Severity::Bad),
     ("role-below-share", Severity::Warn),
     ("role-starved", Severity::Warn),
@@ -74,6 +82,7 @@ pub const KINDS: [(&str, Severity); 41] = [
     ("job-restarts", Severity::Warn),
     ("job-memory", Severity::Warn),
     ("job-no-output", Severity::Warn),
+    ("job-local-state", Severity::Note),
     ("batch-stopped", Severity::Warn),
     ("batch-failed", Severity::Warn),
     ("batch-waiting", Severity::Note),
@@ -200,7 +209,10 @@ pub fn evaluate(model: &Model, now: Millis, rules: &[IgnoreRule]) -> Findings {
         agents::check(model, now, &mut filter, &mut list);
         agent_problems::check(model, &mut filter, &mut list);
         list.extend(versions::check(model, &mut filter));
+        list.extend(backups::check_age(model, now, &mut filter));
+        backups::check_differences(model, &mut filter, &mut list);
         frameworks::check(model, now, &mut filter, &mut list);
+        schedulers::check(model, &mut filter, &mut list);
         roles::check(model, now, &mut filter, &mut list);
         stalls::check(model, &mut filter, &mut list);
         shares::check(model, &mut filter, &mut list);

@@ -2,6 +2,7 @@
 
 mod masters;
 mod reached_share;
+mod scheduler_process;
 mod stall;
 mod statuses;
 mod stored_task;
@@ -16,6 +17,7 @@ use proffer_proto::v1::TaskState;
 
 pub use masters::Master;
 pub use reached_share::ReachedShare;
+pub use scheduler_process::SchedulerProcess;
 pub use stall::{Stall, StallKind};
 pub use statuses::Statuses;
 pub use stored_task::StoredTask;
@@ -56,12 +58,28 @@ pub struct Model {
     pub events: Vec<Event>,
     /// The used and total bytes of framework state.
     pub state_bytes: Option<(u64, u64)>,
+    /// `None` if the leader is too old to report them.
+    pub backups: Option<Backups>,
     /// The leader's request queues that are overloaded.
     pub queue_delays: Vec<QueueDelay>,
     pub stalls: Vec<Stall>,
     pub reached_shares: Vec<ReachedShare>,
+    /// The processes of all schedulers, including those of hidden frameworks. Only the leader has them.
+    pub schedulers: Vec<SchedulerProcess>,
+    /// True if the cluster key was rotated, and the leader still has the previous one.
+    pub has_rotated_key: bool,
+    /// The ids of the agents that have missed that rotation.
+    pub outdated_agents: Vec<String>,
     /// The resources that are held for waiting tasks, by role. `None` stands for the roles that the viewer cannot see.
     pub held: Vec<(Option<String>, Amounts)>,
+}
+
+/// The state of the leader's daily backups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Backups {
+    Off,
+    Missing,
+    Newest(Millis),
 }
 
 /// A standing delay in one of the leader's request queues: a waiting time that stays high, which shows overload.

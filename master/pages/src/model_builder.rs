@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
 
+use proffer_proto::internal::address;
 use proffer_proto::internal::link::Problem;
 use proffer_proto::internal::private_ports::refusals;
 use proffer_proto::masters::MastersList;
@@ -21,8 +22,8 @@ use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler
 use proffer_proto::{permissions, task_labels};
 
 use crate::model::{
-    Agent, AgentState, Amounts, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model, Offer,
-    QueueDelay, ReachedShare, Stall, Status, Task, TaskList, Workload, WorkloadMetric,
+    Agent, AgentState, Amounts, Backups, Event, Framework, FrameworkState, Instance, Machine, Master, Millis, Model,
+    Offer, QueueDelay, ReachedShare, SchedulerProcess, Stall, Status, Task, TaskList, Workload, WorkloadMetric,
 };
 use crate::roles;
 use crate::task_source::{ActiveTaskCount, TaskSource, role_of};
@@ -60,6 +61,12 @@ pub struct Responses {
     pub stalls: Vec<Stall>,
     /// The teams at their shares. Only the leader has them.
     pub reached_shares: Vec<ReachedShare>,
+    /// The processes of all schedulers, including those of hidden frameworks. Only the leader has them.
+    pub schedulers: Vec<SchedulerProcess>,
+    /// True if the cluster key was rotated, and the leader still has the previous one.
+    pub has_rotated_key: bool,
+    /// The ids of the agents that have missed that rotation.
+    pub outdated_agents: Vec<String>,
     /// The resources that are held for waiting tasks, by role. Only the leader has them.
     pub held: Vec<(Option<String>, Amounts)>,
     /// True if the caller cannot list all roles, so that fair shares cannot be computed.
@@ -72,6 +79,8 @@ pub mod metric {
     pub const STATE_BYTES: &str = "proffer/state_bytes";
     /// The limit on that size.
     pub const STATE_BYTES_MAX: &str = "proffer/state_bytes_max";
+    /// The time of this master's newest daily backup: 0 if it has failed to write any, and -1 if it takes none.
+    pub const LAST_BACKUP: &str = "proffer/last_backup_ms";
 
     /// When the metrics were taken, in Unix milliseconds by the leader's clock; 0 on other masters.
     pub const TIME: &str = "proffer/time_ms";
@@ -159,8 +168,16 @@ impl Model {
             events: responses.events.iter().map(event).collect(),
             masters: Master::read_all(now, &responses.masters, &metrics),
             stalls: responses.stalls.clone(),
+            backups: metrics.get(metric::LAST_BACKUP).map(|time| match *time {
+                ..0 => Backups::Off,
+                0 => Backups::Missing,
+                time => Backups::Newest(time),
+            }),
             reached_shares: responses.reached_shares.clone(),
             held: responses.held.clone(),
+            schedulers: responses.schedulers.clone(),
+            has_rotated_key: responses.has_rotated_key,
+            outdated_agents: responses.outdated_agents.clone(),
             ..Self::from_masters(now, &responses.masters)
         };
         for metric in &responses.metrics {
@@ -321,7 +338,7 @@ fn agent(agent: &get_agents::Agent) -> Agent {
     }
     let (info, registered) = (&agent.agent_info, agent.reregistered_time.or(agent.registered_time));
     Agent {
-        address: format!("{}:{}", agent_host(agent.pid.as_deref(), &info.hostname), info.port()),
+        address: address::join(agent_host(agent.pid.as_deref(), &info.hostname), info.port()),
         version: agent.version.clone(),
         disk_full: agent.disk_full(),
         state,

@@ -127,6 +127,11 @@ impl Rotation {
         rotation
     }
 
+    /// Returns the pin of the cluster key, if that has replaced a key which this master still has.
+    pub fn rotated_pin(&self) -> Option<Pin> {
+        self.keys.previous.is_some().then(|| self.keys.current.pin())
+    }
+
     /// Leads a rotation, up to requesting this master's restart.
     ///
     /// # Errors

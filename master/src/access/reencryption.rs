@@ -4,11 +4,12 @@
 //!
 //! Secrets are values in a reserved namespace of the masters' key-value store, encrypted ("sealed") with a key that is
 //! derived from the cluster key. A value keeps its nonce, by which schedulers recognize that it has not changed.
+//! The exception is a token of this cluster, which names the key.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_identity::{Authority, Purpose};
+use proffer_identity::{Authority, Kind, Purpose, Token};
 use proffer_master_core::{Answer, Caller};
 use proffer_proto::secrets::{NAMESPACE, SEALED};
 use proffer_proto::state::{Call, Entry, List, Put, answer, call};
@@ -42,7 +43,12 @@ pub(super) async fn reencrypt_once(previous: &Authority, authority: &Authority, 
     for Entry { key, value, version } in list_secrets(handle).await? {
         let value = value.unwrap_or_default();
         let sealed = value.strip_prefix(SEALED)?;
-        let Some(sealed) = new.reseal(&old, &key, sealed) else {
+        let plaintext = old.open(&key, sealed);
+        let resealed = match plaintext.and_then(|plaintext| renewed_token(&plaintext, previous, authority)) {
+            Some(token) => Some(new.seal_deterministically(&key, token.as_bytes())),
+            None => new.reseal(&old, &key, sealed),
+        };
+        let Some(sealed) = resealed else {
             continue;
         };
         let value = [SEALED, &sealed].concat().into();
@@ -56,6 +62,16 @@ pub(super) async fn reencrypt_once(previous: &Authority, authority: &Authority, 
         count += 1;
     }
     Some(count)
+}
+
+/// Returns the token for the new key, if the secret is a principal's token for the previous one. Only its pin changes.
+fn renewed_token(secret: &[u8], previous: &Authority, authority: &Authority) -> Option<String> {
+    let mut token: Token = str::from_utf8(secret).ok()?.trim().parse().ok()?;
+    if token.kind != Kind::Principal || token.pin != previous.pin() {
+        return None;
+    }
+    token.pin = authority.pin();
+    Some(token.to_string())
 }
 
 /// Lists all stored secrets, page by page.

@@ -157,6 +157,10 @@ pub enum Request {
     Metrics {
         reply: oneshot::Sender<MasterMetrics<PendingMetrics>>,
     },
+    /// A request for this master's copy of the registry, unless that may be outdated.
+    LocalBackup {
+        reply: oneshot::Sender<Option<RegistryBackup>>,
+    },
     /// A request for a backup of the registry.
     Backup {
         reply: oneshot::Sender<Result<RegistryBackup, MastersError>>,
@@ -312,15 +316,27 @@ pub struct EventCursor {
 pub struct Handle {
     pub(super) requests: Arc<queues::Sender<Request>>,
     pub(super) leader: watch::Receiver<Option<String>>,
+    pub(super) masters: watch::Receiver<Vec<String>>,
     pub(super) latest: watch::Receiver<EventCursor>,
     pub(super) access: watch::Receiver<Arc<Access>>,
     pub(super) written: Arc<WriteProgress>,
     pub(super) callers: Arc<CallerActivity>,
     pub(super) leader_clock: Arc<LeaderClock>,
     pub(super) next_id: Arc<AtomicU64>,
+    pub(super) last_backup: watch::Sender<Option<Duration>>,
 }
 
 impl Handle {
+    /// Returns the Unix time of this master's newest daily backup, or zero if it has failed to write any. Returns
+    /// `None` if it has not tried.
+    pub fn last_backup(&self) -> Option<Duration> {
+        *self.last_backup.borrow()
+    }
+
+    pub(crate) fn record_backup(&self, time: Duration) {
+        self.last_backup.send_replace(Some(time));
+    }
+
     /// Sends a request, and waits while its queue is full.
     ///
     /// # Errors
@@ -383,6 +399,11 @@ impl Handle {
     /// Subscribes to the leader's `host:port`.
     pub fn watch_leader(&self) -> watch::Receiver<Option<String>> {
         self.leader.clone()
+    }
+
+    /// Subscribes to the `host:port` of all voters and learners.
+    pub fn watch_masters(&self) -> watch::Receiver<Vec<String>> {
+        self.masters.clone()
     }
 
     /// Returns a view that reflects all answered requests, or `None` if this master is not the leader.

@@ -63,6 +63,7 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
     };
     let peers = Peers::start(me.clone(), peer_events, settings.dial.clone()).map_err(Error::Thread)?;
     let incoming = peers.incoming();
+    let masters = peers.watch_addresses();
     let publishers = Publishers { leader, latest, access };
     let prober = Prober::new(&requests);
     core.probes = prober.is_some();
@@ -91,11 +92,13 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
         handle: Handle {
             requests,
             leader: leader_receiver,
+            masters,
             latest: latest_receiver,
             access: access_receiver,
             written,
             callers,
             leader_clock,
+            last_backup: watch::Sender::new(None),
             next_id: Arc::default(),
         },
         incoming,

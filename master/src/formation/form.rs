@@ -41,6 +41,8 @@ pub struct BootstrapHandle {
     pub handshake: Handshake,
     /// The channel for peer calls, if the master forms a group with `--peers`.
     pub peer_calls: Option<mpsc::Sender<PeerCall>>,
+    /// Receives the address of each master of a formed group that makes contact, if this master listens for one.
+    pub group_contacts: Option<mpsc::Sender<String>>,
     /// The current blockers, for display.
     pub blocker_messages: watch::Receiver<Vec<String>>,
 }

@@ -17,6 +17,7 @@ mod fetch_key;
 mod form;
 mod founding;
 mod join;
+mod rival_group;
 mod state_machine;
 #[cfg(test)]
 mod tests;
@@ -27,4 +28,5 @@ pub use form::{BootstrapHandle, PeerCall, announce, form};
 pub use founding::check;
 pub(crate) use join::handshake;
 pub use join::join;
+pub use rival_group::RivalGroup;
 pub use state_machine::{Effect, Formation, Input};

@@ -108,6 +108,7 @@ pub struct Peers {
     /// `None` outside a runtime, where no connections are made.
     runtime: Option<runtime::Handle>,
     peers: Mutex<BTreeMap<u64, Peer>>,
+    addresses: watch::Sender<Vec<String>>,
     _tasks: Option<[AbortOnDrop; 2]>,
     _runtime: Option<BackgroundRuntime>,
 }
@@ -196,6 +197,7 @@ impl Peers {
             shared,
             runtime,
             peers: Mutex::default(),
+            addresses: watch::Sender::default(),
             _tasks: tasks,
             _runtime: None,
         }
@@ -206,8 +208,18 @@ impl Peers {
         Incoming::new(self.shared.clone())
     }
 
+    /// Subscribes to the registered addresses of all members, including this master.
+    pub fn watch_addresses(&self) -> watch::Receiver<Vec<String>> {
+        self.addresses.subscribe()
+    }
+
     /// Sets the members and their addresses from the registry. The map may include this master.
     pub fn set(&self, mut members: BTreeMap<u64, String>) {
+        let addresses = Vec::from_iter(members.values().cloned());
+        if *self.addresses.borrow() != addresses {
+            self.addresses.send_replace(addresses);
+        }
+
         members.remove(&self.shared.me.member);
         let member_ids = self.shared.address_book.set(members);
         let mut peers = self.peers.lock();

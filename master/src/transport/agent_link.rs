@@ -14,6 +14,7 @@ use std::task::Poll;
 
 use futures_util::{Stream, StreamExt as _};
 use proffer_master_core::ConnectionId;
+use proffer_proto::internal::address::MEMBERS_METADATA;
 use proffer_proto::internal::api::agent_link_server::AgentLink;
 use proffer_proto::internal::link::agent_message::Body;
 use proffer_proto::internal::link::{AgentMessage, MasterMessage};
@@ -26,7 +27,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::agent_history::AgentHistories;
 use super::client_certificate::Peer;
 use super::encoded_stream::{self, Placeholder};
-use super::status;
+use super::{membership, status};
 use crate::driver::{self, ClosedStream, Handle, QUEUED_PER_AGENT_MAX};
 use crate::encoded_event::EncodedEvent;
 use proffer_http::internal::stream_queue::{Outbox, QueueLimits, outbox};
@@ -41,15 +42,23 @@ pub(super) struct Service {
     address: String,
     limits: QueueLimits,
     histories: Arc<AgentHistories>,
+    membership: membership::Service,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, address: String, limits: QueueLimits, histories: Arc<AgentHistories>) -> Self {
+    pub(super) fn new(
+        handle: Handle,
+        address: String,
+        limits: QueueLimits,
+        histories: Arc<AgentHistories>,
+        membership: membership::Service,
+    ) -> Self {
         Self {
             handle,
             address,
             limits,
             histories,
+            membership,
         }
     }
 }
@@ -89,10 +98,13 @@ impl AgentLink for Service {
             credential,
             permits: Arc::new(Semaphore::new(QUEUED_PER_AGENT_MAX as usize)),
         };
+        let wants_members = request.metadata().contains_key(MEMBERS_METADATA);
+        let send_members = self.membership.clone().send_to_agent(outbox.side_sender());
         // Respond before the first message, because some clients send it only after the response.
         tokio::spawn(async move {
             tokio::select! {
                 () = link.read(request.into_inner(), outbox) => {}
+                () = send_members, if wants_members => {}
                 _ = closed => {}
             }
         });

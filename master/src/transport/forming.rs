@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Json, Response as HttpResponse};
 use axum::routing::get;
 use proffer_http::guard::is_grpc;
+use proffer_identity::Machine;
 use proffer_proto::internal::api::raft_server::{Raft, RaftServer};
 use proffer_proto::internal::raft::{
     Envelope, Founded as AnnouncementResponse, Founding as InitialConfig, Introduction as Handshake, JoinAnswer,
@@ -85,7 +86,15 @@ async fn unavailable(headers: HeaderMap) -> HttpResponse {
 
 #[tonic::async_trait]
 impl Raft for Service {
-    async fn deliver(&self, _: Request<Streaming<Envelope>>) -> Result<Response<StreamEnd>, Status> {
+    async fn deliver(&self, request: Request<Streaming<Envelope>>) -> Result<Response<StreamEnd>, Status> {
+        let has_key = matches!(client_certificate::machine(&request), Some(Machine::Master { .. }));
+        if has_key
+            && let Some(contacts) = &self.0.group_contacts
+            && let Some(envelope) = request.into_inner().message().await?
+        {
+            // One contact is enough.
+            let _ = contacts.try_send(envelope.from_address);
+        }
         Err(Status::unavailable(NOT_FORMED))
     }
 
@@ -96,6 +105,9 @@ impl Raft for Service {
     async fn introduce(&self, request: Request<Handshake>) -> Result<Response<Handshake>, Status> {
         let peer = request.into_inner();
         raft::check(&peer)?;
+        if self.0.group_contacts.is_some() {
+            return Err(Status::unavailable(NOT_FORMED));
+        }
         let Some(peer_calls) = &self.0.peer_calls else {
             return Err(Status::failed_precondition(
                 "this master was started with --join, and does not form a group with --peers",

@@ -25,6 +25,7 @@ mod keys;
 mod large_grpc_responses;
 mod listener;
 mod masters;
+mod membership;
 mod mesos_paths;
 mod operator;
 mod operator_http;
@@ -58,6 +59,7 @@ use proffer_proto::api::state_server::StateServer;
 use proffer_proto::internal::api::agent_link_server::AgentLinkServer;
 use proffer_proto::internal::api::audit_server::AuditServer;
 use proffer_proto::internal::api::certificates_server::CertificatesServer;
+use proffer_proto::internal::api::membership_server::MembershipServer;
 use proffer_proto::internal::api::principals_server::PrincipalsServer;
 use proffer_proto::internal::api::quotas_server::QuotasServer;
 use proffer_proto::internal::api::raft_server::RaftServer;
@@ -82,6 +84,7 @@ use crate::access::unauthenticated::UnauthenticatedCallers;
 use crate::access::unauthenticated_warning;
 use crate::config::PlainHttp;
 use crate::driver::Handle;
+use crate::formation::RivalGroup;
 use crate::peers::{Dial, Incoming};
 use proffer_http::internal::stream_queue::QueueLimits;
 
@@ -94,6 +97,8 @@ const CALL_BYTES_MAX: usize = 16 << 20;
 const JOIN_BYTES_MAX: usize = 16 << 10;
 /// The largest report of a request at a scheduler's control port.
 const AUDIT_BYTES_MAX: usize = 32 << 10;
+/// The largest heartbeat of a scheduler.
+const HEARTBEAT_BYTES_MAX: usize = 16 << 10;
 /// The largest envelope (batch of raft messages) from another master. An envelope holds at least one log entry, however
 /// large.
 const ENVELOPE_BYTES_MAX: usize = 64 << 20;
@@ -130,6 +135,7 @@ pub struct Security {
     pub plaintext: Option<PlainHttp>,
     /// The login codes of the web UI.
     pub codes: LoginCodes,
+    pub rival_group: RivalGroup,
 }
 
 /// Returns all routes of a master that belongs to a cluster.
@@ -148,10 +154,11 @@ pub fn router(
         audit,
         plaintext,
         codes,
+        rival_group,
     } = security;
     let scheduler = SchedulerServer::new(scheduler::Service::new(handle.clone(), limits));
     let me = incoming.me().clone();
-    let context = operator_http::Context::new(handle.clone(), me.clone(), description.clone());
+    let context = operator_http::Context::new(handle.clone(), me.clone(), description.clone(), rotation.clone());
     let forwarding = operator_http::forward::Forwarding::new(context.clone(), dial);
     let operator = OperatorServer::new(operator::Service {
         context: context.clone(),
@@ -163,8 +170,15 @@ pub fn router(
     };
     let submit = axum::routing::post(large_grpc_responses::submit).with_state(submit);
     let cluster = cluster_id::Cluster::new(&me.cluster_id, &description.cluster);
-    let link = agent_link::Service::new(handle.clone(), me.address.clone(), limits, context.histories.clone());
+    let link = agent_link::Service::new(
+        handle.clone(),
+        me.address.clone(),
+        limits,
+        context.histories.clone(),
+        context.membership.clone(),
+    );
     let link = AgentLinkServer::new(link);
+    let membership = MembershipServer::new(context.membership.clone()).max_decoding_message_size(HEARTBEAT_BYTES_MAX);
     let tasks = TasksServer::new(tasks::Service {
         context: context.clone(),
     });
@@ -226,6 +240,7 @@ pub fn router(
         handle: handle.clone(),
         incoming,
         initial_members,
+        rival_group,
     });
     let self_checked = |request: tonic::Request<()>| {
         revocation::mark_self_checked(request.extensions());
@@ -240,6 +255,7 @@ pub fn router(
         .add_service(principals)
         .add_service(InterceptedService::new(state, self_checked))
         .add_service(masters)
+        .add_service(InterceptedService::new(membership, self_checked))
         .add_service(backups)
         .add_service(InterceptedService::new(access, self_checked))
         .add_service(scoped_tokens)

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::TryStreamExt as _;
 use parking_lot::Mutex;
 use proffer_identity::Machine;
 use proffer_proto::internal::api::raft_server::Raft;
@@ -20,7 +21,7 @@ use super::client_certificate::machine;
 use super::status;
 use crate::config::host_and_port;
 use crate::driver::{self, Handle};
-use crate::formation;
+use crate::formation::{self, RivalGroup};
 use crate::peers::PROTOCOL;
 use crate::peers::{Dial, Incoming};
 use crate::work_directory::AUTHENTICATION_LEVEL;
@@ -91,6 +92,7 @@ pub(super) struct Service {
     pub(super) handle: Handle,
     pub(super) incoming: Incoming,
     pub(super) initial_members: InitialMembers,
+    pub(super) rival_group: RivalGroup,
 }
 
 impl Service {
@@ -115,7 +117,14 @@ impl Service {
 #[tonic::async_trait]
 impl Raft for Service {
     async fn deliver(&self, request: Request<Streaming<Envelope>>) -> Result<Response<StreamEnd>, Status> {
-        self.incoming.deliver(request.into_inner()).await.map(Response::new)
+        let has_key = matches!(machine(&request), Some(Machine::Master { .. }));
+        let envelopes = request.into_inner().inspect_ok(|envelope| {
+            let is_rival = has_key && envelope.cluster_id != self.incoming.me().cluster_id;
+            if is_rival && self.handle.watch_masters().borrow().len() == 1 {
+                self.rival_group.record_contact(&envelope.from_address);
+            }
+        });
+        self.incoming.deliver(envelopes).await.map(Response::new)
     }
 
     async fn send_snapshot(&self, request: Request<Streaming<SnapshotPiece>>) -> Result<Response<StreamEnd>, Status> {

@@ -73,6 +73,7 @@ const FILES: &[&str] = &[
     "proffer/access/v1/join.proto",
     "proffer/access/v1/keys.proto",
     "proffer/tasks/v1/tasks.proto",
+    "proffer/membership/v1/membership.proto",
     "proffer/link/v1/link.proto",
     "proffer/registry/v1/registry.proto",
     "proffer/raft/v1/raft.proto",

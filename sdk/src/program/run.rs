@@ -33,6 +33,13 @@ pub fn main<P: Program>(
 ) -> Result<(), P::Error> {
     start_logging(&args.log_level);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let standby = async {
+        args.master
+            .check_single_cluster()
+            .await
+            .map_err(Error::DifferentClusters)?;
+        standby.await
+    };
     runtime
         .map_err(Error::Start)?
         .block_on(run(args.address_file.as_deref(), standby))

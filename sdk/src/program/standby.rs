@@ -2,7 +2,7 @@
 //! scheduler.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::routing::get;
 use axum::serve::Listener;
@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use super::authorization::Guard;
 use super::control_tls::ControlTls;
 use super::handle::drive;
+use super::heartbeat::{self, DnsServer};
 use super::{Config, Error, Handle, LeadershipTerm, Program};
 use crate::framework_id_store::FrameworkIdStore;
 use crate::leadership::background_renewal::BackgroundRenewal;
@@ -28,8 +29,9 @@ pub struct Standby<P> {
     control: SocketAddr,
     pub(super) listener: ControlListener,
     tls: Arc<ControlTls>,
-    /// Renews the certificate until it is dropped.
-    _renewal: JoinSet<()>,
+    dns: Arc<OnceLock<DnsServer>>,
+    /// Renews the certificate and sends heartbeats until it is dropped.
+    _background: JoinSet<()>,
     program: P,
     /// The writes of earlier terms, for the repair after a restore.
     write_cache: WriteCache,
@@ -65,8 +67,13 @@ impl<P: Program> Standby<P> {
         let tls = Arc::new(ControlTls::new(&config));
         let policy = Arc::clone(&tls);
         let listener = ControlListener::with_tls(listener, tls.server.clone(), Arc::new(move || policy.is_required()));
+        let dns = Arc::default();
+        let mut background = JoinSet::new();
+        background.spawn(Arc::clone(&tls).renew_periodically(config.masters.clone()));
+        background.spawn(heartbeat::send_periodically(config.clone(), control, Arc::clone(&dns)));
         Ok(Self {
-            _renewal: JoinSet::from_iter([Arc::clone(&tls).renew_periodically(config.masters.clone())]),
+            dns,
+            _background: background,
             config,
             control,
             listener,
@@ -80,6 +87,16 @@ impl<P: Program> Standby<P> {
     /// Returns the address of the control port.
     pub fn control(&self) -> SocketAddr {
         self.control
+    }
+
+    /// Reports the DNS server of the services scheduler to the masters. This is not released API.
+    #[doc(hidden)]
+    pub fn report_dns(&self, address: SocketAddr, loopback_hosts: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+        let loopback_hosts = Box::new(loopback_hosts);
+        self.dns.get_or_init(|| DnsServer {
+            address,
+            loopback_hosts,
+        });
     }
 
     /// Returns the program.

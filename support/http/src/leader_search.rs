@@ -141,6 +141,11 @@ impl LeaderSearch {
         }
     }
 
+    /// Replaces the list of masters, after the group has changed.
+    pub fn set_masters(&mut self, masters: Vec<String>) {
+        self.masters = masters;
+    }
+
     /// Advances to the next master, and returns its address.
     pub fn next_candidate(&mut self) -> String {
         // The round is exhausted here only if the caller cancelled an attempt without reporting its result.

@@ -25,6 +25,7 @@ pub(crate) fn brief(body: &master_message::Body) -> String {
         Body::HistoryRequest(_) => "history request".to_owned(),
         Body::Vacancies(_) => "vacancies".to_owned(),
         Body::PrivatePorts(_) => "private ports".to_owned(),
+        Body::Members(_) => "members".to_owned(),
         Body::NextKey(_) => "next key".to_owned(),
         Body::Access(access) => format!("access {}", if access.closed { "closed" } else { "open" }),
     }

@@ -37,6 +37,7 @@ mod local_cluster;
 mod logs;
 mod master_restart;
 mod masters;
+mod membership;
 mod mesos_go;
 mod mesos_json;
 mod mistakes;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use proffer_network::Network;
+use proffer_proto::internal::address;
 use proffer_proto::{permissions, v1};
 
 use super::{Launcher, invalid};
@@ -32,7 +33,7 @@ impl Endpoint {
         let mut names = network.joined.iter().map(|joined| joined.name.as_str());
         match names.any(|name| name == proffer_network::DEFAULT) {
             true => format!("{}:{port}", proffer_network::HOST_ADDRESS),
-            false => format!("{host}:{port}"),
+            false => address::join(&host.to_string(), port),
         }
     }
 }
@@ -143,6 +144,7 @@ impl Launcher {
             .flat_map(|joined| &joined.addresses);
         let host = task_environment::HostContext {
             hostname: &config.hostname,
+            masters: &self.masters.all().join(","),
             address: addresses.next().copied().unwrap_or(config.address),
             role,
             sandbox: &path,

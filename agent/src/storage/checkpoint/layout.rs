@@ -5,6 +5,7 @@
 //! ├── executors.sock                          the socket of the executor API
 //! ├── certificate                             0600, the agent's certificate and private key
 //! ├── access                                  0600, the access policy last received from the masters
+//! ├── masters, dns-servers                    0600, the addresses last received from the masters
 //! ├── private-ports                           0600, the cluster's private ports: see `container::private_ports`
 //! ├── lock                                    0600, locked by the running agent
 //! ├── journal                                 0600, the checkpointed state: see `journal`
@@ -88,6 +89,14 @@ impl Layout {
     /// The access policy last received from the masters.
     pub fn access_policy(&self) -> PathBuf {
         self.work.join("access")
+    }
+
+    pub(crate) fn masters(&self) -> PathBuf {
+        self.work.join("masters")
+    }
+
+    pub(crate) fn dns_servers(&self) -> PathBuf {
+        self.work.join("dns-servers")
     }
 
     pub(crate) fn private_ports(&self) -> PathBuf {

@@ -30,8 +30,8 @@ pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
             rotated.missed
         );
     }
-    text += "users and programs that were not connected need `proffer access renew NAME`\nso does a token in a secret, \
-         such as that of the ingress: pipe the new one into `proffer secret put SECRET`\nback up the new cluster.key\n";
+    text += "users and programs that were not connected need `proffer access renew NAME`\n`proffer status` names \
+         the schedulers that could not store their new token\nback up the new cluster.key\n";
     Ok(output::text(&suggestion::text(&text))?)
 }
 

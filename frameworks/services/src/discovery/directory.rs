@@ -101,6 +101,17 @@ pub struct InstanceEntry {
 pub type Addresses = BTreeMap<String, Arc<[IpAddr]>>;
 
 impl Directory {
+    /// Returns the host names of instances that resolve to a loopback address, such as Debian's 127.0.1.1.
+    pub(crate) fn loopback_hosts(&self) -> Vec<String> {
+        let instances = self.all.services.values().flat_map(|service| &service.instances);
+        let hosts: BTreeSet<&String> = instances
+            .filter(|instance| instance.addresses.iter().any(IpAddr::is_loopback))
+            .map(|instance| &instance.host)
+            .filter(|host| host.parse::<IpAddr>().is_err())
+            .collect();
+        hosts.into_iter().cloned().collect()
+    }
+
     /// Creates an empty directory whose first change gets `index + 1`.
     pub fn new(index: u64) -> Self {
         let view = View {

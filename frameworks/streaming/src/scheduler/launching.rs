@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use proffer_sdk::offers::Placement;
 use proffer_sdk::operator::AccessClient;
+use proffer_sdk::proto::internal::restore::label_launch;
 use proffer_sdk::proto::v1::{FrameworkId, OfferId};
 use proffer_sdk::{Context, Gang, Masters};
 use proffer_stream_engine::job_id;
@@ -17,8 +18,9 @@ use proffer_stream_engine::job_id;
 use super::demand::decline;
 use super::event_loop::{Message, Streaming};
 use super::job::{Job, JobPhase, NextAttempt, PlacementNeed};
-use super::placement::WorkerRequest;
+use super::placement::{WorkerRequest, on_host};
 use super::record::{Attempt, Millis, Record, Worker};
+use super::restores::LaunchLabel;
 use super::store::is_stored;
 use super::stored_job::StoredJob;
 use super::{JobSpec, StoreError, script, worker};
@@ -57,6 +59,10 @@ impl Streaming {
                 unplaced.push(request);
                 continue;
             };
+            if !self.suits_state_host(&name, &placements) {
+                decline(context, offers, Duration::ZERO);
+                continue;
+            }
             match request.kept {
                 None => self.launch(context, &name, placements, offers, Duration::ZERO).await,
                 Some(kept) => {
@@ -74,6 +80,17 @@ impl Streaming {
         unplaced.retain(|request| self.roles.subscribed().contains(&request.role));
         self.declare_demand(context, unplaced);
         self.track_waiting(context, &waiting);
+    }
+
+    /// Returns false if a new job is spread over hosts, although its store is local. It then asks for the first of them.
+    fn suits_state_host(&mut self, name: &str, placements: &[Placement]) -> bool {
+        let now = self.now();
+        let Some((job, first)) = self.jobs.get_mut(name).zip(placements.first()) else {
+            return true;
+        };
+        job.propose_state_host(&self.config.store, &first.hostname);
+        job.required_host(now)
+            .is_none_or(|host| placements.iter().all(|placement| placement.hostname == host))
     }
 
     /// The jobs that may need placements. Those without workers come first, and then those that have waited longest.
@@ -101,13 +118,15 @@ impl Streaming {
             avoided.extend(self.avoidance.unresponsive_agents(now));
             avoided.extend(self.draining.keys().map(String::as_str));
         }
+        let mut constraints = job.options().constraints.clone();
+        constraints.extend(job.required_host(now).map(on_host));
         Some(WorkerRequest {
             avoided: avoided.into_iter().map(str::to_owned).collect(),
             id,
             workload: Some(job.record().name().to_owned()),
             role: spec.role_or(&self.config.role).to_owned(),
             shape: worker::shape(spec, job.options(), &self.config.role),
-            constraints: job.options().constraints.clone(),
+            constraints,
             least,
             most,
             kept,
@@ -182,6 +201,7 @@ impl Streaming {
             return self.postpone(context, name, offers, Err(error));
         }
 
+        let label = LaunchLabel::new(&id, &stored);
         let StoredJob {
             record,
             lineage,
@@ -207,11 +227,12 @@ impl Streaming {
         for (index, (worker, placement)) in attempt.workers.iter().zip(&placements).enumerate() {
             assignment.index = index;
             let task = worker::task(spec, job.options(), &self.config, &assignment, &worker.task_id);
-            let task = task
+            let mut task = task
                 .long_running()
                 .workload(name)
                 .for_request(request_id(&record))
                 .at(placement);
+            label_launch(&mut task, &label);
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             let task = worker::with_secret(task, resume::VARIABLE, &resume);
@@ -253,7 +274,7 @@ impl Streaming {
             program: script::program(&record.versions),
             epoch_ms: spec.epoch_ms,
             store: spec.store.clone().unwrap_or_else(|| self.config.store.clone()),
-            masters: self.config.masters.to_string(),
+            masters: self.config.masters.known_addresses().join(","),
             namespace: self.config.namespace(),
             begin,
             version,

@@ -268,6 +268,7 @@ impl World {
                 });
                 format!("vacancies [{}]", vacancies.collect::<Vec<_>>().join(", "))
             }
+            Body::Members(_) => unreachable!("the transport sends the members"),
             Body::NextKey(_) => unreachable!("the core knows no keys"),
         }
     }

@@ -23,6 +23,7 @@ const DRAIN_OVERRUN_MAX: Millis = 60_000;
 pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
     check_reregistration(model, now, filter, findings);
     check_unresponsive(model, now, filter, findings);
+    check_certificates(model, now, filter, findings);
     check_disk_full(model, filter, findings);
     check_network(model, filter, findings);
     check_slow_drains(model, now, filter, findings);
@@ -49,6 +50,32 @@ fn check_reregistration(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_
         link: "Show the agents",
         command: "proffer agents".to_owned(),
         ..Finding::new("agents-returning", sentence)
+    });
+}
+
+fn check_certificates(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, findings: &mut Vec<Finding>) {
+    // An agent presents its new certificate when it reregisters.
+    if model.outdated_agents.is_empty() || !has_lasted(model.elected, now, FAILOVER_GRACE) {
+        return;
+    }
+    let ids = std::collections::BTreeSet::from_iter(&model.outdated_agents);
+    let outdated = model.agents.iter().filter(|agent| ids.contains(&agent.id));
+    let outdated = Vec::from_iter(outdated.filter(|agent| filter.should_report("credential-stale", &agent.host)));
+    let subject = match &outdated[..] {
+        [] => return,
+        [only] => format!("The agent on {} has", only.host),
+        several => format!("{} agents have", count(several.len() as u64)),
+    };
+    findings.push(Finding {
+        reason: "Restart each such agent with a new token from `proffer access join`.".to_owned(),
+        names: outdated.iter().map(|agent| agent.host.clone()).collect(),
+        page: crate::links::agent(&outdated[0].id),
+        link: "Show the agent",
+        command: "proffer access status".to_owned(),
+        ..Finding::new(
+            "credential-stale",
+            format!("{subject} a certificate of an earlier cluster key."),
+        )
     });
 }
 

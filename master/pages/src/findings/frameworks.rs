@@ -3,6 +3,7 @@
 //! A throttled framework gets fewer offers, or none. Each `*_GRACE` constant is how long a
 //! condition may last, in milliseconds, before it is reported.
 
+use super::schedulers::rotation_advice;
 use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;
 use crate::model::{FrameworkState, Millis, Model};
@@ -55,7 +56,7 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
                 tasks => format!("Its {} tasks {kill_notice}. Restart its scheduler.", count(tasks)),
             };
             findings.push(Finding {
-                reason,
+                reason: reason + &rotation_advice(model, &framework.principal),
                 names: vec![name.clone()],
                 since,
                 page: links::framework(&framework.id),

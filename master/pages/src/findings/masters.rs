@@ -30,6 +30,8 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             .filter_map(|master| lack_of_progress(master, filter)),
     );
     findings.extend(model.masters.iter().filter_map(|master| low_disk(master, filter)));
+    let learners = model.masters.iter().filter(|master| master.role == "learner");
+    findings.extend(learners.filter_map(|learner| unpromoted(model, learner, filter)));
     findings.extend(lack_of_voters(model, now, filter));
     findings.extend(overload(model, now, filter));
     if let Some((used, limit)) = model.state_bytes
@@ -46,6 +48,26 @@ pub(super) fn check(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, f
             ..finding("space-low", sentence)
         });
     }
+}
+
+fn unpromoted(model: &Model, learner: &Master, filter: &mut IgnoreFilter<'_>) -> Option<Finding> {
+    let Master { id, address, .. } = learner;
+    let command = match model.voters().find(|voter| voter.address == *address) {
+        _ if learner.is_unreachable() => format!("proffer masters rm {id}"),
+        Some(predecessor) => format!("proffer masters add {id} --replaces {}", predecessor.id),
+        None => format!("proffer masters add {id}"),
+    };
+    let reason = if learner.is_unreachable() {
+        "It is unreachable. Start it, or remove it."
+    } else {
+        "It does not vote or count towards the quorum until you promote it."
+    };
+    filter.should_report("master-unpromoted", address).then(|| Finding {
+        reason: reason.to_owned(),
+        names: vec![address.clone()],
+        command,
+        ..finding("master-unpromoted", format!("The master {address} is only a learner."))
+    })
 }
 
 fn low_disk(master: &Master, filter: &mut IgnoreFilter<'_>) -> Option<Finding> {

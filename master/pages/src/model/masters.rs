@@ -8,6 +8,7 @@ use proffer_proto::masters::master::Role;
 /// A master of the group. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Default)]
 pub struct Master {
+    pub id: u64,
     /// Its `host:port`.
     pub address: String,
     /// Its raft role: `voter`, `learner` or `leaving`.
@@ -57,6 +58,7 @@ impl Master {
     pub(crate) fn read_all(now: i64, list: &MastersList, metrics: &HashMap<&str, i64>) -> Vec<Self> {
         let since = |metric: String| metrics.get(&*metric).map(|duration| now - duration);
         let read = |master: &proffer_proto::masters::Master| Self {
+            id: master.id,
             address: master.address.clone(),
             role: match master.role() {
                 Role::Voter => "voter",

@@ -6,7 +6,7 @@ use proffer_proto::internal::shares::Tenant;
 
 use super::{NOW, healthy, troubled};
 use crate::Model;
-use crate::model::{AgentState, FrameworkState, QueueDelay, ReachedShare, Stall, StallKind};
+use crate::model::{AgentState, FrameworkState, QueueDelay, ReachedShare, SchedulerProcess, Stall, StallKind};
 
 const HOUR: i64 = 3_600_000;
 
@@ -20,7 +20,22 @@ pub fn with_every_finding() -> Vec<Model> {
     let mut clusters = vec![
         troubled(400, 4000),
         with(|model| model.leader = None),
+        with(|model| model.masters[1].role = "learner"),
+        with(|model| model.outdated_agents = vec![model.agents[3].id.clone()]),
+        with(|model| {
+            let process = |away_since| SchedulerProcess {
+                principal: model.frameworks[0].principal.clone(),
+                framework: model.frameworks[0].name.clone(),
+                address: "n1:8090".to_owned(),
+                away_since,
+                has_stale_credential: true,
+                loopback_hosts: vec!["n1".to_owned()],
+            };
+            model.schedulers = vec![process(None), process(Some(NOW - HOUR))];
+        }),
         with(|model| model.masters[1].behind_since = Some(NOW - HOUR)),
+        with(|model| model.backups = Some(crate::model::Backups::Missing)),
+        with(|model| "restored".clone_into(&mut model.workloads[0].kind)),
         with(|model| model.masters[1].disk_stalled_since = Some(NOW - HOUR)),
         with(|model| model.masters[1].version = "0.1.4+0a1b2c3d".to_owned()),
         with(|model| model.agents[3].version = "0.1.4+0a1b2c3d".to_owned()),
@@ -82,6 +97,7 @@ pub fn with_every_finding() -> Vec<Model> {
         "job-restarts",
         "job-memory",
         "job-no-output",
+        "job-local-state",
         "batch-stopped",
         "batch-failed",
         "batch-waiting",

@@ -42,7 +42,8 @@ use proffer_master_core::Caller;
 use routes::Route;
 
 use super::agent_history::AgentHistories;
-use super::{MasterDescription, error_responses};
+use super::{MasterDescription, error_responses, membership};
+use crate::access::key_rotation::Rotation;
 use crate::driver::Handle;
 use crate::peers::LocalMember;
 use crate::view::Readers;
@@ -55,6 +56,9 @@ pub(super) struct Context {
     pub(super) description: MasterDescription,
     pub(super) readers: Readers,
     pub(super) histories: Arc<AgentHistories>,
+    pub(super) membership: membership::Service,
+    /// `None` if this master has no key.
+    rotation: Option<Arc<Rotation>>,
     /// The request's caller.
     pub(super) caller: Caller,
     master_metrics: Arc<metrics::Cache>,
@@ -62,9 +66,16 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(handle: Handle, me: LocalMember, description: MasterDescription) -> Self {
+    pub(super) fn new(
+        handle: Handle,
+        me: LocalMember,
+        description: MasterDescription,
+        rotation: Option<Arc<Rotation>>,
+    ) -> Self {
         Self {
             readers: Readers::new(handle.clone()),
+            membership: membership::Service::start(handle.clone(), &me.address),
+            rotation,
             handle,
             me,
             description,

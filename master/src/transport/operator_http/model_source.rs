@@ -4,10 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use proffer_http::HttpError;
+use proffer_identity::{Machine, Pin};
 use proffer_master_core::Timestamp;
 use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
-use proffer_pages::model::{Amounts, Millis, ReachedShare, Stall, StallKind};
+use proffer_pages::model::{Amounts, Millis, ReachedShare, SchedulerProcess, Stall, StallKind};
 use proffer_pages::model_builder::Responses;
 use proffer_pages::task_source::{ActiveTaskCount, TaskSource};
 use proffer_proto::masters::MastersList;
@@ -26,6 +27,8 @@ pub(in crate::transport) struct ModelSource {
     pub(in crate::transport) view: Arc<View>,
     metrics: Vec<Metric>,
     masters: MastersList,
+    schedulers: Vec<SchedulerProcess>,
+    rotated_pin: Option<Pin>,
 }
 
 struct ViewTasks(Arc<View>);
@@ -38,6 +41,8 @@ impl ModelSource {
         );
         Ok(Self {
             metrics: metrics?,
+            schedulers: context.membership.scheduler_processes(),
+            rotated_pin: context.rotation.as_ref().and_then(|rotation| rotation.rotated_pin()),
             masters: masters.unwrap_or_default(),
             view: context.readers.view(visibility).await?,
         })
@@ -45,7 +50,13 @@ impl ModelSource {
 
     /// Builds the model. For a large cluster this is too slow for a thread of the runtime.
     pub(in crate::transport) fn build(self, events: Vec<get_events::Event>) -> Model {
-        let Self { view, metrics, masters } = self;
+        let Self {
+            schedulers,
+            rotated_pin,
+            view,
+            metrics,
+            masters,
+        } = self;
         let read = |kind| view.read(kind).unwrap_or_default();
         let held = |(role, held): (Option<&str>, Resources)| (role.map(str::to_owned), Amounts::of(&held.to_wire()));
         let responses = Responses {
@@ -71,6 +82,9 @@ impl ModelSource {
                 .map(reached_share)
                 .collect(),
             held: view.held_resources().into_iter().map(held).collect(),
+            schedulers,
+            has_rotated_key: rotated_pin.is_some(),
+            outdated_agents: rotated_pin.map_or_else(Vec::new, |pin| outdated_agents(&view, pin)),
             hides_roles: !view.visibility().lists_all(),
         };
         let state = GetState {
@@ -80,6 +94,15 @@ impl ModelSource {
         };
         Model::read(now(), &state, ViewTasks(view), &responses)
     }
+}
+
+/// Returns the ids of the agents whose certificates were signed by an earlier cluster key.
+fn outdated_agents(view: &View, pin: Pin) -> Vec<String> {
+    let is_outdated = |credential: &str| !Machine::is_issued_under(credential, pin);
+    let agents = view
+        .agents()
+        .filter(|agent| agent.credential().is_some_and(is_outdated));
+    agents.map(|agent| agent.id().value.clone()).collect()
 }
 
 pub(super) fn stall(stall: &proffer_master_core::Stall) -> Stall {

@@ -43,6 +43,8 @@ pub const METHODS: &[(&str, RequiredPermission, DuringElection)] = &[
     ("/proffer.api.v1.Masters/Add", Cluster(Right::Operate), Hold),
     ("/proffer.api.v1.Masters/Remove", Cluster(Right::Operate), Hold),
     ("/proffer.api.v1.Masters/Transfer", Cluster(Right::Operate), Hold),
+    ("/proffer.api.v1.Membership/Watch", Authenticated, Serve),
+    ("/proffer.api.v1.Membership/Report", Run, Hold),
     // A backup contains the data of all roles.
     ("/proffer.api.v1.Backups/Take", Cluster(Right::Admin), Hold),
     ("/proffer.api.v1.Access/Submit", PerCall, Hold),

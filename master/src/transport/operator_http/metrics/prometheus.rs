@@ -42,14 +42,39 @@ pub(super) fn page(context: &Context, master_metrics: &MasterMetrics, visibility
     masters(text, context, master_metrics);
     queues(text, context, master_metrics);
     log(text, context);
+    backups(text, context);
     if let Some(cluster) = &master_metrics.cluster {
         agents(text, cluster);
         frameworks(text, cluster);
+        schedulers(text, context);
         tasks(text, cluster);
+        workloads(text, cluster);
         roles::write(text, cluster, visibility);
     }
     process::write(text);
     page
+}
+
+fn backups(page: &mut Page, context: &Context) {
+    let age = context
+        .handle
+        .last_backup()
+        .map(|time| proffer_units::unix_time::now().saturating_sub(time));
+    page.gauge(
+        "proffer_master_backup_age_seconds",
+        "Age of this master's newest daily backup; 0 without --backup-dir",
+    )
+    .is(age.unwrap_or_default().as_secs());
+}
+
+fn workloads(page: &mut Page, cluster: &Cluster) {
+    let mut findings = page.gauge(
+        "proffer_master_workload_findings",
+        "Number of workloads with the finding `restored` or `job-local-state`",
+    );
+    for (finding, count) in &cluster.workload_findings {
+        findings.by([("finding", *finding)], *count);
+    }
 }
 
 fn masters(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
@@ -263,6 +288,22 @@ fn frameworks(page: &mut Page, cluster: &Cluster) {
     .is(cluster.state_bytes);
     page.gauge("proffer_master_state_max_bytes", "Limit on the size of that state")
         .is(cluster.state_bytes_max);
+}
+
+fn schedulers(page: &mut Page, context: &Context) {
+    let processes = context.membership.scheduler_processes();
+    let running = || processes.iter().filter(|process| process.away_since.is_none());
+    let away = processes.iter().filter(|process| process.away_since.is_some());
+    let last_standbys = away.filter(|process| process.running_peers(&processes) == 1);
+    let stale = running().filter(|process| process.has_stale_credential);
+    let on_loopback = running().filter(|process| !process.loopback_hosts.is_empty());
+    page.gauge(
+        "proffer_master_scheduler_problems",
+        "Number of processes of schedulers with a warning, by the name of the finding",
+    )
+    .by([("finding", "standby-away")], last_standbys.count())
+    .by([("finding", "credential-stale")], stale.count())
+    .by([("finding", "dns-loopback")], on_loopback.count());
 }
 
 fn tasks(page: &mut Page, cluster: &Cluster) {
