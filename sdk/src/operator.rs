@@ -8,6 +8,7 @@ use proffer_proto::access::Right;
 use proffer_proto::agent_rights::right_for;
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
 use proffer_proto::api::operator_client::OperatorClient as GrpcClient;
+use proffer_proto::internal::address;
 use proffer_proto::v1::{AgentInfo, FileInfo, FrameworkId, TaskId, agent, master};
 use tonic::Streaming;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -396,7 +397,7 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, CallError> {
 pub fn agent_address(agent: &master::response::get_agents::Agent) -> String {
     match agent.pid().rsplit_once('@') {
         Some((_, address)) => address.to_owned(),
-        None => format!("{}:{}", agent.agent_info.hostname, agent.agent_info.port()),
+        None => address::join(&agent.agent_info.hostname, agent.agent_info.port()),
     }
 }
 
@@ -406,7 +407,7 @@ fn has_address(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
         return false;
     };
     let registered_ip = pid.and_then(|pid| pid.rsplit_once(':')).map(|(host, _)| host);
-    port.parse() == Ok(info.port()) && (host == info.hostname || Some(host) == registered_ip)
+    port.parse() == Ok(info.port()) && (address == address::join(&info.hostname, port) || Some(host) == registered_ip)
 }
 
 fn missing(field: &str) -> CallError {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use clap::ArgAction;
 use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
+use proffer_proto::internal::address::IPV6_ATTRIBUTE;
 use proffer_proto::v1;
 use proffer_proto::v1::capability_info::Capability;
 use proffer_settings::Origins;
@@ -546,8 +547,13 @@ impl Config {
         if advertise.is_none() {
             address::warn_of_loopback(args.listen, &args.master);
         }
+        let address = address::detect_address(names, &published_addresses, listen_ip, &args.master);
+        let mut attributes = syntax::attributes(&args.attributes)?;
+        if address.is_ipv6() && attributes.iter().all(|attribute| attribute.name != IPV6_ATTRIBUTE) {
+            attributes.push(crate::container::networks::text(IPV6_ATTRIBUTE, address.to_string()));
+        }
         Ok(Self {
-            address: address::detect_address(names, &published_addresses, listen_ip, &args.master),
+            address,
             published_addresses,
             allowed_hosts: args.allowed_hosts.into_iter().filter(|name| !name.is_empty()).collect(),
             masters: args.master,
@@ -562,7 +568,7 @@ impl Config {
                 .unwrap_or_else(|| crate::container::cgroups::default_root(&instance)),
             resources,
             disk_is_detected,
-            attributes: syntax::attributes(&args.attributes)?,
+            attributes,
             domain: args.domain,
             isolation,
             disk,

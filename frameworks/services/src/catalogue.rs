@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::Serialize;
 
+use proffer_proto::internal::address;
+
 use crate::claims::Claims;
 use crate::plan::agent_outage::Outage;
 use crate::plan::min_ready::MinReady;
@@ -122,7 +124,7 @@ impl Catalogue {
         let endpoints = self.endpoints().into_iter();
         endpoints
             .filter(|endpoint| endpoint.service == service && endpoint.name == port_name)
-            .map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
+            .map(|endpoint| address::join(&endpoint.host, endpoint.port))
             .collect()
     }
 }

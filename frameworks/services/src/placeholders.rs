@@ -7,9 +7,10 @@ mod held_addresses;
 mod member_format;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use proffer_proto::Rejection;
+use proffer_proto::internal::address::{self, IPV6_ATTRIBUTE};
 
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
 pub use held_addresses::{AddressSource, AddressUse};
@@ -179,14 +180,27 @@ fn accepted_placeholders(ports: &[&str]) -> String {
 /// Expands the placeholders. An invalid template is returned unchanged.
 pub fn fill(template: &str, context: &InstanceContext<'_>) -> String {
     let mut expanded = String::with_capacity(template.len());
-    for part in tokenize(template) {
+    let mut parts = tokenize(template).peekable();
+    while let Some(part) = parts.next() {
         match part {
             Ok(Part::Text(text)) => expanded.push_str(text),
-            Ok(Part::Value(name)) => expanded.push_str(&name.value(context)),
+            Ok(Part::Value(name)) => {
+                let precedes_colon = matches!(parts.peek(), Some(Ok(Part::Text(text))) if text.starts_with(':'));
+                push_value(&mut expanded, &name.value(context), precedes_colon);
+            }
             Err(_) => return template.to_owned(),
         }
     }
     expanded
+}
+
+/// Appends a value. An IPv6 address before a colon gets brackets, so that `{{host}}:80` works with every host.
+fn push_value(text: &mut String, value: &str, precedes_colon: bool) {
+    if precedes_colon && value.parse::<Ipv6Addr>().is_ok() {
+        text.extend(["[", value, "]"]);
+    } else {
+        text.push_str(value);
+    }
 }
 
 fn placeholders(template: &str) -> impl Iterator<Item = Placeholder<'_>> {
@@ -275,8 +289,9 @@ impl<'a> Placeholder<'a> {
             Self::Instance { offset } => (u64::from(context.instance) + u64::from(*offset)).to_string(),
             Self::Instances => context.instances.to_string(),
             Self::Host => context.agent.hostname.clone(),
-            Self::BindAddress => match context.agent.hostname.parse::<IpAddr>() {
+            Self::BindAddress => match context.agent.hostname.trim_matches(['[', ']']).parse::<IpAddr>() {
                 Ok(address) => address.to_string(),
+                Err(_) if context.agent.value(IPV6_ATTRIBUTE).is_some() => "::".to_owned(),
                 Err(_) => "0.0.0.0".to_owned(),
             },
             Self::Agent => context.agent.agent_id.clone(),
@@ -288,7 +303,7 @@ impl<'a> Placeholder<'a> {
                 let address = |(index, host, ports): &Member<'_>| {
                     let is_peer = *index != context.instance && !host.is_empty();
                     let port = port(ports, name).filter(|_| is_peer)?;
-                    Some(format!("{host}:{port}"))
+                    Some(address::join(host, port))
                 };
                 context.peers.iter().filter_map(address).collect::<Vec<_>>().join(",")
             }
@@ -310,7 +325,7 @@ impl AddressPart {
             (Self::FirstPort, Some((_, port))) => port.to_string(),
             _ => {
                 let listed = addresses.iter().take(SERVICE_ADDRESSES_MAX);
-                let listed: Vec<String> = listed.map(|(host, port)| format!("{host}:{port}")).collect();
+                let listed: Vec<String> = listed.map(|(host, port)| address::join(host, port)).collect();
                 listed.join(",")
             }
         }

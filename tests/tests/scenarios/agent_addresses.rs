@@ -6,6 +6,8 @@ use anyhow::{Context as _, ensure};
 use proffer_tests::site::{Layout, Site};
 use proffer_tests::until;
 
+use crate::membership::wait_for_findings;
+
 const LAYOUT: Layout = Layout {
     name: "agent-addresses",
     hosts: &[("control", &["m1", "s1"]), ("worker", &["a1"])],
@@ -83,5 +85,42 @@ fn checks_use_the_host_name_and_an_agent_on_loopback_is_reported() -> anyhow::Re
         until("the finding", is_reported).await?;
         restart(site, &["--listen", &address]).await?;
         user.retry(&logs).await.map(drop)
+    })
+}
+
+#[test]
+#[ignore = "run by .ci/run services"]
+fn loopback_answers_of_dns_are_reported_and_an_ipv6_address_works() -> anyhow::Result<()> {
+    let name = "agent-ipv6";
+    Layout { name, ..LAYOUT }.run(async |site| {
+        for (host, address) in [
+            ("control", "fd66::1/64"),
+            ("worker", "fd66::2/64"),
+            ("client", "fd66::3/64"),
+        ] {
+            let namespace = format!("--net={}", site.hosts.namespace_file(host).display());
+            let add = [&namespace, "ip", "address", "add", address, "dev", "eth0", "nodad"];
+            ensure!(Command::new("nsenter").args(add).status()?.success());
+        }
+        let args = &mut site.process("s1").spec_mut().args;
+        args.retain(|arg| !arg.starts_with("--dns="));
+        args.push("--dns=[::]:8053".to_owned());
+        site.restart("s1").await?;
+        restart(site, &["--listen=[::]:5051", "--hostname=localhost"]).await?;
+        let file = site.data.join("service.yaml").display().to_string();
+        std::fs::write(&file, SERVICE.replace("{{host}}", "{{bind_address}}"))?;
+        site.user.retry(&["service", "run", &file]).await?;
+        wait_for_findings(&site.admin, "dns-loopback", 1).await?;
+
+        restart(site, &["--listen=[fd66::2]:5051", "--hostname=fd66::2"]).await?;
+        wait_for_findings(&site.admin, "dns-loopback", 0).await?;
+        site.user
+            .succeed(&["service", "restart", "ring", "--wait", "60"])
+            .await?;
+        site.user.succeed(&["service", "logs", "ring"]).await?;
+        site.user.succeed(&["service", "exec", "ring", "--", "true"]).await?;
+        let host = site.user.succeed(&["run", "--", "printenv", "HOST"]).await?;
+        ensure!(host == "fd66::2\n", "{host}");
+        Ok(())
     })
 }

@@ -50,7 +50,7 @@ fn set(name: &str, item: Vec<String>) -> v1::Attribute {
     }
 }
 
-fn text(name: &str, value: String) -> v1::Attribute {
+pub(crate) fn text(name: &str, value: String) -> v1::Attribute {
     v1::Attribute {
         name: name.into(),
         r#type: Type::Text.into(),

@@ -61,8 +61,9 @@ pub(super) fn find_loopback_only(ports: &[u16], published: &[IpAddr]) -> Option<
     let loopback = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     let found = addresses(loopback).find(|address| has_listener(*address))?;
     let expected = SocketAddr::new(expected, found.port());
+    let wildcard = if expected.is_ipv6() { "::" } else { "0.0.0.0" };
     Some(format!(
-        "the task listens only on {found}, but clients connect to {expected}; let it listen on 0.0.0.0 or on $HOST"
+        "the task listens only on {found}, but clients connect to {expected}; let it listen on {wildcard} or on $HOST"
     ))
 }
 

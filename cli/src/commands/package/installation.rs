@@ -9,6 +9,7 @@ use proffer_control_api::services::{InstanceCount, PortAssignment, ServiceStatus
 use proffer_packages::installation::{INSTALLATION_LABEL, PACKAGE_LABEL, RECORD_ANNOTATION, Record};
 use proffer_packages::{ConnectInputs, Connection, Revealed, suggestion};
 use proffer_proto::access::Right;
+use proffer_proto::internal::address;
 use proffer_services::ServiceSpec;
 
 use crate::commands::service;
@@ -297,8 +298,5 @@ fn record_of(service: &ServiceStatus) -> Option<Record> {
 
 fn address(host: &str, ports: &[PortAssignment], name: &str) -> Option<String> {
     let port = ports.iter().find(|port| port.name == name && !host.is_empty())?.port;
-    Some(match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    })
+    Some(address::join(host, port))
 }

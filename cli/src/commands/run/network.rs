@@ -1,5 +1,6 @@
 //! The container network of a `proffer run` task: `--network`, `--publish` and `--port`.
 
+use proffer_proto::internal::address;
 use proffer_proto::networks::{self, IF_EXPOSED_LABEL};
 use proffer_proto::v1::{Attribute, Label, Labels, NetworkInfo, network_info};
 
@@ -21,7 +22,12 @@ impl PublishedPort {
     }
 
     pub(super) fn describe(self, host: &str, port: u16) -> String {
-        format!("port {}/{} is at {host}:{port}", self.container, self.protocol())
+        format!(
+            "port {}/{} is at {}",
+            self.container,
+            self.protocol(),
+            address::join(host, port)
+        )
     }
 }
 

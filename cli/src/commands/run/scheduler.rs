@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_proto::internal::address;
 use proffer_proto::internal::private_ports::REFUSED_CONNECTIONS_LABEL;
 use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::command_info::Uri;
@@ -142,7 +143,7 @@ impl Scheduler for RunScheduler {
             )));
         }
         let url = offer.and_then(|offer| offer.url.as_ref()).map(|url| &url.address);
-        let address = url.map(|address| format!("{}:{}", address.hostname(), address.port));
+        let address = url.map(|url| address::join(url.hostname(), url.port));
         let mut task = self.task.clone().with_fresh_id().at(&location);
         if let Some(command) = &mut task.command {
             command.uris.splice(..0, self.upload.clone());
@@ -165,8 +166,8 @@ impl Scheduler for RunScheduler {
         }
         for (index, port) in location.ports.iter().enumerate().skip(self.network.published.len()) {
             self.emit(Event::Notice(format!(
-                "$PORT{index} is at {}:{port}",
-                location.hostname
+                "$PORT{index} is at {}",
+                address::join(&location.hostname, port)
             )));
         }
         let agent_id = location.agent_id.clone();

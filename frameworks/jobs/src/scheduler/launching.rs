@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use proffer_proto::internal::address;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::{Offer, OfferId, TaskInfo, Unavailability};
 use proffer_sdk::agent_avoidance::{Suitability, is_maintenance_due};
@@ -203,7 +204,8 @@ impl<'a> Round<'a> {
             .queue
             .start(self.now, step, suffix, placement.agent_id.value.clone());
         let task = task::build(self.queue.run(step.key), step.step, index, gang, &self.values);
-        let info = task.for_request(step.id()).at(placement);
+        let mut info = task.for_request(step.id()).at(placement);
+        self.queue.label_launch(step.key, &mut info);
         self.task_ids.push(info.task_id.value.clone());
         self.load.add(info.encoded_len());
         self.needs_revive |= self.load.reaches(ROUND_MAX);
@@ -283,8 +285,5 @@ impl<'a> Round<'a> {
 
 /// `HOST:PORT` of a gang member.
 fn address(placement: &Placement) -> String {
-    match (&placement.hostname, placement.ports[0]) {
-        (host, port) if host.contains(':') => format!("[{host}]:{port}"),
-        (host, port) => format!("{host}:{port}"),
-    }
+    address::join(&placement.hostname, placement.ports[0])
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use proffer_control_api::services::ServiceStatus;
 use proffer_proto::Rejection;
+use proffer_proto::internal::address;
 use proffer_proto::internal::schedulers::{roles, serves_all};
 use proffer_proto::permissions::covers;
 use proffer_proto::v1::FrameworkId;
@@ -171,7 +172,7 @@ impl Service {
             Some(match part {
                 "host" => instance.host_for_endpoints(),
                 "port" => port.port.to_string(),
-                _ => format!("{}:{}", instance.host_for_endpoints(), port.port),
+                _ => address::join(&instance.host_for_endpoints(), port.port),
             })
         }));
         match addresses.first() {

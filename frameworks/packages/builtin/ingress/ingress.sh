@@ -4,11 +4,14 @@ set -eu
 cd "$MESOS_SANDBOX"
 
 start() {
-    mapfile -t arguments < render-arguments
+    # To HAProxy, `*` means only IPv4.
+    wildcard='*'
+    [[ $BIND_ADDRESS != *:* ]] || wildcard='[::]'
+    mapfile -t arguments <<< "$(sed "s/=\*:/=$wildcard:/" render-arguments)"
     # shellcheck disable=SC2016 # `render` runs the check in a shell.
     render=("$PROFFER" service render --template haproxy --out routes.cfg "${arguments[@]}"
         --check 'bash ingress.sh check "$FILE"')
-    cat base.cfg > health.cfg
+    sed "s/bind \*:/bind $wildcard:/" base.cfg > health.cfg
     "${render[@]}" 2>render.log || fail_start
     cat render.log >&2
 

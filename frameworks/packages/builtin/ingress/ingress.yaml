@@ -34,6 +34,7 @@ ports:
 env:
   HAPROXY: ${{ home ~ "/sbin/haproxy" if home else "haproxy" }}
   PROFFER: ${{ proffer if home else "./proffer" }}
+  BIND_ADDRESS: "{{bind_address}}"
   PROFFER_MASTER: ${{ masters | join(",") }}
   PROFFER_CREDENTIAL: "{{secret.${{ credential }}}}"
 on_secret_change: restart

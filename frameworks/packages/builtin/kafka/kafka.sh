@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # The commands of a Kafka member. They run in its container.
 set -euo pipefail
+# An IPv6 address needs brackets, because each use is followed by a port.
+[[ ${BIND_ADDRESS:-} != [0-9a-f:]*:* ]] || BIND_ADDRESS="[$BIND_ADDRESS]"
 cd "$MESOS_SANDBOX"
 
 # The exit code for "try again later", also of plan.awk.

@@ -4,7 +4,7 @@
 //! The format has the fields `{index}`, `{index+N}`, `{host}` and `{port.NAME}`. Both strings have the escapes `\n`,
 //! `\r`, `\t`, `\"`, `\\`, `\{` and `\}`. The default separator is a comma.
 
-use super::{Member, offset_of, port};
+use super::{Member, offset_of, port, push_value};
 
 /// The maximum combined length of the format and the separator.
 const BYTES_MAX: usize = 1024;
@@ -77,11 +77,15 @@ impl<'a> MemberFormat<'a> {
 
     fn entry(&self, (index, host, ports): &Member<'_>) -> Option<String> {
         let mut entry = String::new();
-        for field in &self.fields {
+        for (position, field) in self.fields.iter().enumerate() {
             match field {
                 Field::Text(character) => entry.push(*character),
                 Field::Index { offset } => entry.push_str(&(u64::from(*index) + u64::from(*offset)).to_string()),
-                Field::Host => entry.push_str(host),
+                Field::Host => push_value(
+                    &mut entry,
+                    host,
+                    self.fields.get(position + 1) == Some(&Field::Text(':')),
+                ),
                 Field::Port(name) => entry.push_str(&port(ports, name)?.to_string()),
             }
         }

@@ -13,11 +13,14 @@ fn ports(port: u16) -> Vec<PortAssignment> {
 
 /// Expands a template for instance 2 of `web`, which runs on `host`.
 fn expand_on(host: &str, template: &str) -> String {
-    let agent = AgentMetadata {
+    let mut agent = AgentMetadata {
         agent_id: "a7".to_owned(),
         hostname: host.to_owned(),
         attributes: [("rack".to_owned(), "r1".to_owned())].into(),
     };
+    if host == "only-ipv6" {
+        agent.attributes.insert(IPV6_ATTRIBUTE.to_owned(), "fd66::1".to_owned());
+    }
     let (first, second) = (ports(1), ports(2));
     let db = vec![("d1".to_owned(), 5), ("d2".to_owned(), 6)];
     let context = InstanceContext {
@@ -73,6 +76,24 @@ fn placeholders_expand_to_launch_values() {
     ] {
         assert_eq!(expand_on("h7", template), expanded, "{template}");
         check("command", template, &["http"]).unwrap();
+    }
+}
+
+#[test]
+fn an_ipv6_address_gets_brackets_before_a_port() {
+    assert_eq!(
+        expand_on("only-ipv6", "{{bind_address}} {{bind_address}}:80"),
+        ":: [::]:80"
+    );
+    for (template, expanded) in [
+        (
+            "{{host}} {{host}}:{{port.http}} [{{host}}]:1",
+            "fd66::1 [fd66::1]:1 [fd66::1]:1",
+        ),
+        (r#"{{members "{host}:{port.http}"}}"#, "h1:2,[fd66::1]:1,h3:2"),
+        (r#"{{members "{host}"}}"#, "h1,fd66::1,h2,h3"),
+    ] {
+        assert_eq!(expand_on("fd66::1", template), expanded);
     }
 }
 

@@ -130,7 +130,7 @@ impl CheckOutputs {
                     instance.loopback_only = check.loopback_task.is_some() && check.loopback_task == instance.task_id;
                     if instance.loopback_only {
                         instance.warning = Some(format!(
-                            "it listens only on loopback, but clients connect to {}; let it listen on 0.0.0.0 or on $HOST",
+                            "it listens only on loopback, but clients connect to {}; let it listen on {{{{bind_address}}}} or on $HOST",
                             instance.host
                         ));
                     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use futures_util::{StreamExt as _, stream};
 use proffer_http::client::Request;
+use proffer_proto::internal::address;
 use proffer_proto::v1::agent::response::get_containers::Container;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::operator::{AgentClient, AgentTokens, OperatorClient};
@@ -116,7 +117,7 @@ async fn fetch_reported(service: &DueService) -> Option<Values> {
 async fn fetch_value(instance: &Instance, metric: &MetricTarget) -> Result<f64, String> {
     let port = instance.ports.iter().find(|port| port.name == metric.port);
     let port = port.ok_or_else(|| format!("its version has no port `{}`", metric.port))?;
-    let address = format!("{}:{}", instance.host_for_endpoints(), port.port);
+    let address = address::join(&instance.host_for_endpoints(), port.port);
     let request = Request::get(&address, &metric.path).within(REQUEST_TIMEOUT);
     let response = request.body_limit(BODY_BYTES_MAX).send().await;
     let response = response.map_err(|error| format!("the request to {address} failed: {error}"))?;

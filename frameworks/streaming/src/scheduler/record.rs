@@ -1,5 +1,6 @@
 //! The persistent record of a job, from which the next scheduler resumes.
 
+use proffer_sdk::proto::internal::address;
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::attempt_of;
 use serde::{Deserialize, Serialize};
@@ -173,7 +174,7 @@ pub enum Outcome {
 impl Worker {
     /// Its data address.
     pub fn address(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        address::join(&self.host, self.port)
     }
 }
 

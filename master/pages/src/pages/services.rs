@@ -6,6 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use proffer_control_api::services::{Details, InstanceCount, ServiceStatus};
+use proffer_proto::internal::address;
 use proffer_proto::v1::scheduler::subject::Condition;
 
 use super::{PageContent, PageResult, View, events, finished, service_versions, workloads};
@@ -282,6 +283,6 @@ pub(super) fn instance_cells(
 /// Formats a task's first ports as `host:port`.
 fn endpoints(view: &View<'_>, task: &Task) -> String {
     let host = task.agent.map_or("", |at| view.model.agents[at].host.as_str());
-    let ports = task.ports.iter().take(3).map(|port| format!("{host}:{port}"));
+    let ports = task.ports.iter().take(3).map(|port| address::join(host, port));
     name(&ports.collect::<Vec<_>>().join(", "))
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use proffer_master_core::view::{AgentState, List, View};
+use proffer_proto::internal::address;
 use proffer_proto::json;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::get_agents::Agent;
@@ -137,7 +138,7 @@ fn pid(agent: &Agent) -> String {
             "slave(1)@{}",
             SocketAddr::new(connection.ip(), port.try_into().unwrap_or_default())
         ),
-        _ => format!("slave(1)@{}:{port}", agent.agent_info.hostname),
+        _ => format!("slave(1)@{}", address::join(&agent.agent_info.hostname, port)),
     }
 }
 

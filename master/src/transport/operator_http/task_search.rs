@@ -13,6 +13,7 @@ use http::StatusCode;
 use proffer_http::HttpError;
 use proffer_master_core::ConnectionId;
 use proffer_master_core::view::{Agent, AgentState, View, Visibility};
+use proffer_proto::internal::address;
 use proffer_proto::internal::task_search::{AGENTS_TIMEOUT, PageBuilder, Position};
 use proffer_proto::internal::tasks::missing_agent::Reason;
 use proffer_proto::internal::tasks::record::Sandbox;
@@ -126,7 +127,7 @@ impl Merge {
                     merge.sources.push(Source {
                         id: agent.id().clone(),
                         hostname: hostname.clone(),
-                        address: format!("{hostname}:{}", agent.info().port()),
+                        address: address::join(hostname, agent.info().port()),
                         connection,
                         last: None,
                     });
@@ -210,7 +211,7 @@ fn locate(agent: Option<Agent<'_>>, histories: &AgentHistories, mut record: Reco
     });
     if let Some(info) = agent.map(|agent| agent.info()) {
         record.hostname = Some(info.hostname.clone());
-        record.agent_address = connection.map(|_| format!("{}:{}", info.hostname, info.port()));
+        record.agent_address = connection.map(|_| address::join(&info.hostname, info.port()));
     }
     if record.encoded_len() > RECORD_BYTES_MAX {
         record.abridge();
