@@ -9,6 +9,10 @@
 //! time, so they also exceed those of an earlier restore of the same backup.
 //!
 //! An agent's layout is the list of its reservations and volumes.
+//!
+//! A restore leaves a [`Mark`] in the framework state, from which schedulers learn that their state may be outdated.
+
+pub(crate) mod daily;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +20,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use proffer_master_core::{Config, Effects, Input, Master, REMOVED_MEMBERS_MAX, Timestamp};
 use proffer_proto::backup_file;
-use proffer_proto::internal::registry::{Layout, Member, Registry};
+use proffer_proto::internal::registry::{Layout, Member, Registry, StateEntry};
+use proffer_proto::internal::restore::{self, Mark};
 use proffer_proto::masters::BackupHead;
 use proffer_units::unix_time;
 
@@ -164,9 +169,28 @@ impl Backup {
             index: restored_version(head.index),
             term: jump(head.term, unix_time::now().as_millis(), TERM_JUMP),
         };
+        mark_restored(&mut registry, head.taken_ms, position.index);
         directory.restore(&registry, position, &head.cluster_id, &head.cluster)?;
         Ok(())
     }
+}
+
+fn mark_restored(registry: &mut Registry, backup_ms: i64, version: u64) {
+    let reachable = registry.agents.iter().filter(|agent| agent.unreachable_ms.is_none());
+    let agents = reachable.filter_map(|agent| Some((agent.info.id.clone()?.value, agent.info.hostname.clone())));
+    let mark = Mark {
+        backup_ms,
+        restored_ms: unix_time::milliseconds(unix_time::now()),
+        agents: agents.collect(),
+    };
+
+    registry.state.retain(|entry| entry.namespace != restore::NAMESPACE);
+    registry.state.push(StateEntry {
+        namespace: restore::NAMESPACE.to_owned(),
+        key: restore::KEY.to_owned(),
+        value: mark.encode().into(),
+        version,
+    });
 }
 
 /// Returns the time, which grows faster than the counter, unless it is behind.
@@ -201,7 +225,6 @@ fn reset_for_restore(registry: &mut Registry) {
 
 #[cfg(test)]
 mod tests {
-    use proffer_proto::internal::registry::StateEntry;
     use prost::Message as _;
 
     use super::*;
@@ -281,7 +304,8 @@ mod tests {
             ("c-1", "blue")
         );
         assert!(restored.head.term > 2 + 1000 && restored.head.index > 9 + 1000);
-        assert_eq!(restored.registry.state, sample().state);
+        assert_eq!(restored.registry.state[..1], sample().state);
+        assert!(Mark::decode(&restored.registry.state[1].value).is_some());
         assert_eq!(restored.registry.removed_members, [5]);
         let members: Vec<&str> = restored
             .registry

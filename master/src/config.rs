@@ -251,6 +251,9 @@ pub struct Args {
         value_parser = count::<u64>
     )]
     pub snapshot_entries: u64,
+    /// Directory for daily backups, outside the work directory; those of the last 7 days are kept
+    #[arg(long, env = "PROFFER_MASTER_BACKUP_DIR", value_name = "PATH")]
+    pub backup_dir: Option<PathBuf>,
     /// Limit on the total replicated state, of which one team may use 7/16; at least 1MiB
     #[arg(
         long,
@@ -398,6 +401,8 @@ pub struct Config {
     pub cluster: String,
     /// The master's fault domain.
     pub domain: Option<DomainInfo>,
+    /// The directory for daily backups.
+    pub backup_dir: Option<PathBuf>,
     /// The number of changes between snapshots.
     pub snapshot_entries: u64,
     /// The log filter.
@@ -484,6 +489,7 @@ impl Config {
             core,
             cluster: args.cluster,
             domain: args.domain,
+            backup_dir: args.backup_dir,
             snapshot_entries: args.snapshot_entries,
             log_level: args.log_level,
             log_format: args.log_format,

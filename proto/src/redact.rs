@@ -121,7 +121,7 @@ pub fn task(task: &mut v1::Task) {
         statuses,
         status_update_state: _,
         status_update_uuid: _,
-        labels: _,
+        labels,
         discovery: _,
         container,
         user: _,
@@ -129,6 +129,11 @@ pub fn task(task: &mut v1::Task) {
         kill_policy: _,
         limits: _,
     } = task;
+    if let Some(labels) = labels {
+        labels
+            .labels
+            .retain(|label| label.key != crate::internal::restore::LAUNCH_LABEL);
+    }
     statuses.iter_mut().for_each(status);
     container.as_deref_mut().into_iter().for_each(redact_container);
     health_check.as_deref_mut().into_iter().for_each(redact_check);

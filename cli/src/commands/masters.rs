@@ -1,5 +1,6 @@
 //! `proffer masters`: lists masters, changes the group's membership, and transfers leadership.
 
+mod accept_backup;
 mod backup;
 
 use std::path::PathBuf;
@@ -72,6 +73,8 @@ pub(crate) enum MastersCommand {
         /// Backup file.
         file: PathBuf,
     },
+    /// Return workloads that are held after a restore to the backup. This can kill newer tasks and repeat work.
+    AcceptBackup(accept_backup::AcceptArgs),
 }
 
 /// Options of a membership change.
@@ -130,6 +133,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             file,
         } => return backup::create(&cluster, &output, work_dir.as_deref(), &file).await,
         MastersCommand::Restore { output, work_dir, file } => return backup::restore(&output, &work_dir, &file),
+        MastersCommand::AcceptBackup(args) => return accept_backup::run(&args).await,
         MastersCommand::Ls(ListArgs { cluster, output }) => {
             let listed = cluster.group().list().await;
             (cluster, output, listed)

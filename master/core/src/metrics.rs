@@ -21,6 +21,9 @@ use crate::state::time::Timestamp;
 /// Resource quantities in thousandths of a unit, by resource name.
 pub type Amounts = BTreeMap<String, u64>;
 
+/// The findings of workloads for which their schedulers have no metric.
+const COUNTED_FINDINGS: [&str; 2] = ["restored", "job-local-state"];
+
 /// A drain is late once it lasts this much longer than its grace period.
 const DRAIN_LATE: Duration = Duration::from_secs(60);
 
@@ -37,6 +40,8 @@ pub struct ClusterMetrics {
     pub stalls: Vec<crate::Stall>,
     /// The shares that were reached recently.
     pub reached_shares: Vec<crate::ReachedShare>,
+    /// The number of published workloads with a finding, for those that have no other metric.
+    pub workload_findings: BTreeMap<&'static str, usize>,
     pub frameworks: FrameworkCounts,
     /// The frameworks counted in [`FrameworkCounts::throttled`].
     pub throttled: Vec<FrameworkId>,
@@ -157,10 +162,22 @@ impl Master {
     /// Collects the cluster metrics. Returns `None` on followers.
     pub fn metrics(&self, now: Timestamp) -> Option<PendingMetrics> {
         let leader = self.leader.as_deref()?;
+        let count_workloads = |finding: &str| {
+            let workloads = leader
+                .frameworks
+                .iter()
+                .flat_map(|(_, framework)| framework.workloads.iter());
+            workloads
+                .filter(|published| published.workload.finding() == finding)
+                .count()
+        };
         let mut metrics = ClusterMetrics {
             at: now,
             stalls: leader.waiting.stalls.reported.clone(),
             reached_shares: leader.at_share.recent(now).cloned().collect(),
+            workload_findings: COUNTED_FINDINGS
+                .map(|finding| (finding, count_workloads(finding)))
+                .into(),
             tasks_launched: leader.counters.tasks,
             tasks_ended: leader.counters.ended_tasks.clone(),
             offers: leader.offers.len() as u64,

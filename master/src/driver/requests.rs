@@ -152,6 +152,7 @@ impl Driver {
                 // The caller may have disconnected.
                 let _ = reply.send(self.metrics());
             }
+            Request::LocalBackup { reply } => drop(reply.send(self.local_backup())),
             Request::Backup { reply } => {
                 // The caller may have disconnected.
                 let _ = reply.send(self.backup());

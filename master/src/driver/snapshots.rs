@@ -81,13 +81,24 @@ impl Driver {
         if !self.master.is_leader() {
             return Err(MastersError::NotLeader);
         }
-        Ok(RegistryBackup {
+        Ok(self.applied_registry())
+    }
+
+    /// The same on any master that knows a leader, and has applied what it knows to be committed.
+    pub(super) fn local_backup(&self) -> Option<RegistryBackup> {
+        let status = self.member.status();
+        let is_current = status.leader.is_some() && status.applied >= status.committed && status.applied > 0;
+        is_current.then(|| self.applied_registry())
+    }
+
+    fn applied_registry(&self) -> RegistryBackup {
+        RegistryBackup {
             position: Position {
                 index: self.member.applied(),
                 term: self.member.status().term,
             },
             image: self.master.image(),
-        })
+        }
     }
 
     fn begin_snapshot(&mut self) {

@@ -13,9 +13,9 @@ mod shares;
 mod watch;
 mod write;
 
-use proffer_proto::internal::registry;
 use proffer_proto::internal::registry::change::Body;
 use proffer_proto::internal::shares::CAPACITY_KEY;
+use proffer_proto::internal::{registry, restore};
 use proffer_proto::state::call;
 use proffer_proto::{Rejection, state as wire};
 
@@ -83,6 +83,16 @@ pub(crate) fn call(
             let entry = Some(to_wire(&get.key, &Entry { value, version: 0 }));
             respond(step, request, wire::answer::Body::Got(wire::Got { entry }));
         }
+        call::Body::Get(get) if get.key == restore::MARK_ALIAS => {
+            let get = wire::Get {
+                key: restore::KEY.to_owned(),
+            };
+            read::enqueue(
+                leader,
+                step,
+                read::Read::Get(request, restore::NAMESPACE.to_owned(), get),
+            );
+        }
         call::Body::Get(get) => read::enqueue(leader, step, read::Read::Get(request, namespace, get)),
         call::Body::List(list) => {
             read::enqueue(leader, step, read::Read::List(request, caller.clone(), namespace, list))
@@ -114,7 +124,7 @@ fn check(registry: &Registry, call: wire::Call) -> Result<(String, call::Body), 
     limits::check_namespace(registry, &call.namespace)?;
     let body = call.body.ok_or_else(|| Rejection::missing("body"))?;
     let checked = match &body {
-        call::Body::Get(get) if get.key == CAPACITY_KEY => Ok(()),
+        call::Body::Get(get) if get.key == CAPACITY_KEY || get.key == restore::MARK_ALIAS => Ok(()),
         call::Body::Get(get) => limits::check_key(&get.key).map_err(|rejection| rejection.within("get")),
         call::Body::Put(put) => limits::check_key(&put.key)
             .and_then(|()| limits::check_value(&put.value))

@@ -12,7 +12,7 @@ use super::{access_policy, adoption, certificates, copies, disconnection, remova
 use crate::allocation::{self, agent_usage, evacuation, quota, waiting::vacancies};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
-use crate::cluster::{Cluster, drain, executors, maintenance, private_ports, resource_layout, tasks};
+use crate::cluster::{Cluster, drain, executors, frameworks, maintenance, private_ports, resource_layout, tasks};
 use crate::state::agent::{Agent, Link, Phase};
 use crate::state::agent_info::SharedAgentInfo;
 use crate::state::change_tracking::TrackedChange;
@@ -311,8 +311,13 @@ fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regis
     propose(cluster, step, change, Proposal::Reregister(slot, registration));
 }
 
-/// Completes a registration, unless the layout must first get volumes that it lacks.
+/// Completes a registration, unless the registry must first get frameworks or volumes that it lacks.
 fn adopt_or_attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
+    if let Some(change) = frameworks::adoption::next_change(step, &registration.register) {
+        cluster.agents[slot].change_pending = true;
+        return propose(cluster, step, change, Proposal::Reregister(slot, registration));
+    }
+
     let adoption = adoption::plan(&cluster.agents[slot], step, &registration.register);
     cluster.agents[slot].stranded_volumes = adoption.stranded;
     match adoption.layout {
@@ -331,6 +336,7 @@ pub(crate) fn resume_reregistration(
     slot: AgentSlot,
     registration: Registration,
 ) {
+    frameworks::adoption::load_committed(cluster, step, &registration.register);
     let agent = &mut cluster.agents[slot];
     agent.change_pending = false;
     if let Some(stored) = step.registry.agents.get(&agent.id) {

@@ -6,6 +6,7 @@
 //! any --teardown, RemoveFramework committed--> (completed)
 //! ```
 
+pub(crate) mod adoption;
 mod failover;
 mod framework_info;
 mod removal;
@@ -13,6 +14,7 @@ mod share;
 mod subscription;
 mod update;
 
+use proffer_proto::internal::registry;
 use proffer_proto::{Rejection, v1};
 
 use crate::allocation::offer_preferences::SubscriptionOptions;
@@ -64,16 +66,20 @@ impl Deferred {
 /// Loads the frameworks from the registry after an election. Each gets time to resubscribe.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     for (id, stored) in step.registry.frameworks.iter() {
-        let registered = Timestamp::from_millis_i64(stored.registered_ms);
-        let recovered = true;
-        let framework = Framework {
-            disconnection_recorded: stored.failover_deadline_ms.is_some(),
-            ..Framework::new(id.clone(), stored.info.clone(), recovered, registered)
-        };
-        let slot = allocation::add_framework(cluster, framework);
-        framework_roles::apply_info(cluster, slot, stored.info.clone(), SubscriptionOptions::default());
-        failover::start_after_election(cluster, step, slot);
+        recover_one(cluster, step, id, stored);
     }
+}
+
+fn recover_one(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::FrameworkId, stored: &registry::Framework) {
+    let registered = Timestamp::from_millis_i64(stored.registered_ms);
+    let recovered = true;
+    let framework = Framework {
+        disconnection_recorded: stored.failover_deadline_ms.is_some(),
+        ..Framework::new(id.clone(), stored.info.clone(), recovered, registered)
+    };
+    let slot = allocation::add_framework(cluster, framework);
+    framework_roles::apply_info(cluster, slot, stored.info.clone(), SubscriptionOptions::default());
+    failover::start_after_election(cluster, step, slot);
 }
 
 /// Looks up a framework by the id in a call.

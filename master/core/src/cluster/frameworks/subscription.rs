@@ -121,6 +121,11 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
                 Err(rejection) => reject(cluster, step, &subscription, rejection),
             };
         }
+        Err(_) if super::adoption::is_pending(cluster, step) => {
+            // The scheduler retries after this answer, and would exit after a rejection.
+            cluster.streams.remove(&subscription.stream);
+            return step.effects.answer(subscription.request, Answer::NotLeader);
+        }
         Err(rejection) => return reject(cluster, step, &subscription, rejection),
     };
     let framework = &cluster.frameworks[slot];

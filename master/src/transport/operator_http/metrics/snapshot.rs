@@ -57,9 +57,15 @@ pub(super) fn metrics(
         .chain(resources(cluster))
         .chain(extensions(cluster, visibility, throttled))
         .chain(queue_delays(context))
+        .chain([last_backup(context)])
         .chain(unhealthy_masters(master_metrics))
         .chain(free_space(master_metrics))
         .collect()
+}
+
+fn last_backup(context: &Context) -> Named {
+    let time = context.handle.last_backup().map_or(-1, unix_time::milliseconds);
+    (metric::LAST_BACKUP.to_owned(), time as f64)
 }
 
 /// For each request queue with a persistent ("standing") delay, returns the delay and how long it has lasted.
