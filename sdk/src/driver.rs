@@ -8,6 +8,7 @@
 //! While too many calls are unanswered, the driver delivers no events, messages or ticks, because their handlers could
 //! make more calls.
 
+mod restores;
 mod store;
 
 use std::collections::VecDeque;
@@ -35,6 +36,7 @@ use crate::offers::{accepts, filters};
 use crate::outgoing_calls::CallQueues;
 use crate::publisher::Publisher;
 use crate::reconcile::Reconciler;
+use crate::restore::Restore;
 use crate::scheduler::{Context, ExitMode, Offers, Options, Outbox, Scheduler, Stopper, outlives_subscription};
 use crate::tasks::{is_over, launched_tasks};
 
@@ -110,6 +112,7 @@ pub struct Driver<S: Scheduler> {
     gate: OfferGate,
     id_store: Option<FrameworkIdStore>,
     store: Option<FencedStore>,
+    restores: Option<restores::RestoreWatch>,
     /// The HTTP requests that the masters have forwarded to this scheduler.
     requests: Requests,
     /// The current `FrameworkInfo`. The scheduler's HTTP port uses it to authorize requests.
@@ -157,6 +160,7 @@ impl<S: Scheduler> Driver<S> {
                 .as_ref()
                 .map(|name| FrameworkIdStore::new(options.masters.clone(), name)),
             store: None,
+            restores: None,
             requests: Requests::default(),
             ticks,
             next_kill_retry: Instant::now() + options.kill_interval,
@@ -205,6 +209,7 @@ impl<S: Scheduler> Driver<S> {
     }
 
     pub(crate) async fn run_to_end(mut self) -> Result<(S, ExitMode), RunError> {
+        self.begin_restore().await;
         let mut connector = Connector::new(self.options.masters.clone());
         loop {
             let (mut events, calls) = match self.subscribe(&mut connector).await? {
@@ -213,6 +218,9 @@ impl<S: Scheduler> Driver<S> {
             };
             if !self.repair_store().await {
                 continue;
+            }
+            if let Err(error) = self.outlive_restore().await {
+                tracing::warn!(error, "failed to check whether the masters were restored from a backup");
             }
             let (queues, failures) = CallQueues::start(calls.clone());
             // Keep the stream open during shutdown. Otherwise the framework counts as disconnected and may be removed.
@@ -302,6 +310,7 @@ impl<S: Scheduler> Driver<S> {
             let gate_at = self.gate.wake_at();
             let revive_at = self.context.demand.wake_at();
             let attempts_at = self.context.attempts.as_ref().and_then(Attempts::wake_at);
+            let restore_at = self.restore_poll_at();
             let has_capacity = !queues.backlog().is_full();
             tokio::select! {
                 event = events.next() => match event {
@@ -335,6 +344,7 @@ impl<S: Scheduler> Driver<S> {
                 () = tokio::time::sleep_until(attempts_at.unwrap_or(reconcile_at)), if attempts_at.is_some() && self.context.connected => {
                     self.deliver_results().await;
                 }
+                () = tokio::time::sleep_until(restore_at.unwrap_or(reconcile_at)), if restore_at.is_some() => self.poll_restore().await,
                 call = publisher.next() => queues.send(call),
             }
             while let Some(status) = self.synthetic_updates.pop_front() {
@@ -440,6 +450,7 @@ impl<S: Scheduler> Driver<S> {
     }
 
     async fn deliver_offers(&mut self, offers: Vec<Offer>) {
+        let offers = self.usable_offers(offers).await;
         let outbox = self.context.outbox.clone();
         let offers = Offers::new(offers, self.options.decline_filter, outbox);
         self.scheduler.offers(&mut self.context, offers).await;
@@ -518,6 +529,9 @@ impl<S: Scheduler> Driver<S> {
                 return self.release_held_offers().await;
             }
         }
+        if !self.may_deliver(&status).await {
+            return;
+        }
         self.reconciler.record_update(&status);
         if self.context.tasks.is_cancelled_gang_member(&status) {
             status.state = TaskState::TaskDropped.into();
@@ -555,8 +569,10 @@ impl<S: Scheduler> Driver<S> {
         }
 
         let may_continue = !is_over(status.state()) && status.state() != TaskState::TaskKilling;
+        // An attempt that a restore has lost looks obsolete.
+        let is_unwanted = is_obsolete && !self.context.restore.as_ref().is_some_and(Restore::has_holds);
         // A replaced process does not know the tasks of its successor.
-        if may_continue && (is_obsolete || self.scheduler.has_abandoned(&status.task_id)) && !self.step_down_if_fenced()
+        if may_continue && (is_unwanted || self.scheduler.has_abandoned(&status.task_id)) && !self.step_down_if_fenced()
         {
             self.context.kill(&status.task_id);
         }

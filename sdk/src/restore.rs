@@ -1,6 +1,9 @@
-//! Repair of a framework's [`State`] after the masters were restored from a backup.
+//! The recovery of a framework after the masters were restored from a backup.
 //!
-//! A restore loses every write since the backup. A scheduler process that keeps running during the restore still has
+//! A restore loses every write since the backup. A scheduler process that starts afterwards compares its state with the
+//! agents' tasks: see [`Restore`].
+//!
+//! A scheduler process that keeps running during the restore still has
 //! that data in memory, and can write it again. The versions of the keys reveal what was lost: a single counter numbers
 //! all writes, and restored masters continue counting far above any earlier version. Therefore:
 //!
@@ -12,6 +15,8 @@
 //! [`WriteCache`] records each write and does the repair. A [`FencedStore`](crate::fenced_store::FencedStore) calls it
 //! for you.
 
+mod comparison;
+
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
@@ -19,6 +24,7 @@ use std::sync::Arc;
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 
+pub use self::comparison::Restore;
 use crate::state::{Bytes, Entry, Outcome, State, StateError};
 
 /// The maximum number of deleted keys in a [`WriteCache`].

@@ -27,6 +27,7 @@ use crate::offers::{Launch, Placement, filters};
 use crate::operations::OperationTable;
 use crate::pod::Pod;
 use crate::publisher::Publisher;
+use crate::restore::Restore;
 use crate::task::Task;
 use crate::tasks::{KnownTask, TaskTable};
 
@@ -141,6 +142,20 @@ pub trait Scheduler: Send {
     /// Called after the driver has repaired the [store](crate::Driver::with_store), because the masters were restored
     /// from a backup. Earlier versions of its keys cannot be compared with the present ones.
     fn store_repaired(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Called if the masters were restored from a backup before this process became active, and the driver runs
+    /// [`with_restores`](crate::Driver::with_restores). Compare the stored state with [`Restore::tasks`] here.
+    ///
+    /// The first call precedes all other handlers. It is repeated when an agent returns, after a decision, and every
+    /// second while workloads are held, so it must be idempotent. After a change, [`update`](Self::update) gets the
+    /// status of each active task again.
+    fn restored(
+        &mut self,
+        context: &mut Context<Self::Message>,
+        restore: &mut Restore,
+    ) -> impl Future<Output = ()> + Send {
         async {}
     }
 
@@ -375,6 +390,7 @@ pub struct Context<M> {
     pub(crate) reconciled: bool,
     pub(crate) tasks: TaskTable,
     pub(crate) attempts: Option<Attempts>,
+    pub(crate) restore: Option<Restore>,
     pub(crate) operations: OperationTable,
     pub(crate) suppressed: BTreeSet<String>,
     pub(crate) constraints: Option<OfferConstraints>,
@@ -402,6 +418,7 @@ impl<M> Context<M> {
             reconciled: false,
             tasks,
             attempts: None,
+            restore: None,
             operations: OperationTable::default(),
             suppressed: options.suppressed_roles.iter().cloned().collect(),
             constraints: options.offer_constraints.clone(),
@@ -435,6 +452,12 @@ impl<M> Context<M> {
     /// [`Options::reconcile_timeout`].
     pub fn is_reconciled(&self) -> bool {
         self.reconciled
+    }
+
+    /// Returns the restore of the masters that [`Scheduler::restored`] compares, outside that handler. It is kept for
+    /// a week, and for as long as workloads are held.
+    pub fn restore(&mut self) -> Option<&mut Restore> {
+        self.restore.as_mut()
     }
 
     /// Returns the non-terminal tasks.

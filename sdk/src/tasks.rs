@@ -117,6 +117,11 @@ impl TaskTable {
         self.tasks.remove(&task_id.value);
     }
 
+    /// Makes the next reconciliation deliver the status of every task, even if it has not changed.
+    pub(crate) fn forget_deliveries(&mut self) {
+        self.tasks.values_mut().for_each(|entry| entry.delivered = None);
+    }
+
     /// Records the tasks in an outgoing ACCEPT or KILL.
     pub(crate) fn observe_call(&mut self, call: &Call) {
         let gang = call.accept.iter().flat_map(|accept| &accept.gang);

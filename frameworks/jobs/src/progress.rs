@@ -201,6 +201,20 @@ impl Progress {
         let due = self.retrying.iter().find(|(_, retry)| retry.due_ms <= now);
         let next = due.map(|(index, _)| *index).or_else(|| self.unstarted.iter().next());
         let index = next.expect("a step starts a task only if it has a launchable one");
+        self.activate(index, suffix, agent_id);
+        index
+    }
+
+    pub(crate) fn is_unstarted(&self, index: u32) -> bool {
+        self.unstarted.contains(index)
+    }
+
+    pub(crate) fn is_unfinished(&self, index: u32) -> bool {
+        self.is_unstarted(index) || self.active.contains_key(&index) || self.retrying.contains_key(&index)
+    }
+
+    /// Records an attempt of an unfinished task.
+    pub(crate) fn activate(&mut self, index: u32, suffix: String, agent_id: String) {
         let used = self.retrying.remove(&index).map(|retry| retry.used).unwrap_or_default();
         self.unstarted.remove(&Indices::one(index));
         self.active.insert(
@@ -213,7 +227,6 @@ impl Progress {
                 is_killed: false,
             },
         );
-        index
     }
 
     /// Records the outcome of an active task, and schedules a retry if the step allows one and `may_retry` is true.

@@ -11,6 +11,7 @@ mod overview;
 mod owners;
 mod receipts;
 mod requests;
+mod restores;
 mod schedules;
 mod stored;
 #[cfg(test)]
@@ -66,6 +67,7 @@ pub(crate) struct Queue {
     /// By team, why a run or a schedule had no room.
     pub(crate) refusals: Mutex<BTreeMap<String, String>>,
     pub(crate) dirty: BTreeSet<Key>,
+    restored: restores::Restored,
 }
 
 /// A step with tasks that may be launched now.
@@ -138,7 +140,10 @@ impl Queue {
             record.submitted_ms += 1;
         }
         self.last_key += 1;
-        let key = self.last_key;
+        self.create_run_as(self.last_key, spec, record)
+    }
+
+    fn create_run_as(&mut self, key: RunKey, spec: Arc<JobSpec>, record: RunRecord) -> RunKey {
         self.insert(key, Run::new(spec, record, |_| Vec::new()));
         self.dirty.extend([Key::Spec(key), Key::Run(key)]);
         key
@@ -172,7 +177,7 @@ impl Queue {
     pub(crate) fn launchable(&self, now: Millis) -> Vec<Launchable> {
         let mut all = Vec::new();
         for (key, run) in self.unfinished() {
-            if run.record.is_cancelled || self.blocking_run(key).is_some() {
+            if run.record.is_cancelled || self.blocking_run(key).is_some() || self.is_held(run) {
                 continue;
             }
             for (step, state) in run.step_states().into_iter().enumerate() {

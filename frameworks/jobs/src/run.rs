@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_proto::internal::restore::checksum;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
@@ -39,6 +40,8 @@ pub(crate) struct Run {
     pub(crate) steps: Vec<Progress>,
     /// The size of the specification, the chunks of task states and the locations of outputs.
     base_size: u64,
+    /// The checksum of the specification.
+    pub(crate) checksum: u32,
 }
 
 /// The stored state of a run, apart from its specification and its tasks.
@@ -82,6 +85,7 @@ impl Run {
                 .map(|(position, step)| Progress::new(step, chunks(position)))
                 .collect(),
             base_size: size_of_spec(&spec),
+            checksum: checksum(&*spec),
             spec,
             record,
         }
@@ -89,6 +93,7 @@ impl Run {
 
     pub(crate) fn set_spec(&mut self, spec: JobSpec) {
         self.base_size = size_of_spec(&spec);
+        self.checksum = checksum(&spec);
         self.spec = Arc::new(spec);
     }
 

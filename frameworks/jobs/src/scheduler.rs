@@ -25,6 +25,7 @@ use std::time::Duration;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
 use proffer_sdk::fenced_store::{FencedStore, StoreError};
+use proffer_sdk::restore::Restore;
 use proffer_sdk::{Context, Driver, KnownTask, Offers, Options, Roles, Scheduler};
 use proffer_units::unix_time;
 
@@ -102,7 +103,7 @@ impl Jobs {
             store_error: None,
             is_connected,
         };
-        Driver::new(jobs, options).with_store(store)
+        Driver::new(jobs, options).with_restores(store)
     }
 
     /// Stores the changes of the queue.
@@ -229,7 +230,16 @@ impl Scheduler for Jobs {
     }
 
     fn has_abandoned(&self, task_id: &TaskId) -> bool {
-        !self.queue.is_active(&task_id.value)
+        !self.queue.is_active(&task_id.value) && !self.queue.is_spared(&task_id.value)
+    }
+
+    async fn restored(&mut self, context: &mut Context<Request>, restore: &mut Restore) {
+        for status in self.queue.adopt_reported(now(), restore) {
+            self.update(context, status).await;
+        }
+        self.queue.update_holds(restore);
+        // The next tick repeats a commit that fails.
+        let _ = self.commit().await;
     }
 
     async fn flush(&mut self, context: &mut Context<Request>) {

@@ -29,6 +29,7 @@ use crate::tracked_map::TrackedMap;
 pub mod agent_outage;
 mod blue_green;
 mod counters;
+mod freezing;
 mod generation;
 mod instance;
 pub mod min_ready;
@@ -71,6 +72,12 @@ pub enum Input {
     Remove(String),
     /// A previous scheduler launched this task, and had not seen it terminate.
     Recovered(Launch),
+    /// The ids of the services whose tasks must neither start nor stop. Some may not exist.
+    Frozen(BTreeSet<String>),
+    /// A task of a frozen service runs in place of the recorded one, or has another version than recorded.
+    Found(Launch),
+    /// The instances whose data may be elsewhere than recorded.
+    Disputed(BTreeSet<InstanceId>),
     /// An agent is being drained.
     Drain(String),
     /// An agent is no longer being drained.
@@ -252,6 +259,7 @@ pub struct Plan {
     abandoned: BTreeMap<String, (Launch, CheckResults)>,
     /// Tasks without a slot that are being killed.
     orphans: BTreeSet<String>,
+    frozen: BTreeSet<String>,
     volume_sets: VolumeSets,
     /// Agents that are being drained.
     draining: BTreeSet<String>,
@@ -271,6 +279,7 @@ impl Plan {
             services: TrackedMap::new(BTreeMap::new()),
             abandoned: BTreeMap::new(),
             orphans: BTreeSet::new(),
+            frozen: BTreeSet::new(),
             volume_sets: VolumeSets::default(),
             draining: BTreeSet::new(),
             agents: None,
@@ -351,7 +360,7 @@ impl Plan {
     ) -> bool {
         let mut is_changed = false;
         self.services.for_each_marked(|service| {
-            is_changed |= service.handle_lack_of_room(now, &fits_in_place, effects);
+            is_changed |= !service.is_frozen() && service.handle_lack_of_room(now, &fits_in_place, effects);
         });
         is_changed
     }
@@ -425,6 +434,9 @@ impl Plan {
                     self.volume_sets.adopt_ports(service, instance.index, effects);
                 }
             }
+            Input::Frozen(ids) => self.set_frozen(now, ids, effects),
+            Input::Found(launch) => self.adopt_launch(now, launch, effects),
+            Input::Disputed(instances) => self.volume_sets.disputed = instances,
             Input::AwaitsAddress(changes) => {
                 for (id, awaits) in changes {
                     if let Some(service) = self.services.get_mut(&id) {
@@ -584,13 +596,16 @@ impl Plan {
 
     /// Records adopted volumes, and kills a task of the instance that runs with others.
     fn adopt_volumes(&mut self, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
-        let InstanceId { service, index } = &volume_set.instance;
+        let InstanceId { service, index } = &volume_set.instance.clone();
         if let Some(service) = self.services.get_mut(service)
             && service.slots.get(index).and_then(Slot::agent_id) != Some(&volume_set.agent.agent_id)
         {
             service.kill(*index, effects);
         }
         self.volume_sets.adopt(volume_set, effects);
+        if let Some(service) = self.services.get(service) {
+            self.volume_sets.adopt_ports(service, *index, effects);
+        }
     }
 
     /// Applies changes in agent liveness to all services.
@@ -625,6 +640,7 @@ impl Plan {
             None => drop(self.services.insert(id.clone(), Service::new(now, &desired))),
         }
         if let Some(service) = self.services.get_mut(&id) {
+            service.frozen_at = self.frozen.contains(&id).then_some(now);
             service.apply_agents(now, self.agents.as_deref());
             service.apply_draining(&self.draining);
             service.apply_liveness(self.outage_detector.unresponsive());
@@ -717,6 +733,9 @@ impl Plan {
         update: TaskUpdate,
         effects: &mut Vec<Effect>,
     ) {
+        if self.frozen.contains(&instance.service) && !self.abandoned.contains_key(main) {
+            return;
+        }
         // A task whose volumes were given up would run on data that is about to be destroyed.
         let has_lost_volumes = self.volume_sets.is_obsolete_on(instance, update.agent_id.as_deref());
         let service = self.services.get_mut(&instance.service);
@@ -786,7 +805,10 @@ impl Plan {
     }
 
     fn kill_orphan(&mut self, task_id: &str, effects: &mut Vec<Effect>) {
-        if self.orphans.insert(task_id.to_owned()) {
+        let is_frozen = task_id
+            .split_once('.')
+            .is_some_and(|(service, _)| self.frozen.contains(service));
+        if !is_frozen && self.orphans.insert(task_id.to_owned()) {
             effects.push(Effect::Kill {
                 task_id: task_id.to_owned(),
                 grace_ms: 5_000,
@@ -836,7 +858,7 @@ impl Plan {
     }
 
     fn advance_rollout(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
-        let Some(service) = self.services.get_mut(id) else {
+        let Some(service) = self.services.get_mut(id).filter(|service| !service.is_frozen()) else {
             return;
         };
         if service.advance_rollout(now, effects) {

@@ -10,6 +10,7 @@ use proffer_proto::v1::scheduler::{Call, event};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskState, TaskStatus};
 use proffer_sdk::clock::Clock;
 use proffer_sdk::internal::{Admission, RequestError};
+use proffer_sdk::restore::Restore;
 use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -56,6 +57,7 @@ mod publishing;
 mod references;
 mod refused_binds;
 mod requests;
+mod restores;
 mod roles;
 mod room_reservations;
 mod secret_changes;
@@ -408,6 +410,10 @@ impl Scheduler for Services {
         self.update_roles(context).await;
         self.apply_effects(context, effects);
         self.run_deferred_effects(context).await;
+    }
+
+    async fn restored(&mut self, context: &mut Context<Message>, restore: &mut Restore) {
+        self.compare_with_agents(context, restore).await;
     }
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {

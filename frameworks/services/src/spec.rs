@@ -481,19 +481,32 @@ impl ServiceSpec {
 
     /// Returns true if the specifications differ only in fields that need no restart, such as `instances` or `backoff`.
     pub fn same_instance(&self, other: &Self) -> bool {
-        let normalize = |spec: &Self| Self {
+        self.instance_fields() == other.instance_fields()
+    }
+
+    /// A checksum that is equal for specifications with the [same instances](Self::same_instance).
+    pub(crate) fn instance_checksum(&self) -> u32 {
+        // The default role may be filled in later.
+        proffer_proto::internal::restore::checksum(&Self {
+            role: None,
+            ..self.instance_fields()
+        })
+    }
+
+    fn instance_fields(&self) -> Self {
+        Self {
             instances: 0,
             autoscale: None,
             // Only the presence of `members` reaches the task, as a label.
-            members: spec.members.as_ref().map(|_| MembersPolicy::default()),
+            members: self.members.as_ref().map(|_| MembersPolicy::default()),
             after_ready: Vec::new(),
             annotations: BTreeMap::new(),
             generated: BTreeMap::new(),
             on_secret_change: OnChange::Ignore,
             on_address_change: OnAddressChange::Restart,
-            files: spec.files.iter().map(FileSpec::restart_relevant).collect(),
-            sidecars: spec.sidecars.iter().map(Sidecar::restart_relevant).collect(),
-            volumes: spec.volumes_without_sizes(),
+            files: self.files.iter().map(FileSpec::restart_relevant).collect(),
+            sidecars: self.sidecars.iter().map(Sidecar::restart_relevant).collect(),
+            volumes: self.volumes_without_sizes(),
             backoff: Backoff::default(),
             partition: Partition::default(),
             persistence: Persistence::default(),
@@ -502,9 +515,8 @@ impl ServiceSpec {
             affinity: Vec::new(),
             drain_seconds: 0.0,
             kill_grace_seconds: 0.0,
-            ..spec.clone()
-        };
-        normalize(self) == normalize(other)
+            ..self.clone()
+        }
     }
 }
 

@@ -9,3 +9,25 @@ pub(crate) fn set_tcp_user_timeout<S>(_socket: &S, _timeout_ms: u32) -> std::io:
     let text = "the workers of a streaming job run only on Linux";
     Err(std::io::Error::new(std::io::ErrorKind::Unsupported, text))
 }
+
+/// Returns true if a path is on a file system that several hosts can mount.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_on_network_file_system(path: &std::path::Path) -> bool {
+    // The magic numbers of NFS, CIFS, SMB2, CephFS, Lustre, GPFS, GFS2 and OCFS2.
+    const TYPES: [u32; 8] = [
+        0x6969,
+        0xff53_4d42,
+        0xfe53_4d42,
+        0x00c3_6400,
+        0x0bd0_0bd0,
+        0x4750_4653,
+        0x0116_1970,
+        0x7461_636f,
+    ];
+    rustix::fs::statfs(path).is_ok_and(|statistics| TYPES.contains(&(statistics.f_type as u32)))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn is_on_network_file_system(_path: &std::path::Path) -> bool {
+    false
+}

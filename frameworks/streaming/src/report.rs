@@ -172,6 +172,11 @@ pub struct WorkerError {
     pub at_ms: u64,
 }
 
+/// The words in a [`WorkerError`] for a snapshot that cannot be read, and for files of a peer that cannot be found. The
+/// scheduler looks for them, because released workers have no code for these errors.
+pub(crate) const UNREADABLE_SNAPSHOT: &str = "cannot read the snapshot";
+pub(crate) const UNSHARED_STORE: &str = "is not on shared storage";
+
 /// The key of a job's latest [`WorkerError`]. A lost worker writes none, nor do the peers that notice the loss.
 pub fn worker_error_key(job: &str) -> String {
     format!("last-words/{job}")

@@ -44,7 +44,11 @@ impl Queue {
         };
         let blocker = self
             .blocking_run(key)
-            .map(|earlier| format!("the run {} has not finished", self.runs[&earlier].id()));
+            .map(|earlier| format!("the run {} has not finished", self.runs[&earlier].id()))
+            .or_else(|| {
+                self.is_held(run)
+                    .then(|| "the run is held after a restore; see `proffer status`".to_owned())
+            });
         for ((step, progress), spec) in status.steps.iter_mut().zip(&run.steps).zip(&run.spec.steps) {
             if step.state == StepState::Waiting {
                 let is_delayed = progress.launchable(spec, now) == 0;

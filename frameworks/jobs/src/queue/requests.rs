@@ -88,6 +88,9 @@ impl Queue {
         let (job, spec) = (spec.job_id(), Arc::new(spec));
         self.claim_number(&job);
         let Some(schedule) = self.new_schedule(now, &spec, owner) else {
+            if let Some(key) = self.resume_lost_run(&spec, owner) {
+                return Ok(SubmissionUndo::Run(key));
+            }
             let record = RunRecord {
                 number: self.next_number(&job),
                 submitted_by: owner.map(str::to_owned),

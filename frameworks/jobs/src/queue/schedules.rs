@@ -31,7 +31,7 @@ impl Queue {
         let due = self
             .schedules
             .iter()
-            .filter(|(_, schedule)| schedule.is_due(now) && may_start(schedule));
+            .filter(|(job, schedule)| schedule.is_due(now) && may_start(schedule) && !self.is_schedule_held(job));
         let due = Vec::from_iter(due.map(|(job, schedule)| (job.clone(), schedule.size)));
         // By team, the smallest run that had no room. A full team then costs few checks in each tick.
         let mut refused_sizes: BTreeMap<String, u64> = BTreeMap::new();

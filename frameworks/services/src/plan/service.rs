@@ -72,6 +72,8 @@ pub struct Service {
     room: successor_room::SuccessorRoom,
     /// When the next empty member counts as joined, if it stays ready.
     next_join_at: Option<Millis>,
+    /// Set while the service is [frozen](super::freezing).
+    pub(super) frozen_at: Option<Millis>,
 }
 
 /// The effect of a task update on its instance.
@@ -113,7 +115,12 @@ impl Service {
             start_holds: start_holds::StartHolds::default(),
             room: successor_room::SuccessorRoom::new(desired.needs_room),
             next_join_at: None,
+            frozen_at: None,
         }
+    }
+
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.frozen_at.is_some()
     }
 
     /// The desired number of instances.
@@ -151,7 +158,7 @@ impl Service {
     }
 
     /// Returns true if the index is desired, now or after the blue-green switch.
-    pub(super) fn is_wanted(&self, index: u32) -> bool {
+    pub(crate) fn is_wanted(&self, index: u32) -> bool {
         self.index_ranges(0).contains(index)
     }
 
@@ -239,12 +246,15 @@ impl Service {
     /// The instances that may be launched now.
     pub fn missing(&self, now: Millis) -> impl Iterator<Item = u32> + '_ {
         let due = self.counters.missing.range(..=(now, u32::MAX));
-        let due = due.take_while(|_| !self.dependencies.awaits_address);
+        let due = due.take_while(|_| !self.dependencies.awaits_address && !self.is_frozen());
         due.map(|(_, index)| *index)
     }
 
     /// The time of the next timer.
     pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
+        if self.is_frozen() {
+            return None;
+        }
         let due = self
             .counters
             .unrequested
@@ -530,7 +540,7 @@ impl Service {
         effects: &mut Vec<Effect>,
     ) -> Option<AbandonedTask> {
         let wanted = self.is_wanted(index);
-        let surplus = !self.allowed_indices().contains(index) && !self.is_parked(index);
+        let surplus = !self.allowed_indices().contains(index) && !self.is_parked(index) && !self.is_frozen();
         let unneeded = !self.indices().contains(index);
         let is_ordered = self.is_ordered();
         let abandon_at = self.slots.get(&index).and_then(|slot| self.abandon_at(slot));
@@ -554,7 +564,7 @@ impl Service {
         abandoned
     }
 
-    fn rebuild_counters(&mut self) {
+    pub(super) fn rebuild_counters(&mut self) {
         self.counters = SlotCounters::default();
         let indices: Vec<u32> = self.slots.keys().copied().collect();
         for index in indices {

@@ -209,6 +209,8 @@ pub struct VolumeSets {
     /// The instances without a task whose agent timeout was suspended, because they waited for other members or
     /// services. The value is the end of that wait, or `None` while it lasts.
     holds: BTreeMap<InstanceId, Option<Millis>>,
+    /// The instances whose data may be elsewhere than recorded. Their agent timeout is suspended too.
+    pub(crate) disputed: BTreeSet<InstanceId>,
     /// The instances that need offers to grow their volumes, or to create the target of a move.
     changing: BTreeSet<InstanceId>,
     /// For each instance, the creation time of the latest generation that has become obsolete.
@@ -460,6 +462,7 @@ impl VolumeSets {
         self.cancel_moves(effects);
         self.update_holds(now, services);
         let is_expired = |volume_set: &&VolumeSet| match services.get(&volume_set.instance.service) {
+            Some(service) if service.is_frozen() => false,
             Some(service) => {
                 knows_tasks && is_unneeded(service, volume_set) || self.has_timed_out(now, service, volume_set)
             }
@@ -505,9 +508,10 @@ impl VolumeSets {
             if service.slots.get(&instance.index)?.task.is_some() {
                 return None;
             }
-            let until = match service.is_launch_blocked(volume_set) {
-                true => None,
-                false => Some(self.holds.get(instance)?.unwrap_or(now)),
+            let until = if service.is_launch_blocked(volume_set) || self.disputed.contains(instance) {
+                None
+            } else {
+                Some(self.holds.get(instance)?.unwrap_or(now))
             };
             Some((instance.clone(), until))
         });

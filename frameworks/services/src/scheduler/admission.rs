@@ -138,6 +138,8 @@ impl Services {
             matches!(request.change, Change::Scale(_)),
         );
 
+        self.check_held_change(context, request, &mut after)?;
+
         let lacks_secrets = !facts.unusable_secrets.is_empty();
         let mut review = Review {
             before,

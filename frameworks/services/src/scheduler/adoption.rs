@@ -1,5 +1,6 @@
 //! Adoption of the volumes that the [inventory](crate::inventory) has, and that the records lack or place elsewhere.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proffer_sdk::Context;
@@ -17,7 +18,7 @@ impl Services {
         let has_changed = !previous.as_ref().is_some_and(is_same);
         let previous = previous.filter(|_| has_changed);
         let services = self.plan.services().values();
-        let stateful = services.filter(|service| service.spec.is_stateful());
+        let stateful = services.filter(|service| service.spec.is_stateful() && !service.is_frozen());
         let instances = stateful.flat_map(|service| service.member_indices().map(move |index| (service, index)));
         let adopted = instances.filter_map(|(service, index)| {
             let found = self.volumes_to_adopt(service, index, previous.as_deref(), &inventory)?;
@@ -34,11 +35,32 @@ impl Services {
             }
             self.step(context, Input::Adopted(Box::new(volume_set)));
         }
+        self.update_disputes(context);
         if has_changed {
             if self.missing().any(|(service, _)| service.spec.is_stateful()) {
                 self.request_offers(context);
             }
             self.publish_and_arm_timer(context);
+        }
+    }
+
+    /// Suspends `replace_after_seconds` for the instances of whose volumes another agent has a copy.
+    fn update_disputes(&mut self, context: &mut Context<Message>) {
+        let is_disputed = |instance: &&InstanceId| {
+            let service = self.plan.services().get(&instance.service);
+            let location = service.and_then(|service| self.locate(service, instance.index));
+            matches!(
+                location,
+                Some(Location::Found(_) | Location::Ambiguous(_) | Location::Clone(_))
+            )
+        };
+        let instances = self.plan.volume_sets().all().map(|record| &record.instance);
+        let mut disputed = BTreeSet::from_iter(instances.filter(is_disputed).cloned());
+        if !self.inventory.as_ref().is_some_and(|inventory| inventory.is_complete()) {
+            disputed.extend(self.plan.volume_sets().disputed.iter().cloned());
+        }
+        if disputed != self.plan.volume_sets().disputed {
+            self.step(context, Input::Disputed(disputed));
         }
     }
 

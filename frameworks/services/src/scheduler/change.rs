@@ -249,7 +249,7 @@ impl Services {
             );
         }
         if let Some(before) = &before {
-            if versions.repeats(before) {
+            if versions.repeats(before) && !self.plan.frozen().contains(id) {
                 return Ok(Accepted {
                     warnings,
                     ..self.repeat(context, before)
@@ -300,6 +300,9 @@ impl Services {
         );
         self.activate_versions(context, caller, id, versions, accepted.created)
             .await;
+        if let Some(restore) = context.restore().filter(|_| request.is_from_user()) {
+            restore.resolve(id);
+        }
         Ok(accepted)
     }
 
@@ -397,6 +400,9 @@ impl Services {
         self.update_claims(caller, &id).await;
         tracing::info!(service = id, "removing service");
         context.report("removed", &id, "");
+        if let Some(restore) = context.restore() {
+            restore.resolve(&id);
+        }
         self.step(context, Input::Remove(id));
         Ok(())
     }

@@ -12,6 +12,16 @@ const LISTED_MAX: usize = 5;
 impl Services {
     pub(super) fn explain_holds(&self, status: &mut ServiceStatus) {
         let service = self.plan.services().get(&status.spec.id);
+        if service.is_some_and(Service::is_frozen) {
+            for instance in status
+                .instances
+                .iter_mut()
+                .filter(|instance| instance.state == State::Missing)
+            {
+                instance.pending_reason = Some("the service is held after a restore; see `proffer status`".to_owned());
+            }
+            return;
+        }
         let Some(service) = service.filter(|service| service.spec.is_stateful() && !service.removed) else {
             return;
         };

@@ -12,6 +12,7 @@ use proffer_proto::v1::{Filters, Offer};
 use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers};
 
+use super::restores::LaunchLabel;
 use super::stable_placement::{PlacementWait, Preparation};
 use super::surplus_reservations::Surplus;
 use super::{Message, Services, task};
@@ -246,6 +247,7 @@ impl Services {
         // `truncate_to_call_limit` notices that there are more.
         let mut built: HashMap<&str, (usize, usize)> = HashMap::new();
         let mut round_bytes = 0;
+        let checksum = service.spec.instance_checksum();
         let tasks: Vec<_> = launches
             .iter()
             .map(|(_, launch)| {
@@ -253,8 +255,12 @@ impl Services {
                 if *count > 1 && *total > LAUNCH_BYTES_MAX || round_bytes > ROUND_BYTES_MAX {
                     return None;
                 }
+                let label = LaunchLabel::new(service, checksum, launch);
                 let ((task, bytes), addresses) = values.with_context(launch, |context| {
-                    (task::build(spec, context), service.references().held_by(context))
+                    (
+                        task::build(spec, context, &label),
+                        service.references().held_by(context),
+                    )
                 });
                 round_bytes += bytes;
                 (*count, *total) = (*count + 1, *total + bytes);

@@ -88,6 +88,10 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    pub(super) fn is_from_user(&self) -> bool {
+        self.request_id.is_some() || matches!(self.change, Change::Spec(_))
+    }
+
     pub(crate) fn automatic(id: &str, change: Change) -> Self {
         Self {
             id: id.to_owned(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::demand::{LONG_RUNNING, WORKLOAD};
+use proffer_proto::internal::restore::label_launch;
 use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, ORDERED_DRAIN_LABEL, STATELESS_LABEL, STOP_SIGNAL_LABEL};
 use proffer_proto::secrets;
 use proffer_proto::v1::{
@@ -16,6 +17,7 @@ use proffer_task_spec::task_info::{
 };
 use prost::Message as _;
 
+use super::restores::LaunchLabel;
 use super::{Message, private_ports, task_checks};
 pub(crate) use crate::fit::shape;
 use crate::placeholders::{InstanceContext, fill};
@@ -63,8 +65,9 @@ pub(crate) fn ports(spec: &ServiceSpec, placement: &Placement) -> Vec<PortAssign
 }
 
 /// Builds an instance, and returns it with its approximate encoded size.
-pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launchable, usize) {
+pub(super) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>, label: &LaunchLabel) -> (Launchable, usize) {
     let mut main = main_task(spec, context);
+    label_launch(&mut main, label);
     task_checks::add(&mut main, spec.health.as_ref(), spec.readiness.as_ref(), context);
     task_checks::add_listener_test(&mut main, spec, context);
     let mut private_ports = private_ports::labels(spec, context.ports);

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::job::{Job, JobPhase, MigrationStatus, PlacementNeed};
 use super::record::{Attempt, DesiredState, Millis, Outcome, Versions};
 use super::script;
+use super::state_host::StateHost;
 use super::worker_options::WorkerOptions;
 use crate::assignment::Savepoint;
 use crate::diagnostics::Diagnostics;
@@ -101,6 +102,8 @@ pub(super) struct JobDetails {
 /// The findings for a worker that is close to its memory limit, and for a step that never emits.
 pub(super) const MEMORY_FINDING: &str = "job-memory";
 pub(super) const NO_OUTPUT_FINDING: &str = "job-no-output";
+/// The finding for a store that other hosts may lack.
+pub(super) const LOCAL_STATE_FINDING: &str = "job-local-state";
 
 impl JobDetails {
     pub(super) fn of(job: &Job) -> Self {
@@ -113,7 +116,18 @@ impl JobDetails {
         let is_endless = !job.has_ended() && job.record().wish != DesiredState::Drain;
         let no_output = job.facts().blocking_step.as_ref().filter(|_| is_endless);
         let no_output = no_output.map(|step| format!("{step}. {}", script::DRAIN_REMEDY));
-        let warnings = [(MEMORY_FINDING, job.memory_warning()), (NO_OUTPUT_FINDING, no_output)].into_iter();
+        let local_state = job
+            .rollout()
+            .state_host
+            .as_ref()
+            .filter(|_| !job.has_ended())
+            .and_then(StateHost::warning);
+        let warnings = [
+            (MEMORY_FINDING, job.memory_warning()),
+            (NO_OUTPUT_FINDING, no_output),
+            (LOCAL_STATE_FINDING, local_state),
+        ]
+        .into_iter();
         Self {
             worker_options: job.options().clone(),
             migration: job.migration(),
@@ -140,6 +154,7 @@ impl JobStatus {
         });
         let resources = job.options().resources(record.spec());
         let waits_for = match job.placement_need(now) {
+            _ if job.is_held => Some("a decision after a restore; see `proffer status`".to_owned()),
             PlacementNeed::Nothing if job.phase() == JobPhase::Waiting => Some("its restart backoff".to_owned()),
             PlacementNeed::Nothing | PlacementNeed::These(_) => None,
             PlacementNeed::Places { least: minimum, .. } => Some(describe_capacity(minimum, "workers", &resources)),

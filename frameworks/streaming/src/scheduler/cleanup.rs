@@ -17,7 +17,7 @@ use proffer_sdk::{Context, Gang};
 use super::event_loop::{Message, Streaming};
 use super::failures::Fault;
 use super::job::TaskEvent;
-use super::placement::WorkerRequest;
+use super::placement::{WorkerRequest, on_host};
 use super::record::{Millis, Outcome, Record};
 use super::spec::JobSpec;
 use super::store::is_stored;
@@ -57,14 +57,19 @@ impl Streaming {
     /// Schedules the cleanup of a job, if it has ended and needs one.
     pub(super) async fn schedule_cleanup(&mut self, name: &str) {
         let now = self.now();
-        let Some(job) = self.jobs.get(name).filter(|job| may_be_needed(job.record(), now)) else {
+        let Some(job) = self
+            .jobs
+            .get(name)
+            .filter(|job| !job.is_held && may_be_needed(job.record(), now))
+        else {
             return;
         };
         if job.record().spec().sql.is_some() && !job.facts().needs_cleanup {
             return;
         }
         let record = job.record().clone();
-        let options = job.options().clone();
+        let mut options = job.options().clone();
+        options.constraints.extend(job.required_host(now).map(on_host));
         let last = record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let next = |commit_entry: &CommitEntry| {
             // The scheduler cannot see whether a Rust program uses transactions. A program that has never committed a

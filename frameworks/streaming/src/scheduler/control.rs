@@ -19,6 +19,7 @@ use super::event_loop::{Message, Streaming};
 use super::job::Job;
 use super::record::Millis;
 use super::request::{Action, Request, Reviewed};
+use super::restores;
 use super::script::Plans;
 use super::store::read_commit_entry;
 use super::worker::WorkerClient;
@@ -237,19 +238,26 @@ impl Streaming {
             mut response,
         } = self.final_draft(context, request, &mut admitted.plans).await?;
         response.review.warnings.extend(admitted.warnings);
-        if response.change.is_none() {
+        let lost_id = self.continue_held_job(context, request, &mut job)?;
+        if response.change.is_none() && lost_id.is_none() {
+            restores::resolve(context, request);
             return Ok(response);
         }
         if let Some((trial, probes)) = job.rollout.trial.as_mut().zip(admitted.probes) {
             trial.probes = probes;
         }
 
-        if response.created {
+        if let Some(id) = lost_id {
+            self.store.create_as(&job, id).await?;
+            self.commit_entries.remove(name);
+            self.jobs.insert(name.clone(), Job::new(job.record.clone(), self.now()));
+        } else if response.created {
             self.store.create(&job).await?;
             self.jobs.insert(name.clone(), Job::new(job.record.clone(), self.now()));
         } else {
             self.store.save(&job).await?;
         }
+        restores::resolve(context, request);
         let version = response.accepted.version;
         tracing::info!(job = name, version, wish = ?job.record.wish, workers = job.record.workers, "job changed");
         let is_fenced = response.review.needs_fence;

@@ -16,6 +16,7 @@ use super::request::{Action, Request, Reviewed};
 use super::review::Proposal;
 use super::script::{Plans, ScriptFacts};
 use super::spec::WORKERS_MAX;
+use super::state_host::Sharing;
 use super::stored_job::{DISCARDED_MAX, StoredJob, Trial};
 use crate::assignment::{CommitEntry, Savepoint};
 
@@ -121,6 +122,14 @@ impl Draft {
             return Ok(draft);
         }
 
+        if matches!(request.action, Action::Restart(_))
+            && !current.has_workers
+            && current.entry.manifest.is_some()
+            && let Some(state) = &mut draft.job.rollout.state_host
+        {
+            // The user may have shared or copied the directory.
+            state.sharing = Sharing::Unknown;
+        }
         draft.facts = plans.facts(&draft.job.record.versions);
         // A stored job keeps its script, so that its resources can still be changed.
         if matches!(request.action, Action::Run(_)) || draft.job.record.spec().sql != before.spec().sql {
@@ -165,6 +174,7 @@ impl Draft {
         let rollout = &mut self.job.rollout;
         rollout.trial = None;
         rollout.state_bytes = 0;
+        rollout.state_host = None;
         if let Some(Savepoint { epoch, manifest, .. }) = entry.resumable_snapshot(now) {
             if entry.savepoints.iter().all(|savepoint| savepoint.manifest != manifest) {
                 rollout.discarded.retain(|other| *other != manifest);

@@ -13,6 +13,7 @@ use proffer_sdk::internal::{self, Admission};
 use proffer_sdk::proto::v1::scheduler::Call;
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
+use proffer_sdk::restore::Restore;
 use proffer_sdk::state::Capacity;
 use proffer_sdk::wait_reason::ClusterSnapshot;
 use proffer_sdk::{CallError, Context, Framework, KnownTask, Offers, Roles, Scheduler};
@@ -78,6 +79,10 @@ pub enum Message {
         name: String,
         attempt: u64,
         place: String,
+    },
+    /// A job's store is on a network file system.
+    StoreShared {
+        name: String,
     },
     /// The state of the cluster, which is polled while jobs wait.
     Cluster(Box<Result<ClusterSnapshot, CallError>>),
@@ -225,6 +230,7 @@ impl Streaming {
         let mut effects = Vec::new();
         let (before, had_problem) = (job.phase(), job.problem().is_some());
         event(job, now, &mut effects);
+        job.track_state_host(&self.config.store, &mut effects);
         job.judge(now, &mut effects);
         let rolled_back = self
             .roll_back_if_due(context, name)
@@ -436,6 +442,10 @@ impl Scheduler for Streaming {
         self.schedule_placement(context);
     }
 
+    async fn restored(&mut self, _: &mut Context<Message>, restore: &mut Restore) {
+        self.compare_with_agents(restore);
+    }
+
     async fn store_repaired(&mut self, _: &mut Context<Message>) {
         self.commit_entries.values_mut().for_each(|(_, version)| *version = 0);
     }
@@ -515,7 +525,8 @@ impl Scheduler for Streaming {
         }
         let is_current_task = self.jobs.get(&name).is_some_and(|job| job.has_task(task_id));
         if !is_current_task {
-            if !proffer_sdk::is_terminal(state) && context.tasks().get(&status.task_id).is_some() {
+            let is_held = context.restore().is_some_and(|restore| restore.is_held(&name));
+            if !is_held && !proffer_sdk::is_terminal(state) && context.tasks().get(&status.task_id).is_some() {
                 kill_now(context, &status.task_id);
             }
             // A worker that was killed for its memory reports no error, and its peers may have exited first.
@@ -624,6 +635,10 @@ impl Scheduler for Streaming {
             Message::SnapshotNotVisible { name, attempt, place } => {
                 self.step(context, &name, |job, _, _| job.on_snapshot_not_visible(attempt, &place))
                     .await;
+            }
+            Message::StoreShared { name } => {
+                self.step(context, &name, |job, _, effects| job.on_store_shared(effects))
+                    .await
             }
             Message::Cluster(cluster) => self.explain_waiting(&cluster),
             Message::Place => {

@@ -22,6 +22,7 @@ mod autoscaling;
 mod desired_state;
 mod diagnostics;
 mod events;
+mod locality;
 mod migration;
 mod timeouts;
 mod verdict;
@@ -127,6 +128,8 @@ pub struct Job {
     rollback_reason: Option<String>,
     /// The reason why the job's workers cannot be placed.
     pub(super) shortfall: Option<String>,
+    /// True while it must not launch, because its record may be outdated after a restore of the masters.
+    pub(super) is_held: bool,
     /// When the latest published snapshot was committed or, without one, when the job first had workers.
     published_at: Option<Millis>,
     next_autoscale_at: Millis,
@@ -244,6 +247,7 @@ impl Job {
             blocked: None,
             rollback_reason: None,
             shortfall: None,
+            is_held: false,
             published_at: None,
             next_autoscale_at: 0,
             stage,

@@ -19,6 +19,7 @@ use super::store::{guarded_id, parse};
 use super::worker::WorkerClient;
 use super::worker_connection::prevent_downgrade;
 use crate::assignment::SNAPSHOT_PREFIX;
+use crate::platform::is_on_network_file_system;
 use crate::report::Phase;
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
@@ -190,6 +191,9 @@ pub(super) fn check_snapshot_visible(
                 return;
             }
             tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+        if let Ok(true) = tokio::task::spawn_blocking(move || is_on_network_file_system(&directory)).await {
+            let _ = sender.send(Message::StoreShared { name });
         }
     }])
 }

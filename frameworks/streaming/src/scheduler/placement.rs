@@ -11,7 +11,7 @@ use proffer_sdk::agent_avoidance::{AgentAvoidance, Suitability, is_maintenance_d
 use proffer_sdk::offers::{Matcher, Placement, Strategy, TaskShape, offered_request, ports};
 use proffer_sdk::proto::v1::Offer;
 use proffer_task_spec::agent_metadata::AgentMetadata;
-use proffer_task_spec::constraints::{Constraint, first_violated};
+use proffer_task_spec::constraints::{Constraint, Operator, first_violated};
 use proffer_task_spec::offer_constraints::role_constraints;
 
 use super::record::Millis;
@@ -43,6 +43,10 @@ pub(super) struct WorkerRequest {
     pub(super) avoided: Vec<String>,
     /// True once the request has waited long enough for preferred agents.
     pub(super) accepts_last_resort: bool,
+}
+
+pub(super) fn on_host(host: &str) -> Constraint {
+    Constraint::new("hostname", Operator::Cluster(Some(host.to_owned())))
 }
 
 /// The state of a request that is not placed yet.

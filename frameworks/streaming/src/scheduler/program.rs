@@ -18,7 +18,7 @@ pub struct Args {
     /// The flags that all schedulers share.
     #[command(flatten)]
     pub program: program::Args,
-    /// Default directory or bucket for snapshots. All agents must share it
+    /// Default directory or bucket for snapshots. Unless all agents share it, each job stays on one host
     #[arg(long, env = "PROFFER_STREAMING_STORE", value_name = "PATH", default_value = STORE)]
     pub store: String,
     /// Path on the agents of the SQL worker, `proffer` or `proffer-stream-worker`; the path of this program by default

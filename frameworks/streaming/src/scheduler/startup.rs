@@ -94,7 +94,7 @@ impl Program for StreamingProgram {
         let details = streaming.details.clone();
         let control = streaming.control.clone();
         let fenced_store = streaming.store.fenced_store();
-        let driver = Driver::new(streaming, options).with_store(fenced_store);
+        let driver = Driver::new(streaming, options).with_restores(fenced_store);
         let sender = driver.sender();
         term.spawn(web_ui::follow(
             catalogue.clone(),

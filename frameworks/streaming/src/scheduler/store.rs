@@ -199,6 +199,12 @@ impl Store {
         // Each half of a UUID has a few fixed bits.
         let halves = [(); 2].map(|()| uuid::Uuid::new_v4().as_u64_pair());
         let id = job_id::new(record.name(), halves.map(|(high, low)| high ^ low));
+        self.create_as(job, id).await
+    }
+
+    /// Stores a job with the id of its existing snapshots.
+    pub(super) async fn create_as(&mut self, job: &StoredJob, id: String) -> Result<(), StoreError> {
+        let record = &job.record;
         let guard = encode(&format!("{GUARD}{id}"));
         self.keys.put(snapshot_key(record.name()), guard).await?;
         self.ids.insert(record.name().to_owned(), id);

@@ -10,6 +10,7 @@ use super::lineage::Lineage;
 use super::record::{Millis, Record};
 use super::script::ScriptFacts;
 use super::spec::JobSpec;
+use super::state_host::StateHost;
 use super::worker_options::WorkerOptions;
 use crate::assignment::{CommitEntry, Savepoint};
 use crate::probes::Probes;
@@ -38,6 +39,9 @@ pub(super) struct Rollout {
     pub(super) state_bytes: u64,
     /// The manifests of the snapshots that `run` has discarded, oldest first.
     pub(super) discarded: Vec<String>,
+    /// The host with the snapshots, if the store is a directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) state_host: Option<StateHost>,
 }
 
 /// A version that has yet to prove that it works.

@@ -59,12 +59,16 @@ impl Streaming {
             });
             let Some(job) = self.jobs.get_mut(name) else { continue };
             if job.attempt().is_some() {
-                let workers = WorkerRequest::smallest(&job.stored(), &self.config.role);
+                let mut workers = WorkerRequest::smallest(&job.stored(), &self.config.role);
+                workers.constraints.clone_from(&request.constraints);
                 job.set_has_room(match cluster {
                     Ok(cluster) => explain_in_place(cluster, &workers, job.placements()).cause == WaitCause::Offer,
                     // A scheduler that may not list agents can only try.
                     Err(error) => error.is_rejection(),
                 });
+            }
+            if let Some(host) = job.required_host(now) {
+                reason = format!("the job stays on {host}, which has its state; {reason}");
             }
             if job.awaits_room() {
                 reason.push_str("; the old workers keep running until there is room, or the job needs less");

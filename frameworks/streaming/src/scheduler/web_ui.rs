@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::history::{JobHistory, Sample};
-use super::catalogue::{Catalogue, DetailsByJob, JobDetails, JobStatus, MEMORY_FINDING};
+use super::catalogue::{Catalogue, DetailsByJob, JobDetails, JobStatus, LOCAL_STATE_FINDING, MEMORY_FINDING};
 use super::job::{JobPhase, MigrationStatus};
 use super::monitors::WorkerSummaries;
 use super::record::Outcome;
@@ -257,10 +257,14 @@ fn with_warning(mut health: Subject, job: &JobStatus, details: &JobDetails) -> S
     let (name, is_healthy) = (job.name(), health.finding.is_none());
     let (text, finding, reason) = match details
         .warnings
-        .first_key_value()
+        .iter()
+        .min_by_key(|(finding, _)| *finding == LOCAL_STATE_FINDING)
         .map(|(finding, reason)| (finding.as_str(), reason))
     {
         Some((MEMORY_FINDING, reason)) => (format!("{name} is close to its memory limit."), MEMORY_FINDING, reason),
+        Some((LOCAL_STATE_FINDING, reason)) if is_healthy => {
+            return with_finding(health, LOCAL_STATE_FINDING, Some(format!("But {reason}.")));
+        }
         Some((finding, reason)) if is_healthy => (format!("{name} has a step that never emits."), finding, reason),
         _ => {
             let paused = details.diagnostics.paused_sources.first_key_value();

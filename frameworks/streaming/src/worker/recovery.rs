@@ -27,7 +27,7 @@ use super::event_loop::Shutdown;
 use super::snapshots::{SLOW_OPERATION_THRESHOLD, open};
 use super::watchdog::{Operation, Watchdog};
 use crate::assignment::{Assignment, CommitEntry, Ended, RESET_VARIABLE};
-use crate::report::{DOWNLOAD_PROGRESS, Exit};
+use crate::report::{DOWNLOAD_PROGRESS, Exit, UNREADABLE_SNAPSHOT};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The time that worker 0 waits for a missing object, because new files can appear with a delay on a shared file
@@ -165,8 +165,8 @@ pub(super) fn restore(
                 return Err(corrupt_commit_record(assignment, path, error));
             }
             Err(error @ StoreError::Broken { .. }) => return Err(unreadable_snapshot(assignment, Exit::Usage, &error)),
-            Err(error) if is_permanent(&error) => return Err(Shutdown::fatal(Exit::Restore, with_causes(&error))),
-            Err(error) => operation.report(with_causes(&error)),
+            Err(error) if is_permanent(&error) => return Err(Shutdown::fatal(Exit::Restore, describe(&error))),
+            Err(error) => operation.report(describe(&error)),
         }
         thread::sleep(RETRY_DELAY);
     }
@@ -219,6 +219,22 @@ fn try_restore(
     Ok(Start::Restored(restore, Some(*version)))
 }
 
+/// Adds the remedy for a directory that the task may not write.
+fn describe(error: &StoreError) -> String {
+    let text = with_causes(error);
+    match error {
+        StoreError::Directory { source, .. }
+            if matches!(
+                source.kind(),
+                ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
+            ) =>
+        {
+            format!("{text}; on each agent, create the store with mode 1733, and name it in the agent's `writable`")
+        }
+        _ => text,
+    }
+}
+
 fn is_permanent(error: &StoreError) -> bool {
     match error {
         StoreError::Place { .. } => true,
@@ -249,7 +265,7 @@ fn unreadable_snapshot(assignment: &Assignment, exit: Exit, error: &StoreError) 
         _ => String::new(),
     };
     let text = format!(
-        "cannot read the snapshot, and {store} has no newer committed one: {}. If the store was moved or is \
+        "{UNREADABLE_SNAPSHOT}, and {store} has no newer committed one: {}. If the store was moved or is \
          not mounted, bring it back and run `proffer stream restart {name}`. Otherwise {savepoint}`proffer \
          stream run` starts the job without state",
         with_causes(error)

@@ -11,6 +11,7 @@ use proffer_stream_engine::state::location::StoreLocation;
 use proffer_stream_engine::state::manifest::Manifest;
 
 use crate::assignment::Assignment;
+use crate::report::UNSHARED_STORE;
 
 /// The environment variable with the path of the task's sandbox.
 const SANDBOX_VARIABLE: &str = "MESOS_SANDBOX";
@@ -139,7 +140,7 @@ impl SharedStoreCheck {
                 if Instant::now() >= until {
                     let peer = |index: usize| self.peers.get(index).map_or("", String::as_str);
                     return Err(format!(
-                        "the snapshot directory {} is not on shared storage: worker {} at {} wrote {}, but worker 0 at \
+                        "the snapshot directory {} {UNSHARED_STORE}: worker {} at {} wrote {}, but worker 0 at \
                          {} cannot find it; use {}",
                         directory.display(),
                         part.worker,

@@ -27,7 +27,7 @@ impl SuccessorRoom {
 impl Service {
     /// The task that stops next for the update, once its successor has room.
     pub(crate) fn awaited_room(&self) -> Option<&Launch> {
-        if !self.room.is_needed || !self.rollout.is_rolling() || self.blue_green.awaits_switch() {
+        if !self.room.is_needed || self.is_frozen() || !self.rollout.is_rolling() || self.blue_green.awaits_switch() {
             return None;
         }
         // The previous successor must take its own room first.

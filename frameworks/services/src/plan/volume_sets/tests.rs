@@ -131,6 +131,25 @@ fn policy(scale_down: ScaleDown, replace_after_seconds: Option<f64>) -> Persiste
 }
 
 #[test]
+fn the_agent_timeout_waits_while_volumes_are_disputed_or_their_service_is_frozen() {
+    for (hold, release) in [
+        (Input::Disputed([instance(0)].into()), Input::Disputed([].into())),
+        (Input::Frozen(["db".to_owned()].into()), Input::Frozen([].into())),
+    ] {
+        let mut bench = Bench::new(1, policy(ScaleDown::Delete, Some(5.0)));
+        bench.run(1, 0, "t1", "a1", Some("h1"));
+        bench.step(2, hold);
+        bench.tell(2, 0, "t1", ObservedState::Lost);
+        bench.step(1_000_000, Input::Tick);
+        bench.step(1_000_001, release);
+        assert_eq!(bench.volume_set(0), Some("h1"));
+
+        bench.step(2_000_000, Input::Tick);
+        assert_eq!(bench.volume_set(0), None);
+    }
+}
+
+#[test]
 fn an_instance_keeps_its_volumes_by_default() {
     let mut bench = Bench::new(1, Persistence::default());
     bench.run(1, 0, "t1", "a1", Some("h1"));

@@ -134,6 +134,7 @@ impl Job {
     /// (`Places`), or additional ones for a running job (`More`).
     pub fn placement_need(&self, now: Millis) -> PlacementNeed {
         match &self.stage {
+            _ if self.is_held => PlacementNeed::Nothing,
             Stage::Waiting(waiting) if waiting.not_before <= now => match &waiting.placements {
                 Some(placements) => PlacementNeed::These(placements.clone()),
                 None => PlacementNeed::Places {

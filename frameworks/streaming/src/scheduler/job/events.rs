@@ -260,6 +260,15 @@ impl Job {
 
     /// Records that an attempt's snapshots are not visible on the scheduler's host.
     pub fn on_snapshot_not_visible(&mut self, attempt: u64, directory: &str) {
+        // A job that stays on its host has a warning of its own.
+        if self
+            .rollout
+            .state_host
+            .as_ref()
+            .is_some_and(|state| state.is_required(0))
+        {
+            return;
+        }
         if let Some(active) = self.active_mut(attempt)
             && let Some(first) = active.placements.first()
         {
@@ -319,6 +328,9 @@ impl Job {
 
     /// Handles a worker's fatal error.
     pub fn on_worker_error(&mut self, now: Millis, error: &WorkerError, effects: &mut Vec<Effect>) {
+        if self.return_to_state_host(now, error, effects) {
+            return;
+        }
         let (failure, summary) = (Failure::from_worker_error(error), format!("worker {}", error.worker));
         if self.attempt().is_some_and(|attempt| attempt.number == error.attempt) {
             self.fail(now, failure.clone(), &[], effects);

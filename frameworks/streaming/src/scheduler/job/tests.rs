@@ -1,6 +1,7 @@
 //! Transcript tests of the job state machine. Each script line is a time in milliseconds and an event.
 
 mod changes;
+mod locality;
 
 use std::fmt::Write as _;
 

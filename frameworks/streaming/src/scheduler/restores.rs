@@ -1,0 +1,234 @@
+//! The comparison of the jobs with the agents' tasks after a restore of the masters.
+//!
+//! Workers that started after the backup cannot commit, because the masters do not know their attempt. A job that is
+//! otherwise unchanged restarts from the latest commit in its store. One that was created, changed or stopped is held,
+//! so that no older script runs on its state.
+
+use std::collections::BTreeMap;
+
+use proffer_sdk::Context;
+use proffer_sdk::internal::RequestError;
+use proffer_sdk::operator::TaskRecord;
+use proffer_sdk::proto::internal::restore::{checksum, launch_of};
+use proffer_sdk::proto::v1::TaskState;
+use proffer_sdk::restore::Restore;
+use serde::{Deserialize, Serialize};
+
+use super::event_loop::{Message, Streaming};
+use super::launching::attempt_of_task;
+use super::request::{Action, Request};
+use super::state_host::{Sharing, StateHost};
+use super::stored_job::StoredJob;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct LaunchLabel {
+    /// The job's id, which names its snapshots.
+    id: String,
+    checksum: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state_host: Option<StateHost>,
+}
+
+impl LaunchLabel {
+    pub(super) fn new(id: &str, job: &StoredJob) -> Self {
+        Self {
+            id: id.to_owned(),
+            checksum: checksum_of(job),
+            state_host: job.rollout.state_host.clone(),
+        }
+    }
+}
+
+/// The latest attempt of a job, as the agents report it.
+struct Reported {
+    attempt: u64,
+    role: String,
+    /// `None` for the workers of an older scheduler.
+    label: Option<LaunchLabel>,
+    /// True if all its workers had finished or were killed before the restore.
+    was_stopped: bool,
+}
+
+impl Streaming {
+    pub(super) fn compare_with_agents(&mut self, restore: &mut Restore) {
+        let reported = latest_attempts(restore);
+        for (name, latest) in &reported {
+            if let Some(reason) = self.difference(name, latest) {
+                restore.hold(name, &latest.role, reason);
+            }
+        }
+        for (name, job) in self
+            .jobs
+            .iter()
+            .filter(|(name, job)| !job.has_ended() && !reported.contains_key(*name))
+        {
+            let mut workers = job.record().attempt.iter().flat_map(|attempt| &attempt.workers);
+            if workers.any(|worker| restore.is_missing(&worker.agent_id)) {
+                let risk = format!(
+                    "It may have been updated there. {} The backup starts its own version.",
+                    submit(name)
+                );
+                restore.hold_for_missing_agents(name, self.role_of(job.record()), &risk);
+            }
+        }
+
+        let mut changed = Vec::new();
+        for (name, job) in &mut self.jobs {
+            if job.is_held != restore.is_held(name) {
+                job.is_held = !job.is_held;
+                changed.push(name.clone());
+            }
+        }
+        changed.iter().for_each(|name| self.publish(name));
+    }
+
+    fn difference(&self, name: &str, latest: &Reported) -> Option<String> {
+        let submit = submit(name);
+        let Some(job) = self.jobs.get(name) else {
+            return (!latest.was_stopped)
+                .then(|| format!("The job was created after the backup. {submit} The backup gives up its state."));
+        };
+        let stored = job.stored();
+        let has_other_id = latest
+            .label
+            .as_ref()
+            .is_some_and(|label| label.id != self.store.id(name));
+        let is_later = latest.attempt > stored.last_attempt();
+        let has_other_spec = latest
+            .label
+            .as_ref()
+            .is_none_or(|label| label.checksum != checksum_of(&stored));
+        let is_running_in_backup = latest.attempt == stored.last_attempt() && job.attempt().is_some();
+
+        if latest.was_stopped && !job.has_ended() && (is_later || is_running_in_backup) {
+            return Some(format!(
+                "The job has stopped or finished since the backup. To leave it so, run `proffer stream stop {name}`. The \
+                 backup resumes it."
+            ));
+        }
+        let is_changed = has_other_id || is_later && (has_other_spec || job.has_ended());
+        (is_changed && !latest.was_stopped)
+            .then(|| format!("The job was changed after the backup. {submit} The backup returns to its own version."))
+    }
+
+    /// Refuses a change that would start the backup's version of a held job. Otherwise lets the change continue from the
+    /// job's latest state, and returns the id of that state if the backup lacks it.
+    pub(super) fn continue_held_job(
+        &self,
+        context: &mut Context<Message>,
+        request: &Request,
+        job: &mut StoredJob,
+    ) -> Result<Option<String>, RequestError> {
+        let name = &request.name;
+        let restore = context
+            .restore()
+            .filter(|restore| restore.is_held(name) && request.action.starts_workers());
+        let Some(Reported {
+            role,
+            label: Some(label),
+            ..
+        }) = restore.and_then(|restore| latest_attempts(restore).remove(name))
+        else {
+            return Ok(None);
+        };
+
+        let checksum = checksum_of(job);
+        let is_from_backup = self
+            .jobs
+            .get(name)
+            .is_some_and(|stored| checksum_of(&stored.stored()) == checksum);
+        let is_new_file = matches!(request.action, Action::Run(_) | Action::Update(_)) && !is_from_backup;
+        // A team must not get another's state by taking its job's name.
+        if role != self.role_of(&job.record) || checksum != label.checksum && !is_new_file {
+            return Err(RequestError::conflict(format!(
+                "`{name}` is held after a restore, and this is not its latest version; submit its current file, or accept \
+                 the backup as `proffer status` describes"
+            )));
+        }
+
+        // A rollback would return to the backup's version.
+        job.rollout.trial.iter_mut().for_each(|trial| trial.fallback = None);
+        job.rollout.state_host = label.state_host;
+        if label.id == self.store.id(name) && self.jobs.contains_key(name) {
+            return Ok(None);
+        }
+        // The masters know no snapshot, so on a host without the store the job would start empty.
+        if let Some(state) = job
+            .rollout
+            .state_host
+            .as_mut()
+            .filter(|state| state.sharing == Sharing::Unknown)
+        {
+            state.sharing = Sharing::Untestable;
+        }
+        Ok(Some(label.id))
+    }
+}
+
+/// Records that a user's change has made a job's record valid.
+pub(super) fn resolve(context: &mut Context<Message>, request: &Request) {
+    if let Some(restore) = context
+        .restore()
+        .filter(|_| !matches!(request.action, Action::Autoscale(_)))
+    {
+        restore.resolve(&request.name);
+    }
+}
+
+fn submit(name: &str) -> String {
+    format!(
+        "To continue from its latest state, submit its current file with `proffer stream update FILE --name {name}`."
+    )
+}
+
+fn checksum_of(job: &StoredJob) -> u32 {
+    checksum(&(job.record.spec(), &job.options))
+}
+
+/// Returns the latest attempt of each job that had workers after the backup, by name.
+fn latest_attempts(restore: &Restore) -> BTreeMap<String, Reported> {
+    let mut workers: BTreeMap<&str, Vec<&TaskRecord>> = BTreeMap::new();
+    for record in restore
+        .tasks()
+        .filter(|record| !record.ended_before(restore.backup_time()))
+    {
+        if let Some((name, rest)) = record.task.task_id.value.split_once('.')
+            && !rest.starts_with("cleanup.")
+        {
+            workers.entry(name).or_default().push(record);
+        }
+    }
+
+    let attempt = |record: &TaskRecord| attempt_of_task(&record.task.task_id.value);
+    let was_stopped = |record: &TaskRecord| {
+        matches!(record.task.state(), TaskState::TaskFinished | TaskState::TaskKilled)
+            && record.ended_before(restore.time())
+    };
+    let latest = workers.into_iter().filter_map(|(name, records)| {
+        let last = records
+            .iter()
+            .max_by_key(|record| (record.is_live(), record.started_at))?;
+        let mut peers = records.iter().filter(|record| attempt(record) == attempt(last));
+        let reported = Reported {
+            attempt: attempt(last)?,
+            role: last.role.clone()?,
+            label: launch_of(&last.task),
+            was_stopped: peers.all(|record| was_stopped(record)),
+        };
+        Some((name.to_owned(), reported))
+    });
+    latest.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recorded_label_and_its_state_host_open_whole() {
+        let text =
+            r#"{"id":"clicks.0f","checksum":7,"state_host":{"store":"/srv/streams","host":"n1","sharing":"local"}}"#;
+        let label: LaunchLabel = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&label).unwrap(), text);
+    }
+}
