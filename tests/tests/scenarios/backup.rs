@@ -1,5 +1,7 @@
 //! The procedures of `docs/reference/cluster/backup.md`: restore from a backup, and recover from a single surviving master.
 
+mod lost_schedulers;
+
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -194,6 +196,44 @@ async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() ->
     for scheduler in &mut schedulers {
         scheduler.kill();
     }
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn daily_backups_can_be_restored_and_status_reports_their_failure() -> anyhow::Result<()> {
+    let root = tempfile::tempdir()?;
+    let backups = root.path().join("backups");
+    std::fs::write(&backups, "a file in place of the directory")?;
+    let builder = Cluster::builder("daily_backups").as_administrator().agents(0);
+    let mut cluster = builder
+        .master_arg(format!("--backup-dir={}", backups.display()))
+        .start()
+        .await?;
+    let masters = cluster.addresses();
+    until("the finding", async || {
+        let status = proffer(&masters, &["status", "--strict"]).await?;
+        Ok(!status.status.success() && String::from_utf8_lossy(&status.stdout).contains("There is no backup"))
+    })
+    .await?;
+
+    succeed(&masters, &["state", "put", "notes", "key", "kept"]).await?;
+    std::fs::remove_file(&backups)?;
+    cluster.restart_master().await?;
+    let is_backup = |name: &String| name.ends_with(".backup");
+    until("a backup", async || Ok(walk(&backups).iter().any(is_backup))).await?;
+    succeed(&masters, &["status", "--strict"]).await?;
+
+    cluster.master().kill();
+    let file = backups.join(&walk(&backups)[0]);
+    ensure!(file.metadata()?.permissions().mode() & 0o777 == 0o600);
+    restore(
+        &cluster.local().directory().join("master/work"),
+        &file.display().to_string(),
+    )
+    .await?;
+    cluster.restart_master().await?;
+    let (value, _) = succeed(&masters, &["state", "get", "notes", "key"]).await?;
+    ensure!(value.trim_end() == "kept", "{value}");
     cluster.stop().await
 }
 

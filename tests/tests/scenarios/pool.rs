@@ -12,13 +12,13 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use crate::{administer, succeed};
 
-struct Pool {
+pub(crate) struct Pool {
     child: Child,
     events: Lines<BufReader<ChildStdout>>,
 }
 
 impl Pool {
-    fn open(masters: &str, flags: &[&str]) -> anyhow::Result<Self> {
+    pub(crate) fn open(masters: &str, flags: &[&str]) -> anyhow::Result<Self> {
         let mut child = Command::new(built("proffer-under-test")?)
             .args(["pool", "--name=workers"])
             .args(flags)
@@ -31,14 +31,14 @@ impl Pool {
         Ok(Pool { child, events })
     }
 
-    async fn start(&mut self, id: &str, cpus: f64) -> anyhow::Result<()> {
+    pub(crate) async fn start(&mut self, id: &str, cpus: f64) -> anyhow::Result<()> {
         let line = json!({"type": "start", "id": id, "command": "exec sleep 600", "cpus": cpus, "mem": "32MiB"});
         let input = self.child.stdin.as_mut().context("no input")?;
         Ok(input.write_all(format!("{line}\n").as_bytes()).await?)
     }
 
     /// Skips to the next event of a type.
-    async fn next(&mut self, kind: &str) -> anyhow::Result<Value> {
+    pub(crate) async fn next(&mut self, kind: &str) -> anyhow::Result<Value> {
         loop {
             let line = tokio::time::timeout(DEADLINE, self.events.next_line()).await;
             let line = line.with_context(|| format!("no `{kind}` event"))??;

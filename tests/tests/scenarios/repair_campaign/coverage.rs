@@ -52,7 +52,7 @@ const PROCEDURES: &[(&str, &[&str])] = &[
     ("should be a new agent", &["cloned-agent"]),
     ("has the data to keep", &["old-journal"]),
     ("Take a backup", &["backup"]),
-    ("Restore a backup", &["restore"]),
+    ("Restore a backup", &["restore", "lost-schedulers"]),
     ("1. Stop standby schedulers and all masters", &["restore"]),
     ("2. Replace the work directories", &["restore"]),
     ("3. Restore one master", &["restore"]),
@@ -68,7 +68,7 @@ const REFERENCE: &[&str] = &[
     "Timeouts",
     "Work directories",
     "After a restore",
-    "Streaming jobs",
+    "Daily backups",
 ];
 
 fn procedures(page: &str) -> Vec<&str> {

@@ -49,8 +49,8 @@ const DIAGNOSTICS: &str =
 #[ignore = "run by .ci/run slow"]
 fn a_few_repairs_lose_no_data() -> anyhow::Result<()> {
     let actions = "restore,power-cut,hung-disk,old-master,damaged-journal,lost-certificate,cloned-agent,\
-                   missing-volume,move,export-import";
-    run("repairs", 10, Some(actions))
+                   missing-volume,move,export-import,lost-schedulers";
+    run("repairs", 11, Some(actions))
 }
 
 #[test]

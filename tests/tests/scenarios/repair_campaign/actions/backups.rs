@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 
 use crate::repair_campaign::campaign::{BackupMarks, Campaign};
-use crate::repair_campaign::cluster::{CLIENT, HOSTS, text};
+use crate::repair_campaign::cluster::{CLIENT, HOSTS, SCHEDULERS, text};
 use crate::repair_campaign::retry;
 use crate::repair_campaign::workload::Probe;
 use crate::systemd::page::{Page, Shell as _};
@@ -30,6 +30,43 @@ pub(super) fn restore(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
         campaign.progress(&[Probe::Registry, Probe::Launch])?;
     }
     restore_newest(campaign)
+}
+
+/// Loses masters and schedulers together. The backup lacks an update of the database.
+pub(super) fn restore_without_schedulers(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
+    let cluster = campaign.cluster;
+    take(campaign)?;
+    let release = campaign.random.below(1 << 30);
+    campaign.cause(&["framework-away", "restored"], "");
+    cluster.operate(&format!(
+        "(cat db.yaml; echo; echo 'env: {{RELEASE: r{release}}}') > db-new.yaml
+        proffer service run db-new.yaml --wait 100"
+    ))?;
+    campaign.progress(&Probe::ALL)?;
+    let task = super::processes::database_task(campaign)?;
+
+    let units = SCHEDULERS.map(|unit| format!("proffer-{unit}"));
+    for host in &HOSTS[..2] {
+        for unit in &units {
+            cluster.run(host, &format!("systemctl kill -s KILL {unit}; systemctl stop {unit}"))?;
+        }
+    }
+    let lost = restore_newest(campaign)?;
+    for host in &HOSTS[..2] {
+        cluster.run(host, &format!("systemctl start {}", units.join(" ")))?;
+    }
+
+    let cause = campaign.cause(&["restored"], "services/db");
+    let remedy = campaign.remedy_for(cause, "proffer service run", &[("FILE", "db-new.yaml")])?;
+    cluster.operate(&format!("{remedy} --wait 100"))?;
+    ensure!(
+        super::processes::database_task(campaign)? == task,
+        "the database has restarted"
+    );
+    // A batch job of the client may have been running.
+    cluster.until(CLIENT, "proffer job ls")?;
+    cluster.operate("proffer masters accept-backup --all")?;
+    Ok(lost)
 }
 
 pub(super) fn continue_with_one_master(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {

@@ -21,7 +21,7 @@ const fn action(name: &'static str, run: fn(&mut Campaign<'_>) -> anyhow::Result
     Action { name, run }
 }
 
-pub(super) const ACTIONS: [Action; 35] = [
+pub(super) const ACTIONS: [Action; 36] = [
     action("kill-master", processes::kill_master),
     action("kill-agent", processes::kill_agent),
     action("kill-scheduler", processes::kill_scheduler),
@@ -41,6 +41,7 @@ pub(super) const ACTIONS: [Action; 35] = [
     action("old-master", masters::old_copy),
     action("backup", backups::take),
     action("restore", backups::restore),
+    action("lost-schedulers", backups::restore_without_schedulers),
     action("one-master-left", backups::continue_with_one_master),
     action("drain", agents::drain),
     action("rejoin", agents::rejoin),

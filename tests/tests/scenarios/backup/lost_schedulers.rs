@@ -1,0 +1,445 @@
+//! Restores after masters and schedulers were lost together: `docs/reference/cluster/restored.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use proffer::local::LocalProcess;
+use proffer_proto::v1::TaskState;
+use proffer_tests::{Cluster, require_isolation, scheduler};
+use serde_json::Value;
+
+use crate::pool::Pool;
+use crate::{proffer, succeed, until};
+
+/// A cluster with one scheduler, and a directory that its tasks can write.
+struct Site {
+    cluster: Cluster,
+    masters: String,
+    shared: PathBuf,
+    scheduler: LocalProcess,
+    /// The command that lists the scheduler's workloads.
+    list: &'static str,
+}
+
+impl Site {
+    /// Starts the cluster, and takes a backup that lacks even the scheduler.
+    async fn start(name: &str, program: &str, list: &'static str) -> anyhow::Result<Self> {
+        let mut cluster = Cluster::builder(name)
+            .as_administrator()
+            .cpus(4.0)
+            .mem(4096)
+            .disk(256)
+            .start()
+            .await?;
+        let masters = cluster.addresses();
+        let shared = cluster.local().directory().join("shared");
+        std::fs::create_dir(&shared)?;
+        std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o777))?;
+        succeed(
+            &masters,
+            &["masters", "backup", &shared.join("backup").display().to_string()],
+        )
+        .await?;
+
+        let program = program.replace("DIR", &shared.display().to_string());
+        let args = Vec::from_iter(program.split(' '));
+        let mut spec = scheduler::spec(&mut cluster, &masters, args[0], &args);
+        spec.environment.clear();
+        let (scheduler, _) = scheduler::start(spec).await?;
+        let site = Self {
+            cluster,
+            masters,
+            shared,
+            scheduler,
+            list,
+        };
+        site.eventually(list).await?;
+        Ok(site)
+    }
+
+    /// Replaces `DIR` by the shared directory.
+    fn expand(&self, text: &str) -> String {
+        text.replace("DIR", &self.shared.display().to_string())
+    }
+
+    fn write(&self, name: &str, text: &str) -> std::io::Result<()> {
+        std::fs::write(self.shared.join(name), self.expand(text))
+    }
+
+    async fn run(&self, command: &str) -> anyhow::Result<String> {
+        let command = self.expand(command);
+        Ok(succeed(&self.masters, &Vec::from_iter(command.split(' '))).await?.0)
+    }
+
+    async fn eventually(&self, command: &str) -> anyhow::Result<()> {
+        until(command, async || Ok(self.run(command).await.is_ok())).await
+    }
+
+    async fn refuses(&self, command: &str) -> anyhow::Result<()> {
+        let error = self.run(command).await.err().context("the command has succeeded")?;
+        ensure!(error.to_string().contains("held after a restore"), "{error}");
+        Ok(())
+    }
+
+    fn words(&self, name: &str) -> String {
+        let text = std::fs::read_to_string(self.shared.join(name)).unwrap_or_default();
+        Vec::from_iter(text.split_whitespace()).join(" ")
+    }
+
+    async fn wait_for_words(&self, name: &str, expected: &str) -> anyhow::Result<()> {
+        let waited = until(expected, async || Ok(self.words(name) == expected)).await;
+        waited.with_context(|| format!("{name} has `{}`", self.words(name)))
+    }
+
+    async fn restore(&mut self) -> anyhow::Result<()> {
+        self.scheduler.kill();
+        self.cluster.master().kill();
+        let work = self.cluster.local().directory().join("master/work");
+        super::restore(&work, &self.expand("DIR/backup")).await?;
+        self.restart().await
+    }
+
+    async fn restart(&mut self) -> anyhow::Result<()> {
+        self.scheduler.kill();
+        self.cluster.restart_master().await?;
+        self.scheduler.restart()?;
+        self.eventually(self.list).await
+    }
+
+    /// The reason of each hold, by name.
+    async fn holds(&self) -> anyhow::Result<BTreeMap<String, String>> {
+        let report: Value = serde_json::from_slice(&proffer(&self.masters, &["status", "--json"]).await?.stdout)?;
+        let findings = report["findings"].as_array().context("no findings")?.iter();
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let held = findings.filter(|finding| finding["kind"] == "restored");
+        Ok(held
+            .map(|finding| (text(&finding["names"][0]), text(&finding["reason"])))
+            .collect())
+    }
+
+    async fn wait_for_holds(&self, names: &[&str]) -> anyhow::Result<()> {
+        let waited = until("the holds", async || Ok(self.holds().await?.keys().eq(names))).await;
+        waited.context(format!("expected {names:?}, found {:#?}", self.holds().await))
+    }
+
+    /// Runs the command that a hold prints and that starts with `prefix`.
+    async fn follow(&self, name: &str, prefix: &str, file: &str) -> anyhow::Result<String> {
+        let reason = self.holds().await?.remove(name).context("no such hold")?;
+        let mut commands = reason.split('`').filter_map(|text| text.strip_prefix("proffer "));
+        let command = commands
+            .find(|command| command.starts_with(prefix))
+            .context(reason.clone())?;
+        self.run(&command.replace("FILE", file)).await
+    }
+
+    async fn running(&mut self, prefix: &str) -> anyhow::Result<BTreeSet<String>> {
+        let tasks = self.cluster.operator().get_tasks().await?.tasks.into_iter();
+        let running = tasks.filter(|task| task.state() == TaskState::TaskRunning);
+        Ok(running
+            .map(|task| task.task_id.value)
+            .filter(|id| id.starts_with(prefix))
+            .collect())
+    }
+
+    /// Deploys a service whose instances append their release to the file with its id.
+    async fn deploy(&self, id: &str, release: &str, more: &str) -> anyhow::Result<()> {
+        let spec = format!(
+            "id: {id}\ncommand: echo {release} >> DIR/{id}; exec sleep 1000\ncpus: 0.1\nmem: 32\n\
+             update: {{min_ready_seconds: 0}}\n{more}"
+        );
+        self.write(&format!("{id}-{release}.yaml"), &spec)?;
+        self.run(&format!("service run DIR/{id}-{release}.yaml --wait 30"))
+            .await
+            .map(drop)
+    }
+
+    /// Submits three tasks. Each appends its index to the file with the job's name, and waits for `NAME-INDEX`.
+    async fn submit(&self, name: &str) -> anyhow::Result<()> {
+        let spec = format!(
+            "name: {name}\nat_most_once: true\narray: 1-3\nparallel: 1\ncpus: 0.1\nmem: 32\n\
+             command: echo $JOB_INDEX >> DIR/{name}; until [ -e DIR/{name}-$JOB_INDEX ]; do sleep 0.1; done"
+        );
+        self.write(&format!("{name}.yaml"), &spec)?;
+        self.run(&format!("job run DIR/{name}.yaml")).await?;
+        self.wait_for_words(name, "1").await
+    }
+
+    async fn finish(&self, name: &str) -> anyhow::Result<()> {
+        (1..=3).try_for_each(|index| self.write(&format!("{name}-{index}"), ""))?;
+        self.run(&format!("job wait {name}.1 --within 30")).await?;
+        self.wait_for_words(name, "1 2 3").await
+    }
+
+    /// The sorted numbers that a streaming job has published.
+    fn numbers(&self, name: &str) -> anyhow::Result<Vec<u64>> {
+        let mut numbers = Vec::new();
+        for file in self.shared.join(name).read_dir().into_iter().flatten().flatten() {
+            if !file.file_name().to_string_lossy().starts_with(['.', '_']) {
+                for line in std::fs::read_to_string(file.path())?.lines() {
+                    numbers.extend(serde_json::from_str::<Value>(line)?["n"].as_u64());
+                }
+            }
+        }
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    async fn wait_for_output(&self, name: &str) -> anyhow::Result<()> {
+        let before = self.numbers(name)?.len();
+        until(name, async || Ok(self.numbers(name)?.len() > before)).await
+    }
+
+    async fn stop(mut self) -> anyhow::Result<()> {
+        self.scheduler.kill();
+        self.cluster.stop().await
+    }
+}
+
+const SERVICES: &str = "services --role=web";
+const JOBS: &str = "jobs --role=lab --work-dir=DIR/uploads";
+const VOLUME: &str = "volumes: [{persistent: {size: 16}, path: data}]\nports: [{name: client}]";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_services", SERVICES, "service ls").await?;
+    site.deploy("db", "old", VOLUME).await?;
+    for id in ["same", "undone", "removed", "scaled"] {
+        site.deploy(id, "old", "").await?;
+    }
+    site.run("masters backup DIR/backup").await?;
+    site.run("service rm removed").await?;
+    site.run("service restart same --wait 30").await?;
+    site.deploy("scaled", "old", "instances: 2").await?;
+    for (id, more) in [("db", VOLUME), ("added", VOLUME), ("undone", ""), ("unwanted", "")] {
+        site.deploy(id, "new", more).await?;
+    }
+    until("the end of the old tasks", async || {
+        Ok(site.running("").await?.len() == 7)
+    })
+    .await?;
+    let before = site.running("").await?;
+
+    site.restore().await?;
+    let held = [
+        "services/added",
+        "services/db",
+        "services/removed",
+        "services/scaled",
+        "services/undone",
+        "services/unwanted",
+    ];
+    site.wait_for_holds(&held).await?;
+    site.restart().await?;
+    site.wait_for_holds(&held).await?;
+    site.refuses("service run DIR/db-old.yaml").await?;
+    site.refuses("service restart db").await?;
+    site.eventually("service exec db -- true").await?;
+
+    for (id, release) in [("db", "new"), ("added", "new"), ("scaled", "old")] {
+        let file = format!("DIR/{id}-{release}.yaml --wait 30");
+        site.follow(&format!("services/{id}"), "service run", &file).await?;
+    }
+    site.follow("services/removed", "service rm", "").await?;
+    site.wait_for_holds(&held[4..]).await?;
+    ensure!(site.running("").await? == before);
+
+    site.follow("services/undone", "masters accept-backup", "").await?;
+    site.run("masters accept-backup --all").await?;
+    site.wait_for_holds(&[]).await?;
+    until("the backup's version", async || {
+        Ok(site.words("undone").ends_with("new old"))
+    })
+    .await?;
+    until("the kill", async || Ok(site.running("unwanted").await?.is_empty())).await?;
+
+    site.restart().await?;
+    site.run("service restart added --wait 30").await?;
+    site.wait_for_holds(&[]).await?;
+    ensure!(site.words("db") == "old new" && site.words("removed") == "old");
+    ensure!(site.running("same").await?.is_subset(&before));
+    ensure!(
+        site.run("volumes ls")
+            .await?
+            .lines()
+            .filter(|line| line.starts_with("added"))
+            .count()
+            == 1
+    );
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn an_old_version_does_not_start_on_the_volume_of_a_late_agent() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_late_volume", SERVICES, "service ls").await?;
+    site.deploy("db", "old", VOLUME).await?;
+    site.run("masters backup DIR/backup").await?;
+    site.deploy("db", "new", VOLUME).await?;
+    // Only the agent's record shows the newer version.
+    site.scheduler.kill();
+    let task = site.running("db").await?.pop_first().context("no task")?;
+    site.run(&format!("kill {task}")).await?;
+    site.cluster.agent(0).kill();
+
+    site.restore().await?;
+    site.cluster.restart_agent(0).await?;
+    site.wait_for_holds(&["services/db"]).await?;
+    site.follow("services/db", "service run", "DIR/db-new.yaml --wait 30")
+        .await?;
+    site.wait_for_words("db", "old new new").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn frameworks_that_the_backup_lacks_keep_their_tasks() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_frameworks", SERVICES, "service ls").await?;
+    site.deploy("web", "new", "").await?;
+    let mut pool = Pool::open(&site.masters, &["--master", &site.masters])?;
+    pool.start("1", 0.1).await?;
+    pool.next("running").await?;
+    let before = site.running("").await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["services/web"]).await?;
+    site.follow("services/web", "service run", "DIR/web-new.yaml --wait 30")
+        .await?;
+    ensure!(site.running("").await? == before);
+    pool.start("2", 0.1).await?;
+    ensure!(pool.next("running").await?["id"] == "2");
+    drop(pool);
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn no_batch_task_runs_twice_and_no_run_id_is_used_again() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_jobs", JOBS, "job ls").await?;
+    site.submit("known").await?;
+    site.submit("cancelled").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.run("job cancel cancelled").await?;
+    for name in ["done", "lost", "unwanted"] {
+        site.submit(name).await?;
+    }
+    site.finish("done").await?;
+    for name in ["known", "lost"] {
+        site.write(&format!("{name}-1"), "")?;
+        site.wait_for_words(name, "1 2").await?;
+    }
+
+    // Until the agent returns, any of the waiting tasks may have run.
+    site.cluster.agent(0).kill();
+    site.restore().await?;
+    site.wait_for_holds(&["jobs/lab/cancelled.1", "jobs/lab/known.1"])
+        .await?;
+    site.cluster.restart_agent(0).await?;
+    let held = ["jobs/lab/cancelled.1", "jobs/lab/lost.1", "jobs/lab/unwanted.1"];
+    site.wait_for_holds(&held).await?;
+    site.restart().await?;
+    site.wait_for_holds(&held).await?;
+    site.finish("known").await?;
+
+    site.follow(held[0], "job cancel", "").await?;
+    site.follow(held[1], "job run", "DIR/lost.yaml").await?;
+    site.finish("lost").await?;
+    ensure!(site.running("unwanted").await?.len() == 1);
+    site.follow(held[2], "masters accept-backup", "").await?;
+    until("the kill", async || Ok(site.running("").await?.is_empty())).await?;
+    site.wait_for_holds(&[]).await?;
+    ensure!(site.words("cancelled") == "1");
+
+    site.run("job run DIR/done.yaml").await?;
+    site.run("job wait done.2 --within 30").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn schedules_repeat_no_time() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_schedules", JOBS, "job ls").await?;
+    let times = |site: &Site, name: &str| Vec::from_iter(site.words(name).split_whitespace().map(str::to_owned));
+    for name in ["known", "added"] {
+        site.run("masters backup DIR/backup").await?;
+        let spec = format!(
+            "name: {name}\nschedule: {{cron: '@every 2s', missed: all, overlap: queue}}\ncpus: 0.1\nmem: 32\n\
+             command: echo $JOB_SCHEDULED_TIME $JOB_RUN >> DIR/{name}"
+        );
+        site.write(&format!("{name}.yaml"), &spec)?;
+        site.run(&format!("job run DIR/{name}.yaml")).await?;
+    }
+    until("two runs", async || Ok(times(&site, "added").len() >= 4)).await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["jobs/lab/added"]).await?;
+    site.follow("jobs/lab/added", "job run", "DIR/added.yaml").await?;
+    site.wait_for_holds(&[]).await?;
+    for name in ["known", "added"] {
+        let before = times(&site, name).len();
+        until("another run", async || Ok(times(&site, name).len() > before)).await?;
+        let all = times(&site, name);
+        ensure!(BTreeSet::from_iter(&all).len() == all.len(), "{all:?}");
+    }
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_streams", "streaming --store=DIR/store", "stream ls").await?;
+    let file = |name: &str| format!("DIR/{name}.sql --cpus 0.2 --epoch-ms 200 --detach");
+    let deploy = async |site: &Site, name: &str, release: u32| {
+        let script = format!(
+            "CREATE SOURCE numbers (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 10);
+             CREATE SINK results WITH (connector = 'files', path = 'DIR/{name}', format = 'json')
+             AS SELECT n, {release} AS version FROM numbers;"
+        );
+        site.write(&format!("{name}.sql"), &script)?;
+        site.run(&format!(
+            "stream update {}",
+            file(name).replace("--detach", "--wait 30")
+        ))
+        .await?;
+        site.wait_for_output(name).await
+    };
+    for name in ["same", "updated", "stopped"] {
+        deploy(&site, name, 1).await?;
+    }
+    site.run("masters backup DIR/backup").await?;
+    site.run("stream stop stopped").await?;
+    site.run("stream restart same --wait 30").await?;
+    for name in ["updated", "added"] {
+        deploy(&site, name, 2).await?;
+    }
+
+    site.restore().await?;
+    site.wait_for_holds(&["streaming/added", "streaming/stopped", "streaming/updated"])
+        .await?;
+    site.wait_for_output("same").await?;
+    site.refuses("stream restart updated").await?;
+    ensure!(site.running("updated").await?.is_empty() && site.running("stopped").await?.is_empty());
+
+    site.follow("streaming/stopped", "stream stop", "").await?;
+    for name in ["updated", "added"] {
+        site.follow(&format!("streaming/{name}"), "stream update", &file(name))
+            .await?;
+    }
+    site.wait_for_holds(&[]).await?;
+    for name in ["same", "updated", "added"] {
+        site.wait_for_output(name).await?;
+        let numbers = site.numbers(name)?;
+        ensure!(
+            numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]),
+            "{name}: {numbers:?}"
+        );
+    }
+    site.stop().await
+}
