@@ -1072,7 +1072,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(8, "freed", Message(249), Inline),
         field(9, "layout_applied", Message(250), Inline),
         field(10, "conditions", Message(246), Inline),
-        field(11, "history_response", Message(296), Inline),
+        field(11, "history_response", Message(299), Inline),
         field(12, "private_ports", Message(254), Inline),
         field(20, "at_share", Message(245), Inline),
     ]),
@@ -1186,13 +1186,26 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.masters.v1.TransferLeadership", true, &[
         field(1, "to", Text, Inline),
     ]),
+    layout("proffer.membership.v1.Heartbeat", true, &[
+        field(1, "framework", Text, Inline),
+        field(2, "address", Text, Inline),
+        field(4, "dns", Text, Inline),
+        field(5, "loopback_hosts", Text, List(size_of::<String>())),
+        field(6, "processes", Message(274), List(size_of::<crate::internal::proffer::membership::v1::Process>())),
+    ]),
+    layout("proffer.membership.v1.Process", false, &[
+        field(1, "address", Text, Inline),
+    ]),
+    layout("proffer.membership.v1.WatchRequest", true, &[
+        field(1, "known", Text, List(size_of::<String>())),
+    ]),
     layout("proffer.principals.v1.Check", false, &[
         field(1, "principal", Text, Inline),
         field(2, "role", Text, Inline),
         field(3, "users", Text, List(size_of::<String>())),
     ]),
     layout("proffer.principals.v1.CheckRequest", true, &[
-        field(1, "checks", Message(273), List(size_of::<crate::internal::proffer::principals::v1::Check>())),
+        field(1, "checks", Message(276), List(size_of::<crate::internal::proffer::principals::v1::Check>())),
     ]),
     layout("proffer.quota.v1.ListRequest", true, &[
     ]),
@@ -1201,7 +1214,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     ]),
     layout("proffer.quota.v1.UpdateRequest", true, &[
         field(1, "update_quota", Message(173), Inline),
-        field(2, "task_bounds", Message(276), List(size_of::<crate::internal::proffer::quota::v1::TaskBounds>())),
+        field(2, "task_bounds", Message(279), List(size_of::<crate::internal::proffer::quota::v1::TaskBounds>())),
     ]),
     layout("proffer.raft.v1.Envelope", true, &[
         field(2, "cluster_id", Text, Inline),
@@ -1211,7 +1224,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
     layout("proffer.raft.v1.Founding", true, &[
         field(2, "cluster_id", Text, Inline),
         field(3, "cluster", Text, Inline),
-        field(4, "members", Message(284), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
+        field(4, "members", Message(287), List(size_of::<crate::internal::proffer::registry::v1::Member>())),
     ]),
     layout("proffer.raft.v1.Introduction", true, &[
         field(3, "address", Text, Inline),
@@ -1223,7 +1236,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(10, "pin", Text, Inline),
     ]),
     layout("proffer.raft.v1.JoinRequest", true, &[
-        field(1, "newcomer", Message(280), Inline),
+        field(1, "newcomer", Message(283), Inline),
     ]),
     layout("proffer.raft.v1.SnapshotHead", false, &[
         field(2, "cluster_id", Text, Inline),
@@ -1231,7 +1244,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(6, "message", Text, Inline),
     ]),
     layout("proffer.raft.v1.SnapshotPiece", true, &[
-        field(1, "head", Message(282), Inline),
+        field(1, "head", Message(285), Inline),
         field(2, "data", Text, Inline),
     ]),
     layout("proffer.registry.v1.Member", false, &[
@@ -1247,7 +1260,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "client", Text, Inline),
         field(3, "method", Text, Inline),
         field(4, "path", Text, Inline),
-        field(6, "object", Message(285), Inline),
+        field(6, "object", Message(288), Inline),
     ]),
     layout("proffer.security.v1.TokenCheck", true, &[
         field(1, "holder", Text, Inline),
@@ -1256,13 +1269,13 @@ pub(super) static LAYOUTS: &[Layout] = &[
     ]),
     layout("proffer.state.v1.Call", true, &[
         field(1, "namespace", Text, Inline),
-        field(2, "get", Message(291), Inline),
-        field(3, "put", Message(294), Inline),
-        field(4, "delete", Message(290), Inline),
-        field(5, "list", Message(292), Inline),
+        field(2, "get", Message(294), Inline),
+        field(3, "put", Message(297), Inline),
+        field(4, "delete", Message(293), Inline),
+        field(5, "list", Message(295), Inline),
     ]),
     layout("proffer.state.v1.Calls", true, &[
-        field(1, "calls", Message(293), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
+        field(1, "calls", Message(296), List(size_of::<crate::proffer::state::v1::NumberedCall>())),
     ]),
     layout("proffer.state.v1.Delete", false, &[
         field(1, "key", Text, Inline),
@@ -1275,7 +1288,7 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "after", Text, Inline),
     ]),
     layout("proffer.state.v1.NumberedCall", false, &[
-        field(2, "call", Message(288), Inline),
+        field(2, "call", Message(291), Inline),
     ]),
     layout("proffer.state.v1.Put", false, &[
         field(1, "key", Text, Inline),
@@ -1286,8 +1299,8 @@ pub(super) static LAYOUTS: &[Layout] = &[
         field(2, "prefix", Text, Inline),
     ]),
     layout("proffer.tasks.v1.AgentResponse", false, &[
-        field(2, "records", Message(299), List(size_of::<crate::internal::proffer::tasks::v1::Record>())),
-        field(4, "owners", Message(297), List(size_of::<crate::internal::proffer::tasks::v1::Owner>())),
+        field(2, "records", Message(302), List(size_of::<crate::internal::proffer::tasks::v1::Record>())),
+        field(4, "owners", Message(300), List(size_of::<crate::internal::proffer::tasks::v1::Owner>())),
     ]),
     layout("proffer.tasks.v1.Owner", false, &[
         field(1, "role", Text, Inline),

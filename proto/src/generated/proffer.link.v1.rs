@@ -55,7 +55,7 @@ impl ::prost::Name for AgentMessage {
 pub struct MasterMessage {
     #[prost(
         oneof = "master_message::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub body: ::core::option::Option<master_message::Body>,
 }
@@ -99,6 +99,9 @@ pub mod master_message {
         PrivatePorts(super::PrivatePortsUpdate),
         #[prost(message, tag = "16")]
         Vacancies(super::Vacancies),
+        /// Sent only on streams whose request has the gRPC metadata `proffer-members`.
+        #[prost(message, tag = "17")]
+        Members(super::super::super::membership::v1::Members),
     }
 }
 impl ::prost::Name for MasterMessage {
