@@ -94,6 +94,7 @@ impl VolumeLease {
 
     /// Syncs the volume, and marks it as complete.
     pub(crate) fn finish_import(&self) -> io::Result<()> {
+        super::ownership::mark_imported(self.path())?;
         rustix::fs::syncfs(File::open(&self.path)?)?;
         let observation = self.observe();
         observation.sync()?;

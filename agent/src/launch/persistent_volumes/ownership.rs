@@ -7,7 +7,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
+use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
+use rustix::io::Errno;
 
 use crate::spec::ContainerSpec;
 use crate::storage::confined_path::resolve;
@@ -17,6 +18,19 @@ const MODE: u32 = 0o750;
 /// The mode of a new volume before its first use. A volume's parent directory also gets this mode once a container with
 /// an image has used the volume.
 const ROOT_ONLY: u32 = 0o700;
+/// The extended attribute with the owner of an imported volume, as `UID:GID`, until a task has used the volume.
+const IMPORTED_OWNER: &str = "trusted.proffer.imported-owner";
+
+/// Records that a volume's files have the IDs of another host.
+pub(super) fn mark_imported(volume: &Path) -> io::Result<()> {
+    let status = volume.metadata()?;
+    let owner = format!("{}:{}", status.uid(), status.gid());
+    match rustix::fs::setxattr(volume, IMPORTED_OWNER, owner.as_bytes(), XattrFlags::empty()) {
+        // A rootless agent has only one user, and a file system without attributes keeps the IDs.
+        Err(Errno::PERM | Errno::OPNOTSUPP) => Ok(()),
+        result => Ok(result?),
+    }
+}
 
 /// Sets the owner and mode of a new volume, or of one that the task could not use otherwise. Otherwise it keeps the
 /// task's own changes and writes nothing, because the disk may be full.
@@ -24,6 +38,7 @@ const ROOT_ONLY: u32 = 0o700;
 /// The IDs on disk are those that the program sees, so a service can switch between running with and without an image.
 pub(super) fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
     let directory = File::open(path)?;
+    adopt_imported_files(&directory, spec)?;
     let status = directory.metadata()?;
     let (owner, mode) = ((status.uid(), status.gid()), status.mode() & 0o7777);
     let used_by_image = spec.image.is_some() && make_parent_private(path)?;
@@ -42,8 +57,6 @@ pub(super) fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io:
     }
     let (new_owner, new_mode) = initial_access(target, spec)?;
     if new_owner != owner && rustix::process::geteuid().is_root() {
-        // The directory comes last, so that the next launch finishes an interrupted transfer.
-        transfer_files(&directory, owner, new_owner)?;
         std::os::unix::fs::fchown(&directory, Some(new_owner.0), Some(new_owner.1))?;
     }
     if new_mode != mode && (is_new || spec.image.is_none()) {
@@ -52,8 +65,36 @@ pub(super) fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io:
     Ok(())
 }
 
-/// Gives the files of a volume's previous user and group to the new ones. One user may have another ID on each host, so
-/// a moved volume would be unreadable otherwise. Follows no symlink.
+/// Gives an imported volume's files to the first user of this host who mounts it, because one user may have another ID
+/// on each host. Root, and the users of images, have the same IDs everywhere.
+fn adopt_imported_files(volume: &File, spec: &ContainerSpec) -> io::Result<()> {
+    let Some(old) = imported_owner(volume) else {
+        return Ok(());
+    };
+    let new = spec.owner_in_container();
+    if spec.image.is_none() && new != old {
+        // Root may only prepare the volume for its user.
+        if new.0 == 0 {
+            return Ok(());
+        }
+        transfer_files(volume, old, new)?;
+    }
+    // This comes last, so that the next launch finishes an interrupted transfer.
+    match rustix::fs::fremovexattr(volume, IMPORTED_OWNER) {
+        // Another task of the pod was faster.
+        Err(Errno::NODATA) => Ok(()),
+        result => Ok(result?),
+    }
+}
+
+fn imported_owner(volume: &File) -> Option<(u32, u32)> {
+    let mut value = [0; 32];
+    let length = rustix::fs::fgetxattr(volume, IMPORTED_OWNER, &mut value[..]).ok()?;
+    let (uid, gid) = str::from_utf8(&value[..length]).ok()?.split_once(':')?;
+    Some((uid.parse().ok()?, gid.parse().ok()?))
+}
+
+/// Replaces one user and one group in the owners of all files below a directory. Follows no symlink.
 fn transfer_files(volume: &File, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
     let mut pending = vec![PathBuf::new()];
     while let Some(path) = pending.pop() {
@@ -132,6 +173,9 @@ mod tests {
         );
 
         let volume = File::open(directory.path().join("volume")).unwrap();
+        assert_eq!(imported_owner(&volume), None);
+        mark_imported(&directory.path().join("volume")).unwrap();
+        assert_eq!(imported_owner(&volume), Some((901, 801)));
         transfer_files(&volume, (901, 801), (902, 802)).unwrap();
         for (path, owner) in [
             ("volume/base/table", (902, 802)),
