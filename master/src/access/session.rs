@@ -31,7 +31,7 @@ struct Session {
     token: Vec<u8>,
     /// The expiry, in milliseconds since the Unix epoch.
     ends_ms: i64,
-    /// The only address from which the cookie is accepted.
+    /// The browser's address at the login.
     address: Option<IpAddr>,
 }
 
@@ -89,7 +89,7 @@ pub fn owner(
     let is_elsewhere = session
         .address
         .zip(source)
-        .is_some_and(|(bound, source)| bound != source);
+        .is_some_and(|(bound, source)| is_other_client(bound, source));
     if session.ends_ms <= now_ms || is_elsewhere {
         return None;
     }
@@ -105,6 +105,15 @@ pub fn owner(
         ends_ms: Some(session.ends_ms),
         token_id,
     })
+}
+
+/// One browser may alternate between IPv4 and IPv6, and between the temporary IPv6 addresses of its /64 network.
+fn is_other_client(bound: IpAddr, source: IpAddr) -> bool {
+    match (bound, source) {
+        (IpAddr::V4(bound), IpAddr::V4(source)) => bound != source,
+        (IpAddr::V6(bound), IpAddr::V6(source)) => bound.segments()[..4] != source.segments()[..4],
+        _ => source.is_loopback(),
+    }
 }
 
 /// Returns the cookie's value without verifying it.
@@ -166,6 +175,8 @@ mod tests {
         let elsewhere = Some(IpAddr::from([10, 0, 0, 1]));
         assert_eq!(owner(&authority, master.access(), &headers, elsewhere, now), None);
         assert!(owner(&authority, master.access(), &headers, None, now).is_some());
+        let over_ipv6 = "fd66::7".parse().ok();
+        assert!(owner(&authority, master.access(), &headers, over_ipv6, now).is_some());
         let changed = format!("x{}", &value[1..]);
         assert_eq!(
             owner(
