@@ -86,7 +86,7 @@ impl Services {
             if let Some(label) = &newest.label {
                 self.version_counters.record(id, label.version);
             }
-            if let Some(difference) = self.difference(restore, newest, tasks, &known) {
+            if let Some(difference) = self.difference_from_backup(restore, newest, tasks, &known) {
                 restore.hold(
                     id,
                     newest.record.role.as_deref().unwrap_or_default(),
@@ -134,7 +134,7 @@ impl Services {
         }
     }
 
-    fn difference(
+    fn difference_from_backup(
         &self,
         restore: &Restore,
         newest: &Reported,

@@ -80,7 +80,7 @@ pub enum Message {
         attempt: u64,
         place: String,
     },
-    /// A job's store is on a network file system.
+    /// A job's store has proved to be shared.
     StoreShared {
         name: String,
     },
@@ -133,6 +133,8 @@ pub struct Streaming {
     pub(super) roles: Roles,
     /// True if new workers must refuse their token from another host without TLS.
     pub(super) requires_tls: bool,
+    /// True if the default store is on a network file system.
+    pub(super) has_network_store: bool,
 }
 
 impl Streaming {
@@ -200,6 +202,7 @@ impl Streaming {
             cluster_poll: None,
             draining: BTreeMap::new(),
             requires_tls: false,
+            has_network_store: false,
         };
         let names: Vec<String> = streaming.jobs.keys().cloned().collect();
         names.iter().for_each(|name| streaming.publish(name));

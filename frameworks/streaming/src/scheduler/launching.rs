@@ -88,7 +88,9 @@ impl Streaming {
         let Some((job, first)) = self.jobs.get_mut(name).zip(placements.first()) else {
             return true;
         };
-        job.propose_state_host(&self.config.store, &first.hostname);
+        if !self.has_network_store || job.record().spec().store.is_some() {
+            job.propose_state_host(&self.config.store, &first.hostname);
+        }
         job.required_host(now)
             .is_none_or(|host| placements.iter().all(|placement| placement.hostname == host))
     }

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use proffer_http::local_host::is_local;
 use proffer_sdk::Sender;
 use proffer_sdk::state::{Change, Entry, State};
 use proffer_stream_engine::state::location::StoreLocation;
@@ -166,12 +168,13 @@ pub(super) fn probe_hosts(name: String, attempt: u64, addresses: Vec<String>, se
     probes
 }
 
-/// Checks that the attempt's snapshot directory is visible on this host.
+/// Checks that the attempt's snapshot directory is visible on this host, and whether that shows a shared store.
 pub(super) fn check_snapshot_visible(
     name: String,
     attempt: u64,
     store: &str,
     id: &str,
+    worker_address: String,
     sender: Sender<Message>,
 ) -> Monitor {
     // The path is built here, because one from a worker could point anywhere.
@@ -192,10 +195,23 @@ pub(super) fn check_snapshot_visible(
             }
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
-        if let Ok(true) = tokio::task::spawn_blocking(move || is_on_network_file_system(&directory)).await {
+        if is_remote(&worker_address).await && tokio::fs::metadata(&path).await.is_ok()
+            || is_network_store(directory).await
+        {
             let _ = sender.send(Message::StoreShared { name });
         }
     }])
+}
+
+async fn is_remote(address: &str) -> bool {
+    let found = tokio::net::lookup_host(address).await;
+    found.is_ok_and(|mut found| !found.any(|address| is_local(address.ip())))
+}
+
+/// Returns true if this host has mounted the directory over the network, and its server responds.
+pub(super) async fn is_network_store(directory: PathBuf) -> bool {
+    let check = tokio::task::spawn_blocking(move || is_on_network_file_system(&directory));
+    matches!(tokio::time::timeout(VISIBILITY_TIMEOUT, check).await, Ok(Ok(true)))
 }
 
 async fn probe(address: &str) -> ProbeResult {

@@ -14,6 +14,7 @@ use super::change::{Accepted, Change, ChangeError};
 use super::control::Control;
 use super::event_loop::{Message, Streaming, TICK};
 use super::http_api;
+use super::monitors::is_network_store;
 use super::request::{Request, Reviewed};
 use super::store::Store;
 use super::worker::WorkerClient;
@@ -80,6 +81,7 @@ impl Program for StreamingProgram {
         let (mut streaming, known_tasks) =
             Streaming::new(self.config.clone(), framework, store, capacity, recovered, catalogue_tx);
         streaming.requires_tls = term.requires_tls();
+        streaming.has_network_store = is_network_store(self.config.store.clone().into()).await;
         let in_use = streaming.roles_in_use();
         let framework = streaming.roles.reset(in_use.iter().map(String::as_str));
         let mut options = Options::new(term.masters().clone(), framework)

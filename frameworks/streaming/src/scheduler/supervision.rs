@@ -68,6 +68,7 @@ impl Streaming {
                 number,
                 store,
                 id,
+                attempt.workers[0].address(),
                 sender,
             ));
         }

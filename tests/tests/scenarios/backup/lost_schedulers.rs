@@ -369,7 +369,7 @@ async fn schedules_repeat_no_time() -> anyhow::Result<()> {
     for name in ["known", "added"] {
         site.run("masters backup DIR/backup").await?;
         let spec = format!(
-            "name: {name}\nschedule: {{cron: '@every 2s', missed: all, overlap: queue}}\ncpus: 0.1\nmem: 32\n\
+            "name: {name}\nschedule: {{cron: '*/2 * * * * *', missed: all, overlap: queue}}\ncpus: 0.1\nmem: 32\n\
              command: echo $JOB_SCHEDULED_TIME $JOB_RUN >> DIR/{name}"
         );
         site.write(&format!("{name}.yaml"), &spec)?;

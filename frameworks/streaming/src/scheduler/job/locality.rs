@@ -46,7 +46,7 @@ impl Job {
         }
     }
 
-    /// Records that the scheduler has found an attempt's snapshots on a network file system.
+    /// Records that the scheduler's host shares the store.
     pub(in crate::scheduler) fn on_store_shared(&mut self, effects: &mut Vec<Effect>) {
         if let Some(state) = self
             .rollout
