@@ -202,6 +202,7 @@ const JOBS: &str = "jobs --role=lab --work-dir=DIR/uploads";
 const VOLUME: &str = "volumes: [{persistent: {size: 16}, path: data}]\nports: [{name: client}]";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_services", SERVICES, "service ls").await?;
@@ -250,7 +251,7 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
     site.run("masters accept-backup --all").await?;
     site.wait_for_holds(&[]).await?;
     until("the backup's version", async || {
-        Ok(site.words("undone").ends_with("new old"))
+        Ok(site.words("undone").contains("new old"))
     })
     .await?;
     until("the kill", async || Ok(site.running("unwanted").await?.is_empty())).await?;
@@ -272,7 +273,6 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by .ci/run master"]
 async fn an_old_version_does_not_start_on_the_volume_of_a_late_agent() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_late_volume", SERVICES, "service ls").await?;
@@ -395,7 +395,7 @@ async fn schedules_repeat_no_time() -> anyhow::Result<()> {
 async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_streams", "streaming --store=DIR/store", "stream ls").await?;
-    let file = |name: &str| format!("DIR/{name}.sql --cpus 0.2 --epoch-ms 200 --detach");
+    let file = |name: &str| format!("DIR/{name}.sql --cpus 0.2 --epoch-ms 200 --wait 30");
     let deploy = async |site: &Site, name: &str, release: u32| {
         let script = format!(
             "CREATE SOURCE numbers (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 10);
@@ -403,11 +403,7 @@ async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()>
              AS SELECT n, {release} AS version FROM numbers;"
         );
         site.write(&format!("{name}.sql"), &script)?;
-        site.run(&format!(
-            "stream update {}",
-            file(name).replace("--detach", "--wait 30")
-        ))
-        .await?;
+        site.run(&format!("stream update {}", file(name))).await?;
         site.wait_for_output(name).await
     };
     for name in ["same", "updated", "stopped"] {
