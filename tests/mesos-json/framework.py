@@ -25,13 +25,27 @@ def call(kind, fields):
     return post("/api/v1/scheduler", {"type": kind.upper(), kind: fields, **identity})
 
 
+def check_that_nothing_overtakes(result):
+    """Until a terminal update is acknowledged, RECONCILE and KILL are answered with that update."""
+    task = {name: result[name] for name in ("agent_id", "task_id")}
+    for kind, fields in [("reconcile", {"tasks": [task]}), ("kill", task)]:
+        call(kind, fields)
+        while (event := next_event())["type"] != "UPDATE":
+            pass
+        assert event["update"]["status"] == result, (event, result)
+
+
+def next_event():
+    return json.loads(events.read(int(events.readline())))
+
+
 identity = {}
 info = {"name": "compose", "user": user, "role": role, "principal": principal, "checkpoint": True}
 events = call("subscribe", {"framework_info": info})
 headers["Mesos-Stream-Id"] = events.getheader("Mesos-Stream-Id")
 states = []
 while "TASK_FINISHED" not in states:
-    event = json.loads(events.read(int(events.readline())))
+    event = next_event()
     print(json.dumps(event))
     if event["type"] == "SUBSCRIBED":
         identity["framework_id"] = event["subscribed"]["framework_id"]
@@ -57,4 +71,6 @@ while "TASK_FINISHED" not in states:
             assert [each["id"] for each in json.load(post(f"/slaves/{agent}"))["slaves"]] == [agent]
             tasks = json.load(post(f"/tasks/?task_id=demo_app.1&framework_id={framework}"))["tasks"]
             assert [each["id"] for each in tasks] == ["demo_app.1"]
+        if status["state"] == "TASK_FINISHED":
+            check_that_nothing_overtakes(status)
         call("acknowledge", {name: status[name] for name in ("agent_id", "task_id", "uuid")})
