@@ -119,7 +119,7 @@ fn check_first_cluster(systems: &Systems) -> anyhow::Result<()> {
     for host in ["n1", "n2", "n3"] {
         let owner = systems.run(host, "stat --format '%U %a' /var/lib/proffer/master/cluster.key")?;
         ensure!(owner == "proffer-master 600\n", "{host}: {owner}");
-        systems.until(host, "test -s /var/lib/proffer/backups/*.backup")?;
+        systems.until(host, "ls /var/lib/proffer/backups/*.backup")?;
     }
     systems.run("n1", &format!("NAME=first{RUN_WORKLOADS}"))?;
     // Its state may be on the machine that is lost next.

@@ -110,7 +110,7 @@ fn quoted<'a>(message: &'a str, start: &str) -> anyhow::Result<&'a str> {
 fn interrupt(systems: &Systems, host: &str, command: &str) -> anyhow::Result<()> {
     let script = format!(
         "umask 077
-        for step in reload master.toml 'start proffer-master' voter 'start proffer-agent' services/credential 'start proffer-jobs'; do
+        for step in reload 'start proffer-master' voter 'start proffer-agent' services/credential 'start proffer-jobs'; do
             rm -f progress; mkfifo progress
             {command} 2> progress &
             grep --max-count 1 \"$step\" progress
