@@ -108,7 +108,12 @@ impl Demand {
         if count == 0 {
             return self;
         }
-        let size = Size::new(role, shape);
+        let mut size = Size::new(role, shape);
+        if let Some(executor) = shape.executor_needs() {
+            // A hold must also fit the executor. Where that already runs, a smaller offer will do.
+            size.add(&executor.resources);
+            self.any_offers(role);
+        }
         // Revocable resources come in offers of their own, which may have only a part of the shape.
         if shape.revocable || size.scalars.is_empty() {
             self.any_offers(role);
@@ -307,6 +312,15 @@ impl Size {
             scalars: amounts.filter(|(_, amount)| *amount > 0).collect(),
             ports: shape.ports.len() as u64,
             is_revocable: shape.revocable,
+        }
+    }
+
+    fn add(&mut self, resources: &[Resource]) {
+        for resource in resources.iter().filter(|resource| resource.disk.is_none()) {
+            let amount = resource.scalar.and_then(|scalar| rounded_up(scalar.value));
+            if let Some(amount) = amount.filter(|amount| !amount.is_zero()) {
+                *self.scalars.entry(resource.name.clone()).or_default() += amount.thousandths();
+            }
         }
     }
 

@@ -38,6 +38,9 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
     }
     terminate(core, now, &name, cause, grace, effects);
     if let Some(member) = member {
+        if grace_max != Duration::MAX {
+            executors::set_drain_deadline(core, &member, now.after(grace_max));
+        }
         executors::terminate_group(core, now, &member, group_cause, grace_max, effects);
     }
 }

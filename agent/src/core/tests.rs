@@ -209,7 +209,10 @@ impl World {
                     framework_id,
                     task_id: task_id(),
                     kill_policy,
-                    drain: None,
+                    drain: arguments.contains(&"drain").then(|| v1::DrainConfig {
+                        max_grace_period: kill_policy.and_then(|policy| policy.grace_period),
+                        ..Default::default()
+                    }),
                 })
             }
             "ack" => {

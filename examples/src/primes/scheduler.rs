@@ -1,6 +1,7 @@
 //! The scheduler: assigns ranges to executors, and stores and sums their results.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use anyhow::bail;
 use proffer_sdk::fenced_store::FencedStore;
@@ -114,9 +115,11 @@ impl Program for Args {
 }
 
 fn executor(command: String) -> ExecutorInfo {
+    // An earlier version's executor may still run, and its id cannot be used with another command.
+    let version = BuildHasherDefault::<DefaultHasher>::default().hash_one(&command);
     ExecutorInfo {
         r#type: Some(executor_info::Type::Custom.into()),
-        executor_id: "primes".into(),
+        executor_id: format!("primes-{version:x}").into(),
         name: Some("primes".into()),
         command: Some(CommandInfo {
             value: Some(command),

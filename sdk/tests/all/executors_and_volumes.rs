@@ -48,9 +48,13 @@ fn a_task_gets_only_its_own_resources_but_also_the_offer_of_its_executor() {
     assert_eq!(place.offer_ids.len(), 2);
     let amounts = place.resources.iter().map(|cpus| cpus.scalar.unwrap().value);
     assert_eq!(amounts.sum::<f64>(), 0.5);
+}
 
-    let plain = TaskShape::default().cpus(0.5);
-    assert_eq!(Demand::of("ci", task().shape(), 1), Demand::of("ci", &plain, 1));
+#[test]
+fn the_demand_has_room_for_the_executor_and_also_takes_smaller_offers() {
+    let mut expected = Demand::of("ci", &TaskShape::default().cpus(1.0), 1);
+    expected.any_offers("ci");
+    assert_eq!(Demand::of("ci", task().shape(), 1), expected);
 }
 
 #[test]

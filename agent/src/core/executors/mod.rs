@@ -41,7 +41,8 @@ pub(super) use call::{call, disconnected, message};
 pub(super) use container_events::{exited, launched, recovered};
 pub(super) use launch::launch;
 pub(super) use terminate::{
-    disk_exceeded, expire, kill_delegated_task, shut_down_all, shutdown, task_terminated, terminate_group,
+    disk_exceeded, expire, kill_delegated_task, set_drain_deadline, shut_down_all, shutdown, task_terminated,
+    terminate_group,
 };
 
 #[derive(Debug, Clone, Copy)]
@@ -86,6 +87,8 @@ pub struct Executor {
     subscribed: bool,
     /// The deadline for subscribing.
     subscribe_deadline: Option<Timestamp>,
+    /// The time by which a custom executor must have killed its drained tasks.
+    drain_deadline: Option<Timestamp>,
     /// True if its tasks changed during its launch, before it had a container to resize.
     needs_resize: bool,
     timer: Option<Timestamp>,
@@ -127,6 +130,7 @@ impl Executor {
             stream: None,
             subscribed: false,
             subscribe_deadline: None,
+            drain_deadline: None,
             needs_resize: false,
             timer: None,
         }
@@ -171,7 +175,10 @@ impl Executor {
     fn next_deadline(&self) -> Option<Timestamp> {
         match self.phase {
             Phase::Terminating(termination) => termination.kill_at,
-            Phase::Running { .. } if self.stream.is_none() => self.subscribe_deadline,
+            Phase::Running { .. } if self.stream.is_none() => {
+                self.subscribe_deadline.into_iter().chain(self.drain_deadline).min()
+            }
+            Phase::Running { .. } => self.drain_deadline,
             _ => None,
         }
     }

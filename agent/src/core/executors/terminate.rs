@@ -124,7 +124,19 @@ fn destroy(core: &mut Core, now: Timestamp, name: &ExecutorName, pid: u32, cause
     core.set_executor_timer(name);
 }
 
-/// Handles the executor's kill and subscription deadlines, if they have passed.
+/// Limits the time in which a task's executor must obey the kills of a drain.
+pub(in crate::core) fn set_drain_deadline(core: &mut Core, member: &Membership, deadline: Timestamp) {
+    if let Some(executor) = core.executors.get_mut(&member.executor) {
+        executor.drain_deadline = Some(
+            executor
+                .drain_deadline
+                .map_or(deadline, |earlier| earlier.min(deadline)),
+        );
+        core.set_executor_timer(&member.executor);
+    }
+}
+
+/// Handles the executor's kill, subscription and drain deadlines, if they have passed.
 pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
@@ -151,6 +163,14 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
                 "executor did not subscribe in time"
             );
             destroy(core, now, name, pid, cause, effects);
+        }
+        Phase::Running { .. } if executor.drain_deadline.is_some_and(|at| at <= now) => {
+            executor.drain_deadline = None;
+            let tasks = executor.tasks.iter();
+            let mut kills = tasks.filter_map(|task| core.tasks.get(&task_name(name, task))?.pending_kill());
+            if kills.any(|kill| kill.cause == Cause::Drained) {
+                shut_down(core, now, name, Cause::Drained, effects);
+            }
         }
         _ => {}
     }

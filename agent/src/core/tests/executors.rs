@@ -446,6 +446,29 @@ fn a_task_that_arrives_during_the_launch_of_its_executor_enlarges_the_container(
 }
 
 #[test]
+fn an_executor_that_ignores_a_drain_is_shut_down_at_its_deadline() {
+    go("> 1 custom e new t1
+          checkpoint framework f
+          checkpoint executor e
+          checkpoint launch t1
+          start c1
+        > 2 started c1 42
+          watch c1
+        > 3 subscribe e 7
+          answer
+          tell 7 SUBSCRIBED
+          tell 7 LAUNCH t1
+        > 4 kill t1 1000 drain
+          checkpoint ending t1 4ms
+          tell 7 KILL t1 1000ms
+        > 1004 tick
+          checkpoint ending executor e 6004ms
+          tell 7 SHUTDOWN
+        > 6004 tick
+          destroy c1");
+}
+
+#[test]
 fn an_executor_that_never_subscribes_is_killed() {
     go("> 1 custom e new t1
           checkpoint framework f

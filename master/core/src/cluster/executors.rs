@@ -10,7 +10,7 @@ use proffer_proto::internal::link;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
-use crate::allocation::{Allocation, agent_usage, framework_roles, task_resources};
+use crate::allocation::{Allocation, agent_usage, framework_roles, offers, task_resources};
 use crate::cluster::Cluster;
 use crate::state::agent::Agent;
 use crate::state::executor::{Executor, Key};
@@ -58,11 +58,33 @@ fn remove(cluster: &mut Cluster, agent: AgentSlot, key: &Key) {
 
 pub(crate) fn on_exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, exited: link::ExecutorExited) {
     let key = (exited.framework_id, exited.executor_id);
+    rescind_offers_that_list(cluster, step, agent, &key);
     remove(cluster, agent, &key);
     let (framework_id, executor_id) = key;
     let event = scheduler_events::failure(cluster.agents[agent].id.clone(), Some((executor_id, exited.status)));
     if let Some(framework) = cluster.framework_ids.get(&framework_id) {
         send::event(cluster, step, *framework, event);
+    }
+}
+
+/// Rescinds the offers on which a scheduler would leave no room for a custom executor, because they list it as running.
+/// A launch on them is then dropped and repeated, instead of being refused as invalid.
+fn rescind_offers_that_list(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, key: &Key) {
+    let Some(executor) = cluster.agents[agent].executors.get(key) else {
+        return;
+    };
+    if executor.info.r#type() == v1::executor_info::Type::Default || executor.resources.is_empty() {
+        return;
+    }
+    let framework = cluster.framework_ids.get(&key.0).copied();
+    for number in cluster.agent_usage[agent].offers.clone() {
+        if cluster
+            .offers
+            .get(&number)
+            .is_some_and(|offer| Some(offer.framework) == framework)
+        {
+            offers::rescind(cluster, step, number);
+        }
     }
 }
 

@@ -35,8 +35,10 @@ fn an_executor_is_counted_once_and_until_it_has_ended() {
           f1 <- update t1 FAILED on a1 #1
           f1 <- offers o4 a1 cpus:1;mem:100 executor e1
         > 5ms a1 exits f1 e1
+          f1 <- rescind o3
+          f1 <- rescind o4
           f1 <- failure a1 executor e1
-          f1 <- offers o5 a1 cpus:0.5;mem:32
+          f1 <- offers o5 a1 cpus:2;mem:824
         > 6ms f1 reconciles t2
           answer accepted
           f1 <- update t2 STAGING on a1 (reconciliation): the latest state of the task");
