@@ -1,14 +1,17 @@
 //! The driver's use of a [`FencedStore`]: stepping down, repairs after a restore, and attempts.
 
+use proffer_proto::v1::scheduler::{Subject, subject};
 use tokio::time::Instant;
 
 use super::{Driver, acknowledgement};
-use crate::attempts::Attempts;
+use crate::attempts::{Attempts, EndedAttempt};
 use crate::fenced_store::{FencedStore, StoreError};
 use crate::offers::{Launch, filters};
 use crate::outgoing_calls::CallQueues;
 use crate::scheduler::{ExitMode, Scheduler};
 use crate::state::StateError;
+
+const UNHANDLED_RESULT: &str = "result";
 
 impl<S: Scheduler> Driver<S> {
     /// Lets the driver look after the scheduler's store. It [steps down](crate::Context::step_down) after any handler
@@ -91,7 +94,12 @@ impl<S: Scheduler> Driver<S> {
             && let Some((result, attempt)) = self.context.attempts_mut().take_result(now)
         {
             match self.scheduler.attempt_ended(&mut self.context, &result).await {
-                Ok(()) => self.context.attempts_mut().accept_result(result),
+                Ok(()) => {
+                    self.context
+                        .publisher()
+                        .withdraw(UNHANDLED_RESULT, &result.status.task_id.value);
+                    self.context.attempts_mut().accept_result(result);
+                }
                 Err(error) => {
                     let error = &*error as &dyn std::error::Error;
                     tracing::warn!(
@@ -99,6 +107,7 @@ impl<S: Scheduler> Driver<S> {
                         error,
                         "failed to handle the result of an attempt; retrying"
                     );
+                    self.context.publisher().publish(unhandled(&result));
                     self.context.attempts_mut().retry_result(result, attempt);
                 }
             }
@@ -120,5 +129,21 @@ impl<S: Scheduler> Driver<S> {
         for call in results.filter_map(|result| acknowledgement(result.status)) {
             queues.send(call);
         }
+    }
+}
+
+/// Describes a result whose handler fails, for `proffer status`. The error stays in the log, because it may be secret.
+fn unhandled(result: &EndedAttempt) -> Subject {
+    Subject {
+        kind: UNHANDLED_RESULT.into(),
+        name: result.status.task_id.value.clone(),
+        condition: Some(subject::Condition::Bad.into()),
+        finding: Some("job-restarts".into()),
+        text: Some(format!(
+            "The scheduler fails to handle the result of task {}.",
+            result.status.task_id
+        )),
+        reason: Some("It retries every second, and its log has the error.".into()),
+        ..Subject::default()
     }
 }

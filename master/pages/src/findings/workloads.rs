@@ -6,7 +6,7 @@ use proffer_proto::v1::scheduler::subject::Condition;
 
 use super::{Finding, IgnoreFilter, Severity, has_lasted};
 use crate::links;
-use crate::model::{BATCH_JOB, Millis, Model, STREAMING_JOB, Workload};
+use crate::model::{BATCH_JOB, Millis, Model, SERVICE, STREAMING_JOB, Workload};
 use crate::text::{count, name, quoted};
 
 /// The findings (detected problems) that schedulers may report. Each entry has the kind, the grace period in
@@ -106,7 +106,10 @@ fn single_finding(kind: &'static str, workload: &Workload) -> Finding {
         since: workload.since,
         page,
         link: "Show it",
-        command: format!("proffer {command} show {arguments}"),
+        command: match workload.kind.as_str() {
+            SERVICE | STREAMING_JOB | BATCH_JOB => format!("proffer {command} show {arguments}"),
+            _ => "proffer frameworks".to_owned(),
+        },
         ..finding
     }
 }
