@@ -15,7 +15,9 @@ async fn each_command_completes_once() -> anyhow::Result<()> {
         let mut batch = Command::new(env!("CARGO_BIN_EXE_batch"));
         StandardFaults::new(batch.arg(commands)).run(cluster).await?;
 
-        // The final check.
+        // The final check: each command has completed once, and another run repeats none.
+        let again = cluster.start_scheduler(&batch)?;
+        assert!(cluster.scheduler(again).wait().await?.success());
         let results = fs::read_to_string(results)?;
         let mut numbers: Vec<&str> = results.lines().collect();
         numbers.sort();

@@ -1,5 +1,3 @@
-use std::collections::BTreeMap;
-
 use proffer_sdk::clap::{self, Parser};
 use proffer_sdk::offers::{Matcher, TaskShape};
 use proffer_sdk::program::{self, LeadershipTerm, Program};
@@ -17,7 +15,7 @@ struct Args {
 
 /// The scheduler. The key of a command is its line number.
 struct Batch {
-    unfinished: BTreeMap<String, String>,
+    unfinished: std::collections::BTreeMap<String, String>,
     failed: Vec<String>,
     shape: TaskShape,
     store: proffer_sdk::fenced_store::FencedStore,
@@ -51,7 +49,8 @@ impl Scheduler for Batch {
             return Ok(());
         }
         if outcome.may_have_run() {
-            self.store.put(format!("done/{key}"), outcome.to_string()).await?;
+            let result = format!("{outcome}\n{}", self.unfinished[key]);
+            self.store.put(format!("done/{key}"), result).await?;
         }
         if *outcome != Outcome::Succeeded {
             self.failed.push(format!("line {key}: {ended}"));
@@ -67,18 +66,21 @@ impl Program for Args {
     type Error = anyhow::Error;
 
     async fn begin(&mut self, term: &mut LeadershipTerm) -> anyhow::Result<(Driver<Batch>, ())> {
-        let text = std::fs::read_to_string(&self.file)?;
+        let text = std::fs::read_to_string(&self.file).map_err(|error| anyhow::anyhow!("{:?}: {error}", self.file))?;
         let (attempts, results) = term.load(&["done/"]).await?;
-        let keys = (1..).map(|line| format!("{line:04}"));
+        let lines = (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty());
         let mut batch = Batch {
-            unfinished: keys.zip(text.lines().map(str::to_owned)).collect(),
+            unfinished: lines.map(|(line, text)| (format!("{line:04}"), text.into())).collect(),
             failed: Vec::new(),
             shape: TaskShape::default().cpus(0.1).mem(32.0),
             store: attempts.store(),
         };
         for result in results {
             let line = result.key.trim_start_matches("done/");
-            if batch.unfinished.remove(line).is_some() && result.value != "succeeded" {
+            let (outcome, command) = str::from_utf8(&result.value)?.split_once('\n').unwrap_or_default();
+            let is_same = batch.unfinished.remove(line).is_some_and(|text| text == command);
+            anyhow::ensure!(is_same, "line {line} differs from an earlier run; use a new --name");
+            if outcome != "succeeded" {
                 batch.failed.push(format!("line {line}: failed earlier"));
             }
         }

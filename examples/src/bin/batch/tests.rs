@@ -10,8 +10,12 @@ use super::*;
 
 /// Runs the program until it exits. Dropping the future simulates `kill -9`.
 async fn start(masters: Masters) -> anyhow::Result<()> {
+    start_with(masters, "./first\n./second\n \n").await
+}
+
+async fn start_with(masters: Masters, commands: &str) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(&file, "./first\n./second\n")?;
+    std::fs::write(&file, commands)?;
     let args = Args::parse_from(["batch".as_ref(), file.path()]);
     let standby = async { Ok(program::listen(Config::new(masters, "batch"), args).await?) };
     tokio::time::timeout(Duration::from_secs(60), run(None, standby)).await?
@@ -79,6 +83,9 @@ async fn commands_that_were_refused_run_the_next_time() {
         }
         assert_eq!(process.await.unwrap().is_ok(), state == TaskState::TaskFinished);
     }
+
+    let other_file = start_with(master.masters(), "./other\n").await;
+    assert!(other_file.unwrap_err().to_string().contains("use a new --name"));
 }
 
 #[test]
