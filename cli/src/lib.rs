@@ -332,7 +332,7 @@ mod tests {
          service restart, service replace, service rollback, stream run, stream rescale, stream restart, stream update, \
          stream reload, stream drain, stream stop, stream cancel, package install, package upgrade, package rm, config check, job wait, \
          job cancel, job retry, job download, job clean, job pause, job resume, job rm, job take-over, \
-         service move, service link, service claims grant, service claims revoke, service claims release",
+         service move, service link, service claims grant, service claims revoke, service claims release, masters accept-backup",
         // The output of a program or script, or a screen.
         "run, exec, attach, service exec, package run, stream try, top",
         // One token, address, or text in a format of its own.

@@ -29,7 +29,7 @@ pub(super) fn restore(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
         take(campaign)?;
         campaign.progress(&[Probe::Registry, Probe::Launch])?;
     }
-    restore_newest(campaign)
+    restore_newest(campaign, &[])
 }
 
 /// Loses masters and schedulers together. The backup lacks an update of the database.
@@ -51,10 +51,7 @@ pub(super) fn restore_without_schedulers(campaign: &mut Campaign<'_>) -> anyhow:
             cluster.run(host, &format!("systemctl kill -s KILL {unit}; systemctl stop {unit}"))?;
         }
     }
-    let lost = restore_newest(campaign)?;
-    for host in &HOSTS[..2] {
-        cluster.run(host, &format!("systemctl start {}", units.join(" ")))?;
-    }
+    let lost = restore_newest(campaign, &units)?;
 
     let cause = campaign.cause(&["restored"], "services/db");
     let remedy = campaign.remedy_for(cause, "proffer service run", &[("FILE", "db-new.yaml")])?;
@@ -80,10 +77,11 @@ pub(super) fn continue_with_one_master(campaign: &mut Campaign<'_>) -> anyhow::R
         campaign.cluster.run(host, lose)?;
     }
     Page::parse(campaign.cluster, PAGE).run("Continue with one master")?;
-    restore_newest(campaign)
+    restore_newest(campaign, &[])
 }
 
-fn restore_newest(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
+/// Restores the masters, and starts the schedulers' `stopped_units` before the page checks the result.
+fn restore_newest(campaign: &mut Campaign<'_>, stopped_units: &[String]) -> anyhow::Result<String> {
     let (cluster, workload) = (campaign.cluster, campaign.workload);
     let backup = campaign.backup.expect("a backup was taken");
     let lost = workload.mark(Probe::Registry) - backup.registry;
@@ -92,9 +90,15 @@ fn restore_newest(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
     page.run("1. ")?;
     workload.destroy_since(Probe::Registry, backup.registry);
     workload.destroy_since(Probe::Launch, backup.launch);
-    for step in ["2. ", "3. ", "4. ", "5. "] {
+    for step in ["2. ", "3. ", "4. "] {
         page.run(step)?;
     }
+    for host in &HOSTS[..2] {
+        for unit in stopped_units {
+            cluster.run(host, &format!("systemctl start {unit}"))?;
+        }
+    }
+    page.run("5. ")?;
     for agent in retry("the agents", || cluster.list("proffer agents"))? {
         let id = text(&agent["id"]);
         if campaign.removed_agents.iter().any(|removed| removed == id) {
