@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use proffer::local::LocalProcess;
 use proffer_identity::Token;
 use proffer_sdk::CREDENTIAL_VARIABLE;
+use proffer_sdk::operator::GroupClient;
 use proffer_tests::{Caller, Cluster, DEADLINE, require_isolation, scheduler, until};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -168,15 +169,16 @@ async fn an_emptied_first_master_returns_to_its_group() -> anyhow::Result<()> {
     others.iter_mut().for_each(|(master, _)| master.signal(Signal::CONT));
     admin.retry(&["agents"]).await?;
     cluster.restart_master().await?;
-    cluster
-        .wait_for_group("a reachable learner", |group| {
-            group.masters.iter().filter(|master| master.reachable()).count() == 3
-        })
-        .await?;
+    let mut group = GroupClient::new(admin.masters());
+    until("a reachable learner", async || {
+        let masters = group.list().await?.masters;
+        Ok(masters.len() == 4 && masters.iter().filter(|master| master.reachable()).count() == 3)
+    })
+    .await?;
     let learner = wait_for_findings(&admin, "master-unpromoted", 1).await?;
     run_remedy(&admin, &learner[0]).await?;
     admin.retry(&["status", "--strict"]).await?;
-    ensure!(cluster.group().await?.masters.len() == 3);
+    ensure!(group.list().await?.masters.len() == 3);
 
     drop(others);
     for expected in [
@@ -229,7 +231,7 @@ async fn credentials_follow_a_rotation_or_are_reported() -> anyhow::Result<()> {
     .await?;
     cluster.agent(1).kill();
 
-    admin.succeed(&["access", "rotate-key"]).await?;
+    crate::succeed(&cluster.addresses(), &["access", "rotate-key"]).await?;
     let admin = cluster.administrator()?;
     let stale = wait_for_findings(&admin, "credential-stale", 2).await?;
     let of_scheduler = stale.iter().find(|finding| finding["names"][0] == "services");
