@@ -195,7 +195,8 @@ fn a_disk_that_lies_about_its_syncs_is_found() {
 
 #[test]
 fn a_lost_acknowledgement_is_found() {
-    is_found(Planted::LostAcknowledgement, &["updates_not_lost"], &Options::default());
+    let checkers = ["updates_not_lost", "results_intact"];
+    is_found(Planted::LostAcknowledgement, &checkers, &Options::default());
 }
 
 /// A run stops at its first violation, and some bugs violate several invariants. So it is enough that some run is

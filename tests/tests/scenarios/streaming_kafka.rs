@@ -173,7 +173,7 @@ impl World {
         let before = self.streams.running_after(JOB, 0).await?.restarts;
         self.kill_worker(Signal::KILL).await?;
         let waits = |job: &JobStatus| {
-            job.phase == JobPhase::Running && job.restarts > before && names_kafka(job, "failed to connect to")
+            job.phase == JobPhase::Starting && job.restarts > before && names_kafka(job, "failed to connect to")
         };
         self.streams.until(JOB, "workers that wait", waits).await?;
         tokio::time::sleep_until((began + duration).into()).await;

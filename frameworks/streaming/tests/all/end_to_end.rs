@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use proffer_sdk::proto::secrets;
 use proffer_sdk::proto::v1::scheduler::call;
+use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{TaskId, TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
 use proffer_skip::wait::Wait;
@@ -126,6 +127,9 @@ impl Agent {
     fn update(&self, task_id: &TaskId, state: TaskState, message: &str) {
         let mut status = testing::status(task_id, &self.host, state);
         status.message = Some(message.to_owned());
+        if state == TaskState::TaskFailed {
+            status.set_reason(Reason::CommandExecutorFailed);
+        }
         self.master.update(status);
     }
 

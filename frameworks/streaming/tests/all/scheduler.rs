@@ -16,6 +16,7 @@ use axum::{Json, Router};
 use proffer_sdk::State;
 use proffer_sdk::program;
 use proffer_sdk::proto::v1::scheduler::call;
+use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{Offer, TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
 use proffer_streaming::assignment::{
@@ -232,6 +233,9 @@ impl Cluster {
     fn update(&self, task: &TaskInfo, state: TaskState, message: &str) {
         let mut status = testing::status(&task.task_id, HOST, state);
         status.message = Some(message.to_owned());
+        if state == TaskState::TaskFailed {
+            status.set_reason(Reason::CommandExecutorFailed);
+        }
         self.master.update(status);
     }
 

@@ -138,7 +138,8 @@ fn conditions_count_when_they_have_held() {
     model.masters[2].unreachable_since = None;
     assert_eq!(kinds(&model), ["no-spare-master"]);
     model.masters[2].role = "learner";
-    assert_eq!(kinds(&model), [""; 0]);
+    assert_eq!(kinds(&model), ["master-unpromoted"]);
+    model.masters = healthy(10, 10).masters;
 
     let framework = &mut model.frameworks[0];
     (framework.state, framework.since, framework.tasks) = (FrameworkState::Disconnected, Some(NOW - 10_000), 4120);

@@ -127,7 +127,10 @@ async fn a_server_on_loopback_fails_the_wait() -> anyhow::Result<()> {
     let unchecked = service(&teams, "unchecked", &fields)?;
     fields["readiness"] = json!({"http": {"port": "http"}, "interval_seconds": 0.1});
     let checked = service(&teams, "checked", &fields)?;
-    for (id, file) in [("unchecked", unchecked), ("checked", checked)] {
+    for (id, file, wildcard) in [
+        ("unchecked", unchecked, "{{bind_address}}"),
+        ("checked", checked, "0.0.0.0"),
+    ] {
         teams.a.succeed(&["service", "run", &file]).await?;
         let is_explained = async || Ok(teams.a.succeed(&["why", id]).await?.contains("listens only on"));
         until("the reason", is_explained).await?;
@@ -135,11 +138,13 @@ async fn a_server_on_loopback_fails_the_wait() -> anyhow::Result<()> {
             &teams.a,
             &format!("service wait {id} --within=1s"),
             1,
-            &["on 0.0.0.0 or on $HOST"],
+            &[&format!("on {wildcard} or on $HOST")],
         )
         .await?;
-        let set = format!("--set=command={}", command.replace("127.0.0.1", "$HOST"));
-        teams.a.succeed(&["service", "update", id, &set, "--wait"]).await?;
+        for address in ["$HOST", wildcard] {
+            let set = format!("--set=command={}", command.replace("127.0.0.1", address));
+            teams.a.succeed(&["service", "update", id, &set, "--wait"]).await?;
+        }
         let shown = teams.a.succeed(&["service", "show", id]).await?;
         ensure!(
             !shown.contains("listens only") && !shown.contains("failed check"),

@@ -262,7 +262,7 @@ fn a_restoring_worker_misses_no_command() {
         job.show_store(0);
         job.begin(2);
         job.wait("worker 0 to run", |job| {
-            job.status(0).is_some_and(|status| status.phase == Phase::Running)
+            job.status(0).is_some_and(|status| !status.vertices.is_empty())
         });
         job.tell("/v1/stop", &format!(r#"{{"mode": "{mode}"}}"#));
         assert_eq!(job.status(1).unwrap().phase, Phase::Starting);
