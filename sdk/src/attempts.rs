@@ -109,6 +109,10 @@ pub struct Attempts {
     next_deletion: Instant,
 }
 
+// The scheduler's `Context` was released as unwind safe. The store's locks are released by a panic.
+impl std::panic::UnwindSafe for Attempts {}
+impl std::panic::RefUnwindSafe for Attempts {}
+
 /// A task in its grace period.
 #[derive(Debug)]
 struct LostTask {

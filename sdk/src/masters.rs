@@ -61,6 +61,10 @@ pub struct Masters {
     key_mismatches: Arc<Mutex<BTreeSet<String>>>,
 }
 
+// This type was released as unwind safe. A panic cannot leave the learned addresses half updated.
+impl std::panic::UnwindSafe for Masters {}
+impl std::panic::RefUnwindSafe for Masters {}
+
 #[derive(Debug, Clone)]
 enum CredentialSource {
     /// Use `PROFFER_CREDENTIAL`, or else the administrator's credential of a master on this host. The field caches the

@@ -24,6 +24,10 @@ pub(super) struct DnsServer {
     pub(super) loopback_hosts: Box<dyn Fn() -> Vec<String> + Send + Sync>,
 }
 
+// `Standby` was released as unwind safe. The function only reads.
+impl std::panic::UnwindSafe for DnsServer {}
+impl std::panic::RefUnwindSafe for DnsServer {}
+
 impl std::fmt::Debug for DnsServer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "DnsServer({})", self.address)

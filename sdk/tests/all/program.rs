@@ -169,3 +169,11 @@ async fn the_lease_is_renewed_during_a_blocking_start_and_checked_after_it() {
     };
     assert_eq!(tokio::task::spawn_blocking(|| on_own_runtime(lead)).await.unwrap(), 2);
 }
+
+/// Compiles only if the released types keep their auto traits.
+const _: fn() = || {
+    fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<proffer_sdk::Masters>();
+    is_unwind_safe::<proffer_sdk::Context<()>>();
+    is_unwind_safe::<proffer_sdk::program::Standby<()>>();
+};
