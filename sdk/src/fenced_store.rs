@@ -39,8 +39,8 @@ use parking_lot::Mutex;
 use tokio::sync::RwLock;
 
 use crate::leadership::{Fence, LeadershipError, claim};
-use crate::restore::{KeyVersions, WriteCache};
 use crate::state::{Bytes, Entry, Outcome, State, StateError};
+use crate::write_cache::{KeyVersions, WriteCache};
 
 /// The maximum number of concurrent writes.
 const BATCH_MAX: usize = 256;

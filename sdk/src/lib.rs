@@ -112,6 +112,7 @@ pub mod testing;
 pub mod unschedulable;
 pub mod upload;
 pub mod wait_reason;
+mod write_cache;
 #[cfg(feature = "yaml")]
 pub mod yaml;
 
