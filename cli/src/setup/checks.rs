@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use proffer_http::client::{ClientError, Request};
 use proffer_http::tls::Connector;
 use proffer_identity::{JoinToken, Token, client};
-use proffer_sdk::Masters;
+use proffer_sdk::{DEFAULT_PORT, Masters};
 use proffer_units::{format_bytes, format_duration, unix_time};
 use rustix::fs::StatVfsMountFlags;
 use serde::Deserialize;
@@ -132,7 +132,8 @@ async fn health(address: &str, token: &Token) -> Result<Health, Failure> {
         // A master refuses HTTP requests for an alias that it does not know, but such an alias works for joining.
         Ok(response) => Ok(response.json().unwrap_or_default()),
         Err(error @ (ClientError::Insecure(_) | ClientError::NoTls)) => Err(Failure::rejected(format!(
-            "{address} is not a master of the token's cluster ({error}); {TOKEN_REMEDY}"
+            "{address} is not a master of the token's cluster ({error}); check the host, and the port, which is \
+             {DEFAULT_PORT} by default. If they are right, {TOKEN_REMEDY}"
         ))),
         Err(error) => Err(Failure::unreachable(format!(
             "failed to reach the master at {address} ({error}); check that it runs, and that no firewall blocks the port"

@@ -189,6 +189,10 @@ fn read_token(argument: &str) -> Result<Token, Failure> {
     if argument == "-" {
         text.clear();
         io::stdin().lock().take(TOKEN_BYTES_MAX).read_line(&mut text)?;
+    } else if std::path::Path::new(argument).is_file() {
+        return Err(Failure::usage(format!(
+            "to read the token from a file, pass --token @{argument}"
+        )));
     }
     Token::from_setting(&text).map_err(|error| Failure::usage(format!("--token: {}", with_causes(&error))))
 }

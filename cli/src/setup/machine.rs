@@ -104,6 +104,12 @@ impl Machine {
         if let Some(own) = self.key_pin.or(self.agent_pin)
             && goal.pin().is_some_and(|wanted| wanted != own)
         {
+            if matches!(goal, Goal::Restore { .. }) {
+                return refuse(&format!(
+                    "this machine belongs to a cluster with another key. Pass the cluster's current key, even for a \
+                     backup from before a rotation; each server has it in {KEY_FILE}"
+                ));
+            }
             return refuse(&format!(
                 "this machine belongs to a cluster with another key. If its agent has missed a key rotation, put a new \
                  agent token into {JOIN_TOKEN_FILE}, and restart the agent. To change clusters, stop the machine's \

@@ -67,7 +67,9 @@ fn check_certificates(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>,
         several => format!("{} agents have", count(several.len() as u64)),
     };
     findings.push(Finding {
-        reason: "Restart each such agent with a new token from `proffer access join`.".to_owned(),
+        reason: "Restart each such agent with a new token from `proffer access join --token`. After `proffer init` or \
+                 `join`, it belongs in /etc/proffer/join-token."
+            .to_owned(),
         names: outdated.iter().map(|agent| agent.host.clone()).collect(),
         page: crate::links::agent(&outdated[0].id),
         link: "Show the agent",

@@ -50,7 +50,7 @@ pub(super) fn check_differences(model: &Model, filter: &mut IgnoreFilter<'_>, fi
         if filter.should_report(DIFFERENCE, name) {
             findings.push(Finding {
                 reason: format!(
-                    "{} To accept the backup, run `proffer masters accept-backup {}`.",
+                    "{} To accept the backup, an administrator runs `proffer masters accept-backup {}`.",
                     difference.reason,
                     quoted(name)
                 ),

@@ -132,6 +132,8 @@ fn refuse_bad_tokens(systems: &Systems) -> anyhow::Result<()> {
         ("n1 --token @/mnt/master", 5, "needs --server"),
         ("n1 --token @/mnt/foreign", 5, "not a master of the token's cluster"),
         ("n1 --token @/mnt/expired", 5, "has expired"),
+        ("n1:5051 --token @/mnt/agent", 5, "5050 by default"),
+        ("n1 --token /mnt/agent", 2, "--token @/mnt/agent"),
         ("n1 --token -", 2, "empty"),
         ("n1:5999 --token @/mnt/agent", 3, "failed to reach"),
     ] {
