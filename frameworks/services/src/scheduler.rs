@@ -183,6 +183,7 @@ impl Services {
             version_counters.record(service, version);
         }
         let (mut plan, mut queued_effects) = (Plan::new(seed), Vec::new());
+        plan.step(now, Input::Frozen(recovered.held), &mut queued_effects);
         let mut versions = BTreeMap::new();
         for stored in recovered.services {
             plan.step(now, Input::Put(Box::new(desired_service(&stored))), &mut queued_effects);

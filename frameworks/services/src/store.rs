@@ -7,7 +7,7 @@ mod directory;
 mod namespace;
 mod replicated;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -108,6 +108,8 @@ pub struct Recovered {
     pub launches: Vec<Launch>,
     pub claims: Ledger,
     pub locks: Vec<ActionLocks>,
+    /// The ids of the services that are held after a restore of the masters.
+    pub held: BTreeSet<String>,
 }
 
 /// The persistent state of a running scheduler.

@@ -106,6 +106,10 @@ pub struct Versions {
     /// The version with which one of those secrets last changed. Instances of earlier versions may have its old value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secrets_changed_in: Option<u64>,
+    /// The first version after those that a restore of the masters has lost. Only a rollback that names its target
+    /// returns to an earlier one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gap_before: Option<u64>,
     /// The latest changes, with their verdicts.
     #[serde(default, skip_serializing_if = "ChangeLog::is_empty")]
     pub changes: ChangeLog,
@@ -165,6 +169,7 @@ impl Versions {
             secret_versions: BTreeMap::new(),
             secret_nonces: BTreeMap::new(),
             secrets_changed_in: None,
+            gap_before: None,
             changes: ChangeLog::default(),
             receipts: BTreeMap::new(),
             history: Vec::new(),
@@ -369,6 +374,7 @@ impl Versions {
             next.rollback_reason.is_some() && (next.version == past.version + 1 || past.done != Some(true))
         };
         let past = self.history.iter().enumerate().rev();
+        let past = past.take_while(|(_, past)| self.gap_before.is_none_or(|first| past.version >= first));
         let others = past.filter(|(index, past)| is_candidate(past) && !has_failed(*index, past));
         let others: Vec<&Version> = others.map(|(_, past)| past).collect();
         let done = others.iter().find(|past| past.done != Some(false));
@@ -525,5 +531,13 @@ mod tests {
         }
         let restarted = old.with_change(Change::Restart, 2, 0).unwrap();
         assert_eq!(restarted.target(&Change::Rollback(None)), None);
+    }
+
+    #[test]
+    fn only_a_named_rollback_crosses_the_versions_that_a_restore_has_lost() {
+        let stored: Versions = serde_json::from_str(include_str!("../tests/fixtures/service-with-gap.json")).unwrap();
+        assert_eq!(stored.target(&Change::Rollback(None)), None);
+        assert_eq!(stored.target(&Change::Revert("failed".to_owned())), None);
+        assert_eq!(stored.target(&Change::Rollback(Some(1))), Some(1));
     }
 }

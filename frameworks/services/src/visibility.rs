@@ -80,6 +80,7 @@ impl Versions {
         self.secret_versions.clear();
         self.secret_nonces.clear();
         self.secrets_changed_in = None;
+        self.gap_before = None;
         self.history
             .retain(|past| caller.lists_in(past.spec.role_or(default_role)));
         for version in self.history.iter_mut().chain([&mut self.current]) {

@@ -73,6 +73,20 @@ impl Progress {
 }
 
 impl Restore {
+    /// Reads the names of the workloads that the previous scheduler held. A scheduler needs them if it decides anything
+    /// while it loads its state, which precedes the first comparison.
+    ///
+    /// # Errors
+    /// No master responds in time.
+    pub async fn stored_holds(store: &FencedStore) -> Result<BTreeSet<String>, StoreError> {
+        let restore = Self::load(store.state()).await.map_err(|source| StoreError::State {
+            action: "read",
+            key: PROGRESS_KEY.to_owned(),
+            source,
+        })?;
+        Ok(restore.map(|restore| restore.held()).unwrap_or_default())
+    }
+
     /// The time of the backup.
     pub fn backup_time(&self) -> SystemTime {
         system_time(self.progress.backup_ms)

@@ -22,7 +22,7 @@ pub(super) const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(65);
 #[derive(Debug, Deserialize)]
 pub(super) struct Accepted {
     version: u64,
-    change: Option<String>,
+    pub(super) change: Option<String>,
     #[serde(default)]
     pub(super) unchanged: bool,
     #[serde(default)]

@@ -99,8 +99,9 @@ pub(super) async fn update(target: &StreamingArgs, update: &UpdateArgs, args: &M
         }
         _ => ("PUT", job_path(name)),
     };
-    let accepted = decode(client.change(method, &path, Some(json!(job))).await?)?;
-    if current.is_none() {
+    let accepted: Accepted = decode(client.change(method, &path, Some(json!(job))).await?)?;
+    // A job that a restore has lost continues from its state. An older scheduler reports neither field.
+    if accepted.created || current.is_none() && accepted.change.is_none() {
         eprintln!("warning: there was no job `{name}`, so it was created, and starts without state");
     }
     args.report(&client, name, &accepted, true).await

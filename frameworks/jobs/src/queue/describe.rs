@@ -93,7 +93,9 @@ impl Queue {
             return describe_schedule(&schedule, can_read);
         }
         let record = RunRecord {
-            number: self.next_number(&spec.job_id()),
+            number: self
+                .lost_run_number(spec)
+                .unwrap_or_else(|| self.next_number(&spec.job_id())),
             submitted_by,
             submitted_ms: now,
             ..RunRecord::default()

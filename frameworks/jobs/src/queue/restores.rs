@@ -106,12 +106,24 @@ impl Queue {
             .is_some_and(|run| self.restored.held.contains(run))
     }
 
-    /// Creates a held, lost run again if it had this specification. The next comparison adopts its attempts.
-    pub(super) fn resume_lost_run(&mut self, spec: &Arc<JobSpec>, owner: Option<&str>) -> Option<RunKey> {
+    /// Returns the number of the held, lost run that a submission of this specification continues.
+    pub(super) fn lost_run_number(&self, spec: &JobSpec) -> Option<u64> {
         let job = spec.job_id();
         let (number, label) = *self.restored.lost_runs.get(&job)?;
-        self.restored.held.get(&run_name(&job, number))?;
+        let is_held = self.restored.held.contains(&run_name(&job, number));
+        (is_held && self.can_recreate(spec, number, label)).then_some(number)
+    }
+
+    /// Creates a held, lost run again if it had this specification. The next comparison adopts its attempts.
+    pub(super) fn resume_lost_run(&mut self, spec: &Arc<JobSpec>, owner: Option<&str>) -> Option<RunKey> {
+        let number = self.lost_run_number(spec)?;
+        let (_, label) = self.restored.lost_runs[&spec.job_id()];
         self.recreate_run(spec, owner, number, label)
+    }
+
+    fn can_recreate(&self, spec: &JobSpec, number: u64, label: LaunchLabel) -> bool {
+        let is_taken = self.runs.contains_key(&label.key) || self.key_of(&spec.job_id(), number).is_some();
+        !is_taken && checksum(spec) == label.checksum
     }
 
     fn recreate_run(
@@ -121,8 +133,7 @@ impl Queue {
         number: u64,
         label: LaunchLabel,
     ) -> Option<RunKey> {
-        let is_taken = self.runs.contains_key(&label.key) || self.key_of(&spec.job_id(), number).is_some();
-        if is_taken || checksum(&**spec) != label.checksum {
+        if !self.can_recreate(spec, number, label) {
             return None;
         }
         let record = RunRecord {

@@ -419,9 +419,12 @@ pub(super) fn changed_versions(
     stored.with_change(change, version, at_ms).ok_or_else(|| {
         let numbers: Vec<_> = stored.version_numbers().iter().map(ToString::to_string).collect();
         let accepted = format!("a version in the history: {}", numbers.join(", "));
-        let problem = match is_default_rollback {
-            true => "is not available for a rollback, because no earlier version has other instances",
-            false => "is not available for a rollback",
+        let problem = if !is_default_rollback {
+            "is not available for a rollback"
+        } else if stored.gap_before.is_some() {
+            "must be named, because a restore of the masters has lost part of the history"
+        } else {
+            "is not available for a rollback, because no earlier version has other instances"
         };
         Rejection::new("version", problem, accepted)
     })

@@ -255,7 +255,7 @@ impl Services {
                 if *count > 1 && *total > LAUNCH_BYTES_MAX || round_bytes > ROUND_BYTES_MAX {
                     return None;
                 }
-                let label = LaunchLabel::new(service, checksum, launch);
+                let label = LaunchLabel::new(service, self.versions.get(&service.spec.id), checksum, launch);
                 let ((task, bytes), addresses) = values.with_context(launch, |context| {
                     (
                         task::build(spec, context, &label),

@@ -26,10 +26,13 @@ pub(super) struct LaunchLabel {
     gates: ReadinessGates,
     ports: Vec<PortAssignment>,
     sidecars: Vec<LaunchedSidecar>,
+    /// The version with which a watched secret last changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secrets_changed_in: Option<u64>,
 }
 
 impl LaunchLabel {
-    pub(super) fn new(service: &Service, checksum: u32, launch: &Launch) -> Self {
+    pub(super) fn new(service: &Service, versions: Option<&Versions>, checksum: u32, launch: &Launch) -> Self {
         Self {
             version: service.version,
             checksum,
@@ -37,6 +40,7 @@ impl LaunchLabel {
             gates: launch.gates,
             ports: launch.ports.clone(),
             sidecars: launch.sidecars.clone(),
+            secrets_changed_in: versions.and_then(|versions| versions.secrets_changed_in),
         }
     }
 }
@@ -52,6 +56,7 @@ struct Reported {
 enum Difference {
     Created,
     Updated,
+    SecretChanged,
     Scaled,
     Stopped,
 }
@@ -65,12 +70,18 @@ impl Difference {
                 "The service has tasks of a version that the backup lacks. {SUBMIT} The backup starts its own version, \
                  on the present volumes."
             ),
+            Self::SecretChanged => {
+                "A secret of the service has changed after the backup. Store its current value with \
+                `proffer secret put NAME`, and then run `proffer service run FILE`. With the backup, new tasks get the \
+                earlier value."
+                    .to_owned()
+            }
             Self::Scaled => {
                 format!("The service was scaled after the backup. {SUBMIT} The backup has the earlier size.")
             }
             Self::Stopped => format!(
-                "Instances were stopped after the backup. Submit the current file with `proffer service run FILE`, or \
-                 run `proffer service rm {id}`. The backup starts them again."
+                "Instances were stopped after the backup, by a user or a drain. Submit the current file with \
+                 `proffer service run FILE`, or run `proffer service rm {id}`. The backup starts them again."
             ),
         }
     }
@@ -150,6 +161,9 @@ impl Services {
         let checksum = service.spec.instance_checksum();
         let has_other_spec = |task: &Reported| task.label.as_ref().is_none_or(|label| label.checksum != checksum);
         let later = newest.label.as_ref().filter(|label| label.version > service.version);
+        if later.is_some_and(|label| label.secrets_changed_in > Some(service.version)) && !has_other_spec(newest) {
+            return Some(Difference::SecretChanged);
+        }
         if later.is_some() && has_other_spec(newest)
             || tasks.iter().any(|task| is_unknown(task) && has_other_spec(task))
         {
@@ -223,6 +237,11 @@ impl Services {
             )));
         }
 
+        // No rollback may start the backup's version on newer data by default.
+        if !is_from_backup {
+            after.stable = None;
+            after.gap_before = Some(after.current.version);
+        }
         if let Some(index) = newest.map(|task| task.instance.index) {
             after.base = index - Service::ordinal(index);
         }
@@ -325,7 +344,7 @@ mod tests {
 
     #[test]
     fn a_recorded_label_opens_whole() {
-        let text = r#"{"version":3,"checksum":7,"instances":2,"gates":{"health":true,"readiness":false},"ports":[{"name":"http","port":31000}],"sidecars":[{"name":"tail"}]}"#;
+        let text = r#"{"version":3,"checksum":7,"instances":2,"gates":{"health":true,"readiness":false},"ports":[{"name":"http","port":31000}],"sidecars":[{"name":"tail"}],"secrets_changed_in":2}"#;
         let label: LaunchLabel = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&label).unwrap(), text);
     }

@@ -91,6 +91,7 @@ impl Directory {
             locks: read_json_files(&locks)?,
             launches: launches.clone(),
             claims: read_claims(&directory.join("claims.json"))?,
+            ..Recovered::default()
         };
         let path = directory.join("tasks.log");
         let log = OpenOptions::new()

@@ -23,6 +23,7 @@ use futures_util::future::try_join_all;
 use proffer_sdk::Masters;
 use proffer_sdk::fenced_store::{FencedStore, Layout};
 use proffer_sdk::leadership::Fence;
+use proffer_sdk::restore::Restore;
 use proffer_sdk::state::{Capacity, Entry, State, StateError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -116,6 +117,7 @@ impl Replicated {
         recovered.launches = under(TASK).map(parse).collect::<Result<_, _>>()?;
         recovered.locks = under(LOCKS).map(parse).collect::<Result<_, _>>()?;
         recovered.claims = under(CLAIMS).next().map(parse).transpose()?.unwrap_or_default();
+        recovered.held = Restore::stored_holds(&store).await?;
         let id = under(FRAMEWORK_ID).next();
         recovered.framework_id = id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
         // No service refers to these any more.

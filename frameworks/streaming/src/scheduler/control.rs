@@ -249,6 +249,7 @@ impl Streaming {
 
         if let Some(id) = lost_id {
             self.store.create_as(&job, id).await?;
+            response.created = false;
             self.commit_entries.remove(name);
             self.jobs.insert(name.clone(), Job::new(job.record.clone(), self.now()));
         } else if response.created {

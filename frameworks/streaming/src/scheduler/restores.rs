@@ -4,7 +4,7 @@
 //! otherwise unchanged restarts from the latest commit in its store. One that was created, changed or stopped is held,
 //! so that no older script runs on its state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_sdk::Context;
 use proffer_sdk::internal::RequestError;
@@ -13,7 +13,9 @@ use proffer_sdk::proto::internal::restore::{checksum, launch_of};
 use proffer_sdk::proto::v1::TaskState;
 use proffer_sdk::restore::Restore;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
+use super::JobDefinition;
 use super::event_loop::{Message, Streaming};
 use super::launching::attempt_of_task;
 use super::request::{Action, Request};
@@ -27,7 +29,11 @@ pub(super) struct LaunchLabel {
     checksum: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     state_host: Option<StateHost>,
+    settings: Settings,
 }
+
+/// The settings of a job as JSON, by name. They exclude its program, and the values of its variables.
+type Settings = BTreeMap<String, String>;
 
 impl LaunchLabel {
     pub(super) fn new(id: &str, job: &StoredJob) -> Self {
@@ -35,6 +41,7 @@ impl LaunchLabel {
             id: id.to_owned(),
             checksum: checksum_of(job),
             state_host: job.rollout.state_host.clone(),
+            settings: settings_of(job),
         }
     }
 }
@@ -102,8 +109,8 @@ impl Streaming {
 
         if latest.was_stopped && !job.has_ended() && (is_later || is_running_in_backup) {
             return Some(format!(
-                "The job has stopped or finished since the backup. To leave it so, run `proffer stream stop {name}`. The \
-                 backup resumes it."
+                "The job has finished since the backup, or a user or a drain has stopped it. To leave it so, run \
+                 `proffer stream stop {name}`. The backup resumes it."
             ));
         }
         let is_changed = has_other_id || is_later && (has_other_spec || job.has_ended());
@@ -139,7 +146,11 @@ impl Streaming {
             .is_some_and(|stored| checksum_of(&stored.stored()) == checksum);
         let is_new_file = matches!(request.action, Action::Run(_) | Action::Update(_)) && !is_from_backup;
         // A team must not get another's state by taking its job's name.
-        if role != self.role_of(&job.record) || checksum != label.checksum && !is_new_file {
+        let is_owner = role == self.role_of(&job.record);
+        if is_owner {
+            require_settings(name, &settings_of(job), &label.settings)?;
+        }
+        if !is_owner || checksum != label.checksum && !is_new_file {
             return Err(RequestError::conflict(format!(
                 "`{name}` is held after a restore, and this is not its latest version; submit its current file, or accept \
                  the backup as `proffer status` describes"
@@ -177,8 +188,39 @@ pub(super) fn resolve(context: &mut Context<Message>, request: &Request) {
 
 fn submit(name: &str) -> String {
     format!(
-        "To continue from its latest state, submit its current file with `proffer stream update FILE --name {name}`."
+        "To continue from its latest state, submit its current file and flags with `proffer stream update FILE --name {name}`."
     )
+}
+
+fn settings_of(job: &StoredJob) -> Settings {
+    let spec = job.record.spec();
+    let mut fields = json!(JobDefinition {
+        spec: spec.clone(),
+        options: job.options.clone(),
+    });
+    fields["env"] = json!(Vec::from_iter(spec.env.keys()));
+    let fields = fields.as_object().into_iter().flatten();
+    fields
+        .filter(|(field, _)| !["name", "sql", "program", "artifacts"].contains(&field.as_str()))
+        .map(|(field, value)| (field.clone(), value.to_string()))
+        .collect()
+}
+
+/// Refuses a change of a held job that omits or changes a flag. Its failure could not be rolled back.
+fn require_settings(name: &str, submitted: &Settings, latest: &Settings) -> Result<(), RequestError> {
+    let mut fields = BTreeSet::from_iter(submitted.keys().chain(latest.keys()));
+    fields.retain(|field| submitted.get(*field) != latest.get(*field));
+    if fields.is_empty() {
+        return Ok(());
+    }
+    let describe = |field: &String| match latest.get(field) {
+        Some(value) => format!("{field} {value}"),
+        None => format!("no {field}"),
+    };
+    Err(RequestError::conflict(format!(
+        "`{name}` is held after a restore, and its latest version had {}; submit its current file with these settings",
+        Vec::from_iter(fields.into_iter().map(describe)).join(", ")
+    )))
 }
 
 fn checksum_of(job: &StoredJob) -> u32 {
@@ -226,8 +268,7 @@ mod tests {
 
     #[test]
     fn a_recorded_label_and_its_state_host_open_whole() {
-        let text =
-            r#"{"id":"clicks.0f","checksum":7,"state_host":{"store":"/srv/streams","host":"n1","sharing":"local"}}"#;
+        let text = r#"{"id":"clicks.0f","checksum":7,"state_host":{"store":"/srv/streams","host":"n1","sharing":"local"},"settings":{"workers":"2"}}"#;
         let label: LaunchLabel = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&label).unwrap(), text);
     }

@@ -73,6 +73,17 @@ impl Site {
         Ok(succeed(&self.masters, &Vec::from_iter(command.split(' '))).await?.0)
     }
 
+    async fn put_secret(&mut self, value: &str) -> anyhow::Result<()> {
+        self.write("word", value)?;
+        let mut put = self.cluster.administrator()?.command(&["secret", "put", "web/word"]);
+        let output = put
+            .stdin(std::fs::File::open(self.shared.join("word"))?)
+            .output()
+            .await?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    }
+
     async fn eventually(&self, command: &str) -> anyhow::Result<()> {
         until(command, async || Ok(self.run(command).await.is_ok())).await
     }
@@ -213,12 +224,12 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
     site.run("masters backup DIR/backup").await?;
     site.run("service rm removed").await?;
     site.run("service restart same --wait 30").await?;
-    site.deploy("scaled", "old", "instances: 2").await?;
+    site.deploy("scaled", "old", "instances: 4").await?;
     for (id, more) in [("db", VOLUME), ("added", VOLUME), ("undone", ""), ("unwanted", "")] {
         site.deploy(id, "new", more).await?;
     }
     until("the end of the old tasks", async || {
-        Ok(site.running("").await?.len() == 7)
+        Ok(site.running("").await?.len() == 9)
     })
     .await?;
     let before = site.running("").await?;
@@ -245,6 +256,12 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
     }
     site.follow("services/removed", "service rm", "").await?;
     site.wait_for_holds(&held[4..]).await?;
+    let refusal = site
+        .run("service rollback db")
+        .await
+        .err()
+        .context("db was rolled back")?;
+    ensure!(refusal.to_string().contains("must be named"), "{refusal}");
     ensure!(site.running("").await? == before);
 
     site.follow("services/undone", "masters accept-backup", "").await?;
@@ -269,6 +286,32 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
             .count()
             == 1
     );
+    site.run("service rollback db 1 --wait 30").await?;
+    site.wait_for_words("db", "old new old").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_service_whose_secret_is_newer_than_the_backup_is_held() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_secret", SERVICES, "service ls").await?;
+    site.put_secret("one").await?;
+    let watching = "env: {WORD: '{{secret.web/word}}'}\non_secret_change: restart";
+    site.deploy("app", "$WORD", watching).await?;
+    site.run("masters backup DIR/backup").await?;
+    site.put_secret("two").await?;
+    site.wait_for_words("app", "one two").await?;
+    site.run("service wait app").await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["services/app"]).await?;
+    site.put_secret("two").await?;
+    site.follow("services/app", "service run", "DIR/app-$WORD.yaml --wait 30")
+        .await?;
+    site.wait_for_holds(&[]).await?;
+    site.run("service restart app --wait 30").await?;
+    until("a new task", async || Ok(site.words("app").starts_with("one two two"))).await?;
     site.stop().await
 }
 
@@ -347,7 +390,8 @@ async fn no_batch_task_runs_twice_and_no_run_id_is_used_again() -> anyhow::Resul
     site.finish("known").await?;
 
     site.follow(held[0], "job cancel", "").await?;
-    site.follow(held[1], "job run", "DIR/lost.yaml").await?;
+    let continued = site.follow(held[1], "job run", "DIR/lost.yaml").await?;
+    ensure!(continued.trim() == "lost.1", "{continued}");
     site.finish("lost").await?;
     ensure!(site.running("unwanted").await?.len() == 1);
     site.follow(held[2], "masters accept-backup", "").await?;
@@ -421,6 +465,9 @@ async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()>
         .await?;
     site.wait_for_output("same").await?;
     site.refuses("stream restart updated").await?;
+    let without_flags = site.run("stream update DIR/added.sql").await;
+    let refusal = without_flags.err().context("the flags were dropped")?;
+    ensure!(refusal.to_string().contains("had cpus 0.2, epoch_ms 200;"), "{refusal}");
     ensure!(site.running("updated").await?.is_empty() && site.running("stopped").await?.is_empty());
 
     site.follow("streaming/stopped", "stream stop", "").await?;
