@@ -95,7 +95,7 @@ impl Expr {
         }
         if let ("CONCAT_WS", [separator, list]) = (&*name, &arguments[..])
             && matches!(list.data_type(), crate::batch::DataType::List(_))
-            && !super::compat::is_before_version_3()
+            && super::compat::CONCAT_OF_ARRAYS.applies()
         {
             return Expr::call("ARRAY_JOIN", vec![list.clone(), separator.clone()]);
         }

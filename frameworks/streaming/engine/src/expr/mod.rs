@@ -126,7 +126,7 @@ impl Expr {
         // A call that fails or overflows stays in the plan, and reports that when it runs.
         let mut overflows = Overflows::default();
         let value = self.operand(&row, &mut overflows).ok();
-        let is_valid = overflows.first().is_none() || compat::is_before_version_3();
+        let is_valid = overflows.first().is_none() || !compat::COUNTED_OVERFLOWS.applies();
         let Some(value) = value.filter(|_| is_valid) else {
             return self;
         };

@@ -44,9 +44,10 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
     }
     let (left, right) = (digits(left)?, digits(right)?);
     let (integer_digits, scale) = (left.0.max(right.0), left.1.max(right.1));
-    match integer_digits + scale > i16::from(DIGITS_MAX) && compat::is_before_version_3() {
-        true => Some(DataType::Float64),
-        false => Some(decimal((integer_digits, scale))),
+    if integer_digits + scale > i16::from(DIGITS_MAX) && !compat::EXACT_DECIMALS.applies() {
+        Some(DataType::Float64)
+    } else {
+        Some(decimal((integer_digits, scale)))
     }
 }
 
@@ -110,7 +111,7 @@ pub(super) fn decimal_result(function: &Function, left: &Expr, right: &Expr) -> 
     };
     let room = i16::from(DIGITS_MAX) - integer_digits;
     let scale_max = match function {
-        _ if compat::is_before_version_3() => REDUCED_SCALE_MIN,
+        _ if !compat::EXACT_DECIMALS.applies() => REDUCED_SCALE_MIN,
         Function::Multiply if scale <= EXACT_PRODUCT_SCALE_MAX => scale,
         Function::Multiply => operand_scale.max(ROUNDED_PRODUCT_SCALE_MIN),
         _ => operand_scale.max(REDUCED_SCALE_MIN),

@@ -114,9 +114,10 @@ impl Properties {
         let mut keys = keys(node, nodes, &inputs);
         keys.truncate(KEYS_MAX);
         // Keys decide which steps precede a sink, so planner versions 1 and 2 must not find more of them.
-        let constants = match compat::is_before_version_3() {
-            true => Vec::new(),
-            false => constants(node, &inputs),
+        let constants = if compat::DERIVED_UNIQUE_KEYS.applies() {
+            constants(node, &inputs)
+        } else {
+            Vec::new()
         };
         for key in &mut keys {
             key.retain(|column| !constants.contains(column));

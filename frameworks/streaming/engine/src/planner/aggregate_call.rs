@@ -104,7 +104,7 @@ pub(super) fn rewrite_call(
         arguments,
         column,
     };
-    if compat::is_version_1()
+    if !compat::TYPED_AGGREGATES.applies()
         && let Some(expr) = rewriter.rewrite_version_1()?
     {
         return Ok(expr);
@@ -124,7 +124,7 @@ impl CallRewriter<'_> {
         match name {
             "ARRAY_AGG" => {
                 let [value] = self.values("value [ORDER BY ...]")?;
-                if self.arguments.nulls == Some(NullTreatment::IgnoreNulls) && !compat::is_version_1() {
+                if self.arguments.nulls == Some(NullTreatment::IgnoreNulls) && compat::NULL_TREATMENT.applies() {
                     self.skip_nulls(&value)?;
                 }
                 self.array_agg(value)
@@ -160,7 +160,7 @@ impl CallRewriter<'_> {
             }
             "FIRST_VALUE" | "LAST_VALUE" | "NTH_VALUE"
                 if self.arguments.nulls == Some(NullTreatment::RespectNulls)
-                    && (name == "NTH_VALUE" || !compat::is_version_1()) =>
+                    && (name == "NTH_VALUE" || compat::NULL_TREATMENT.applies()) =>
             {
                 // Aggregates skip NULLs, and a ROW around a value is never NULL.
                 let mut values = values;
@@ -286,7 +286,7 @@ impl CallRewriter<'_> {
 
     fn array_agg(&mut self, value: Expr) -> Result<Expr, CallError> {
         let (name, CallArguments { order, distinct, .. }) = (self.name, &self.arguments);
-        if !compat::is_stored_v1_job() {
+        if compat::CLAUSE_CHECKS.applies() {
             if order.len() > ORDER_MAX {
                 return Err(CallError::new(format!(
                     "{name} supports at most {ORDER_MAX} ORDER BY expressions"

@@ -136,8 +136,6 @@ impl AggregateCall {
 
 /// Resolves a function name. Removes a constant parameter, such as a fraction, from `values`.
 fn function(name: &str, values: &mut Vec<Expr>) -> Result<Function, String> {
-    // Planner version 1 keeps the state of statistics as DOUBLEs.
-    let is_version_1 = compat::is_version_1();
     let mut parameter = || values.pop().and_then(|last| last.as_literal().cloned());
     Ok(match name {
         "COUNT" | "APPROX_COUNT_DISTINCT" => Function::Count,
@@ -146,10 +144,10 @@ fn function(name: &str, values: &mut Vec<Expr>) -> Result<Function, String> {
         "MAX" => Function::Max,
         "FIRST_VALUE" => Function::FirstValue,
         "LAST_VALUE" => Function::LastValue,
-        "ANY_VALUE" if is_version_1 => Function::FirstValue,
-        "AVG" if is_version_1 => Function::Avg,
-        "STDDEV" | "STDDEV_SAMP" if is_version_1 => Function::StddevSample,
-        "STDDEV_POP" if is_version_1 => Function::StddevPopulation,
+        "ANY_VALUE" if !compat::TYPED_AGGREGATES.applies() => Function::FirstValue,
+        "AVG" if !compat::TYPED_AGGREGATES.applies() => Function::Avg,
+        "STDDEV" | "STDDEV_SAMP" if !compat::TYPED_AGGREGATES.applies() => Function::StddevSample,
+        "STDDEV_POP" if !compat::TYPED_AGGREGATES.applies() => Function::StddevPopulation,
         "ANY_VALUE" | "ARBITRARY" => Function::AnyValue,
         "AVG" => Function::Statistic(Statistic::Mean),
         "STDDEV" | "STDDEV_SAMP" => Function::Statistic(Statistic::StddevSample),
@@ -193,7 +191,7 @@ fn supports_decimals(function: Function, precision: u8) -> bool {
         Function::Avg | Function::StddevSample | Function::StddevPopulation | Function::ApproximatePercentile(_) => {
             false
         }
-        Function::FirstValue | Function::LastValue => !compat::is_version_1(),
+        Function::FirstValue | Function::LastValue => compat::TYPED_AGGREGATES.applies(),
         Function::Statistic(statistic) => statistic == Statistic::Mean || precision <= Statistic::SQUARED_DIGITS_MAX,
         _ => true,
     }

@@ -160,7 +160,7 @@ impl Planner {
         // Only event-time windows read the event time themselves. In planner version 1, all others use arrival order.
         let window_time = windowed.as_ref().and_then(|windowed| windowed.window.time());
         let time = self.nodes[node].event_time;
-        let time = time.filter(|time| window_time != Some(*time) && !compat::is_version_1());
+        let time = time.filter(|time| window_time != Some(*time) && compat::EVENT_TIME_AGGREGATES.applies());
         let mut calls = calls.to_vec();
         if let Some(time) = time.map(|time| Expr::column(&self.schema(node), time)) {
             for (_, call) in &mut calls {

@@ -12,7 +12,7 @@ pub(super) fn check_key_precision(sink: &SinkSpec, column: &Column, field: &Fiel
     let is_key = |names: &String| names.split(',').any(|key| key.trim() == name);
     let (from, to) = (column.expr.data_type(), field.data_type());
     let is_rounded = match (from, to) {
-        (DataType::Decimal128(_, from), DataType::Decimal128(_, to)) => from > to && !compat::is_before_version_3(),
+        (DataType::Decimal128(_, from), DataType::Decimal128(_, to)) => from > to && compat::EXACT_DECIMALS.applies(),
         _ => *from == TIMESTAMP_MICROS && *to == EVENT_TIME,
     };
     let (from, to) = (type_name(from), type_name(to));

@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Span;
 
 use super::aggregate_function::{self, AggregateCall};
 use super::column_type::{data_type, unapplied_modifier};
-use super::error::{AtPosition, PlanError, reject_since_version_3};
+use super::error::{AtPosition, PlanError, reject_if_strict};
 use super::literal::{interval_length, literal, unknown_unit};
 use super::over::{OverCalls, requires_over};
 use super::relation::{self, Column, Ranking};
@@ -76,12 +76,12 @@ impl<'a> Binder<'a> {
                 let data_type = match text.data_type {
                     // Planner version 1 typed DATE literals as TIMESTAMP, and stored state depends on that. If the
                     // other operand is a DATE, [`Expr::midnight_to_date`] converts such a literal back.
-                    SqlType::Date if compat::is_version_1() => EVENT_TIME,
+                    SqlType::Date if !compat::DATE_LITERALS.applies() => EVENT_TIME,
                     SqlType::Timestamp(None, _) if value.has_microsecond_text() => TIMESTAMP_MICROS,
                     ref other => self::data_type(other).at(text.value.span)?,
                 };
                 let mut cast = value.cast(&data_type).at(text.value.span)?;
-                if !compat::is_before_version_3() {
+                if compat::LITERAL_MODIFIERS.applies() {
                     check_type_modifiers(&text.data_type, text.value.span)?;
                     cast = super::cast::apply_type_modifiers(cast, &text.data_type, /* is_try */ false)
                         .at(text.value.span)?;
@@ -161,7 +161,7 @@ impl<'a> Binder<'a> {
             } if !matches!(**right, Ast::Subquery(_)) => {
                 if let Ast::Array(array) = &**right
                     && !array.elem.is_empty()
-                    && !compat::is_before_version_3()
+                    && compat::NULL_AWARE_ANY.applies()
                 {
                     return self.bind(left)?.in_list(self.bind_all(&array.elem)?).or_at(&[left]);
                 }
@@ -423,7 +423,7 @@ impl<'a> Binder<'a> {
             && comparisons(first).and(comparisons(op)).is_some()
         {
             let message = "comparisons cannot be chained; combine them with AND, or put one in parentheses";
-            reject_since_version_3(right.span(), message)?;
+            reject_if_strict(right.span(), message)?;
         }
         // The length of an interval of months depends on the timestamp that it is added to.
         if let (BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(interval)) = (op, right)
@@ -490,7 +490,7 @@ impl<'a> Binder<'a> {
             UnaryOperator::Plus => {
                 let value = self.bind(inner)?;
                 if !is_number(value.data_type()) && ![DataType::Null, INTERVAL].contains(value.data_type()) {
-                    reject_since_version_3(inner.span(), "unary + requires a number or an interval")?;
+                    reject_if_strict(inner.span(), "unary + requires a number or an interval")?;
                 }
                 Ok(value)
             }
@@ -607,7 +607,7 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
 /// Returns the values of `(a, b)` or `ROW(a, b)`. Planner versions 1 and 2 treat such a row as a single value.
 fn row_values(ast: &Ast) -> Option<Vec<&Ast>> {
     match ast {
-        _ if compat::is_before_version_3() => None,
+        _ if !compat::ROW_COMPARISONS.applies() => None,
         Ast::Nested(inner) => row_values(inner),
         Ast::Tuple(values) => Some(values.iter().collect()),
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("ROW") => {
@@ -620,7 +620,7 @@ fn row_values(ast: &Ast) -> Option<Vec<&Ast>> {
 fn check_type_modifiers(target_type: &SqlType, at: Span) -> Result<(), PlanError> {
     unapplied_modifier(target_type, false).map_or(Ok(()), |part| {
         let message = format!("CAST cannot apply the length or precision of {part} here; remove it");
-        reject_since_version_3(at, &message)
+        reject_if_strict(at, &message)
     })
 }
 

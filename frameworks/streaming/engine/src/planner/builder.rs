@@ -559,7 +559,7 @@ fn common_subexpressions<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Vec<Expr>
         }
         // Outside of its CASE, an expression would count overflows in the rows that do not need it.
         let is_movable = || {
-            crate::expr::compat::is_before_version_3()
+            !crate::expr::compat::COUNTED_OVERFLOWS.applies()
                 || !expr.can_overflow()
                 || roots.iter().any(|root| root.always_needs(expr))
         };

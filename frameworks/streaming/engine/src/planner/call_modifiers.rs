@@ -7,7 +7,7 @@ use sqlparser::ast::{
 
 use super::aggregate_function::{is_aggregate, is_ordered};
 use super::binder::arguments;
-use super::error::{PlanError, reject_since_version_3};
+use super::error::{PlanError, reject_if_strict};
 use crate::expr::compat;
 
 /// Rejects a modifier that the function `name` would ignore.
@@ -41,13 +41,11 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
     let has_order = matches!(args, FunctionArguments::List(list) if list.clauses.iter().any(is_order));
     let (accepts_order, is_aggregate_call, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
     let is_positional = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
-    // Planner version 1, which older jobs still use, supports only each function's default for IGNORE NULLS or RESPECT
-    // NULLS, and no DISTINCT with OVER.
-    let is_version_1 = compat::is_version_1();
-    let can_skip_nulls =
-        is_positional || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;
+    let can_skip_nulls = is_positional
+        || name == "ANY_VALUE"
+        || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && compat::NULL_TREATMENT.applies();
     let can_keep_nulls = if is_positional {
-        !is_version_1
+        compat::NULL_TREATMENT.applies()
     } else {
         !is_aggregate_call || name == "ARRAY_AGG"
     };
@@ -63,7 +61,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
             "ORDER BY or other clauses in its arguments",
         ),
         (
-            has_order && !within_group.is_empty() && !compat::is_before_version_3(),
+            has_order && !within_group.is_empty() && compat::STRICT_SYNTAX.applies(),
             "both ORDER BY in its arguments and WITHIN GROUP",
         ),
         (
@@ -75,7 +73,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
             "DISTINCT, because it is not an aggregate function",
         ),
         (
-            over.is_some() && counts_distinct && is_version_1,
+            over.is_some() && counts_distinct && !compat::DISTINCT_OVER.applies(),
             "DISTINCT with OVER in planner version 1",
         ),
         (
@@ -92,7 +90,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
         ),
     ];
     match unsupported.iter().find(|(is_present, _)| *is_present) {
-        Some((_, modifier)) if !compat::is_stored_v1_job() => {
+        Some((_, modifier)) if compat::CLAUSE_CHECKS.applies() => {
             plan_err!(call.name.span(), "{name} does not support {modifier}")
         }
         _ => Ok(()),
@@ -104,9 +102,9 @@ pub(super) fn check_plain(call: &Call) -> Result<(), PlanError> {
     let name = call.name.to_string().to_ascii_uppercase();
     if call.over.is_some() || null_treatment(call).is_some() {
         let message = format!("{name} does not support OVER, IGNORE NULLS or RESPECT NULLS");
-        reject_since_version_3(call.name.span(), &message)?;
+        reject_if_strict(call.name.span(), &message)?;
     }
-    check(&name, call).or_else(|error| reject_since_version_3(error.at, &error.message))
+    check(&name, call).or_else(|error| reject_if_strict(error.at, &error.message))
 }
 
 /// Returns the arguments of a call that must have no modifier.

@@ -8,7 +8,7 @@ use crate::expr::{CallError, Comparison, Expr, Function, Unit, Value};
 /// Applies the length, precision or range of `target_type` to a value that is already cast to the matching Arrow type.
 pub(super) fn apply_type_modifiers(value: Expr, target_type: &SqlType, is_try: bool) -> Result<Expr, CallError> {
     // These forms count an overflow.
-    let is_counted = !is_try && !crate::expr::compat::is_before_version_3();
+    let is_counted = !is_try && crate::expr::compat::COUNTED_OVERFLOWS.applies();
     match target_type {
         SqlType::TinyInt(_) if is_counted => Ok(value.into_small_integer(8)),
         SqlType::SmallInt(_) if is_counted => Ok(value.into_small_integer(16)),

@@ -171,7 +171,7 @@ impl<'a> ChangelogPlanner<'a> {
     fn store_joined_tables(&mut self) {
         let nodes = &self.plan.nodes;
         let joins = nodes.iter().filter(|node| matches!(node.kind, Kind::Join { .. }));
-        for join in joins.filter(|_| !compat::is_before_version_3()) {
+        for join in joins.filter(|_| compat::STORED_JOIN_TABLES.applies()) {
             let is_table =
                 |source: usize| matches!(&nodes[source].kind, Kind::Source(spec) if !spec.primary_key.is_empty());
             let changes = |input: &usize| self.old_properties[*input].unbounded_source.is_some_and(is_table);
@@ -205,7 +205,7 @@ impl<'a> ChangelogPlanner<'a> {
             Kind::Changing(ChangelogNode {
                 step: step @ Step::Pattern(pattern),
                 ..
-            }) if pattern.keeps_idle_keys() && !compat::is_before_version_3() => {
+            }) if pattern.keeps_idle_keys() && compat::PARTITION_TTL.applies() => {
                 let step = step.clone();
                 let kind = Kind::Changing(ChangelogNode { step, ttl_ms });
                 let node = self.append_only(Node { kind, ..node })?;
@@ -499,7 +499,7 @@ impl<'a> ChangelogPlanner<'a> {
             _ => return None,
         };
         let is_decided = (0..2).all(|side| !outer.is_outer(side) || bounded[1 - side]);
-        (is_decided && !compat::is_version_1()).then(|| Step::BoundedJoin {
+        (is_decided && compat::BOUNDED_JOINS.applies()).then(|| Step::BoundedJoin {
             keys: [left_keys.clone(), right_keys.clone()],
             bounded,
             outer: *outer,

@@ -34,7 +34,7 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
         SqlType::Varchar(_) | SqlType::Text | SqlType::String(_) | SqlType::Char(_) | SqlType::CharacterVarying(_) => {
             DataType::Utf8
         }
-        SqlType::Timestamp(Some(4..=9), _) | SqlType::Datetime(Some(4..=9)) if !compat::is_before_version_3() => {
+        SqlType::Timestamp(Some(4..=9), _) | SqlType::Datetime(Some(4..=9)) if compat::MICROSECONDS.applies() => {
             TIMESTAMP_MICROS
         }
         SqlType::Timestamp(precision, _) | SqlType::Datetime(precision)

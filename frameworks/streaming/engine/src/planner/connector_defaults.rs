@@ -19,7 +19,7 @@ pub(super) fn add_to_sink(options: &mut BTreeMap<String, String>) {
 }
 
 fn add(options: &mut BTreeMap<String, String>, key: &str, value: &str) {
-    if !compat::is_before_version_3() {
+    if compat::CONNECTOR_DEFAULTS.applies() {
         options.entry(key.to_owned()).or_insert_with(|| value.to_owned());
     }
 }

@@ -117,7 +117,7 @@ impl Planner {
         spec.options = options;
         mark_precision(&mut spec);
         super::connector_defaults::add_to_source(&mut spec.options);
-        if crate::expr::compat::is_before_version_3() && spec.has_option("connector", "postgres") {
+        if !crate::expr::compat::CONNECTOR_DEFAULTS.applies() && spec.has_option("connector", "postgres") {
             let conversion = spec.options.entry(CONVERSION_OPTION.to_owned());
             conversion.or_insert_with(|| LEGACY_CONVERSION.to_owned());
         }
@@ -201,10 +201,15 @@ fn mark_precision(spec: &mut SourceSpec) {
     let is_binary = |format: &String| ["avro", "protobuf", "parquet"].iter().any(|name| format.contains(name));
     let has_legacy_rules = spec.options.get("format").is_some_and(is_binary) || spec.options.contains_key("timestamps");
     let fields = spec.schema.fields().iter().enumerate();
-    let fields = fields.map(|(index, field)| match compat::is_before_version_3() {
-        true if has_legacy_rules => timestamp::as_legacy(field),
-        false if spec.primary_key.contains(&index) => timestamp::as_exact_key(field),
-        _ => Field::clone(field),
+    let fields = fields.map(|(index, field)| {
+        let is_exact = compat::MICROSECONDS.applies();
+        if !is_exact && has_legacy_rules {
+            timestamp::as_legacy(field)
+        } else if is_exact && spec.primary_key.contains(&index) {
+            timestamp::as_exact_key(field)
+        } else {
+            Field::clone(field)
+        }
     });
     spec.schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
 }

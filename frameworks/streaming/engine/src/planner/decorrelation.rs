@@ -221,17 +221,23 @@ impl Planner {
         };
         let mut select = select.as_ref().clone();
         let (keys, outer): (Vec<Ast>, Vec<Expr>) = take_equalities(&mut select, &inner, outer).into_iter().unzip();
-        let is_version_1 = compat::is_version_1();
         // A column of a view can be a constant too.
         let is_constant = |key: &Ast| Binder::new(&inner).bind(key).is_ok_and(|key| !uses(&key, |_| true));
-        if keys.is_empty() || (keys.iter().all(is_constant) && !is_version_1) {
+        if keys.is_empty() || (keys.iter().all(is_constant) && compat::UNIFORM_DECORRELATION.applies()) {
             return Ok(None);
         }
-        if usage == SubqueryUsage::Exists && is_version_1 {
+        if usage == SubqueryUsage::Exists && !compat::UNIFORM_DECORRELATION.applies() {
             select.projection.clear();
         }
         let order = order_by_keys(query)?;
-        let is_global = self.add_keys(&mut select, order, &keys, !is_version_1, ctes, scope)?;
+        let is_global = self.add_keys(
+            &mut select,
+            order,
+            &keys,
+            compat::UNIFORM_DECORRELATION.applies(),
+            ctes,
+            scope,
+        )?;
         let relation = self.select(&select, order, ctes, scope)?;
         let mut rows = self.limit_per_key(relation, query, keys.len(), is_global, scope)?;
         rows.is_null_safe = false;
@@ -241,7 +247,7 @@ impl Planner {
             let row = self
                 .empty_row(rows.relation.node)
                 .filter(|_| usage == SubqueryUsage::Scalar);
-            let has_no_domain = is_version_1 && !matches!(usage, SubqueryUsage::Any(_));
+            let has_no_domain = !compat::UNIFORM_DECORRELATION.applies() && !matches!(usage, SubqueryUsage::Any(_));
             if row.is_none() && !has_no_domain {
                 return Ok(None);
             }
@@ -399,7 +405,7 @@ fn normalized(query: &Query, usage: SubqueryUsage) -> Query {
         && query.with.is_none()
         && query.order_by.is_none()
         && !has_limit(query)
-        && (compat::is_before_version_3() || reject_unsupported_query_clauses(query).is_ok())
+        && (!compat::STRICT_SYNTAX.applies() || reject_unsupported_query_clauses(query).is_ok())
     {
         return normalized(inner, usage);
     }

@@ -91,10 +91,11 @@ impl From<CallError> for PlanError {
 }
 
 /// Rejects syntax that planner versions 1 and 2 ignore or read as something else. Their jobs must be able to restart.
-pub(super) fn reject_since_version_3(at: impl Into<Position>, message: &str) -> Result<(), PlanError> {
-    match compat::is_before_version_3() {
-        true => Ok(()),
-        false => Err(PlanError::new(at, message)),
+pub(super) fn reject_if_strict(at: impl Into<Position>, message: &str) -> Result<(), PlanError> {
+    if compat::STRICT_SYNTAX.applies() {
+        Err(PlanError::new(at, message))
+    } else {
+        Ok(())
     }
 }
 

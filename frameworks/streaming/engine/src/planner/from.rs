@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
 use super::decorrelation::{self, SubqueryUsage};
-use super::error::{AtPosition, PlanError, reject_since_version_3};
+use super::error::{AtPosition, PlanError, reject_if_strict};
 use super::join::JoinSide;
 use super::join_columns::ColumnNumbering;
 use super::join_order::{Constraint, FromItem};
@@ -77,12 +77,12 @@ impl Planner {
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {
             items: Vec::new(),
-            early_filter: selection.filter(|_| !is_padded && !compat::is_version_1()),
+            early_filter: selection.filter(|_| !is_padded && compat::JOIN_REORDERING.applies()),
         };
         for item in list {
             let TableWithJoins { relation, joins } = item;
             // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
-            if !tables.items.is_empty() && joins.iter().any(pads_left) && !compat::is_version_1() {
+            if !tables.items.is_empty() && joins.iter().any(pads_left) && compat::COMMA_PRECEDENCE.applies() {
                 let joined = self.nested(item, ctes, scope)?;
                 tables.items.push(FromItem::comma_joined(joined, relation.span()));
                 continue;
@@ -157,7 +157,7 @@ impl Planner {
                 (relation, lateral) = self.lateral(query, tables, ctes, &inner)?;
                 if !lateral.is_empty() && outer.is_outer(1) {
                     let message = "a LATERAL subquery that uses the preceding tables requires JOIN or LEFT JOIN";
-                    reject_since_version_3(span, message)?;
+                    reject_if_strict(span, message)?;
                 }
                 relation.named("")
             }
@@ -196,7 +196,7 @@ impl Planner {
                 relation.node = self.filter(relation.node, condition.into_iter().collect(), scope)?;
             }
             (JoinKind::Left, None) if is_on => {}
-            _ if compat::is_stored_v1_job() => {}
+            _ if !compat::CLAUSE_CHECKS.applies() => {}
             _ => {
                 return plan_err!(
                     span,
@@ -471,7 +471,7 @@ fn columns_of(items: &[FromItem<'_>]) -> Vec<Column> {
 /// Returns the columns of tables with the common ones of USING and NATURAL, if there are any.
 fn with_common_columns(items: &[FromItem<'_>]) -> Option<Vec<Column>> {
     let merges = |item: &FromItem<'_>| matches!(item.constraint, Constraint::Using(_) | Constraint::Natural);
-    if compat::is_before_version_3() || !items.iter().any(merges) {
+    if !compat::STANDARD_USING.applies() || !items.iter().any(merges) {
         return None;
     }
     // An error is reported when the tables are joined.
@@ -486,7 +486,7 @@ fn numbered_columns(items: &[FromItem<'_>]) -> Vec<Column> {
 /// Returns [`FromItem::comma`] for the join of `items` and one more table.
 fn last_comma(items: &[FromItem<'_>], follows_comma: bool) -> Option<usize> {
     let numbering = ColumnNumbering::of(items).ok();
-    Some(match numbering.filter(|_| !compat::is_before_version_3()) {
+    Some(match numbering.filter(|_| compat::STANDARD_USING.applies()) {
         Some(numbering) if follows_comma => numbering.columns.len(),
         Some(numbering) => numbering.list_item_start,
         None => 0,
@@ -541,7 +541,7 @@ fn as_of(time_ast: &Ast, preceding: &[FromItem<'_>], table: &Relation) -> Result
     let source_column = time.as_column().and_then(|index| preceding.get(index));
     match source_column.map_or(&time, |column| &column.expr).as_call() {
         Some((Function::Now, _)) => Ok(None),
-        _ if compat::is_stored_v1_job() => Ok(None),
+        _ if !compat::TEMPORAL_JOINS.applies() => Ok(None),
         _ if !table.primary_key.is_empty() && !preceding.is_empty() => Ok(Some(time)),
         _ => plan_err!(
             time_ast.span(),

@@ -9,7 +9,7 @@ use super::aggregate_function::AggregateCall;
 use super::aggregation::{GroupedOutput, NamedAggregate};
 use super::binder::Binder;
 use super::builder::Planner;
-use super::error::{PlanError, reject_since_version_3};
+use super::error::{PlanError, reject_if_strict};
 use super::relation::{
     self, Column, FIRST_AGGREGATE_COLUMN, Relation, WINDOW_START, Windows, intern, named_columns, uses, window_end,
     window_start,
@@ -63,7 +63,7 @@ pub(super) fn grouping_sets(select: &Select) -> Result<Vec<GroupingSet>, PlanErr
                 };
                 (0..1 << parts.len()).map(set).collect()
             }
-            Ast::Tuple(keys) if !compat::is_version_1() => {
+            Ast::Tuple(keys) if compat::STANDARD_GROUPING.applies() => {
                 common_keys.extend(keys.iter().cloned());
                 continue;
             }
@@ -102,7 +102,7 @@ impl Planner {
         relation: &mut Relation,
         scope: &str,
     ) -> Result<Keys, PlanError> {
-        if set.is_explicit && !compat::is_version_1() {
+        if set.is_explicit && compat::STANDARD_GROUPING.applies() {
             self.separate_columns(relation, scope)?;
         }
         let mut bounds = Vec::new();
@@ -134,7 +134,7 @@ impl Planner {
         let by_window = by.iter().any(|key| uses(key, |column| column >= WINDOW_START));
         // In planner version 1, only an aggregate makes a group of all rows.
         let has_clause = !matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty());
-        let is_grouped = !is_one_group || has_clause && !compat::is_version_1();
+        let is_grouped = !is_one_group || has_clause && compat::STANDARD_GROUPING.applies();
         if is_grouped && !by_window && matches!(relation.windows, Windows::Pending(_)) {
             // If the keys do not include the window, a row counts once for each window that contains it.
             self.assign_windows(relation, scope)?;
@@ -204,7 +204,7 @@ impl Planner {
             let name = selected.iter().find(selects_call).map(|column| column.name.clone());
             named.push((name.unwrap_or_else(|| call.function.name().to_lowercase()), call));
         }
-        if keys.by.is_none() && named.is_empty() && !compat::is_version_1() {
+        if keys.by.is_none() && named.is_empty() && compat::STANDARD_GROUPING.applies() {
             // The global group exists even for empty input, which requires at least one aggregate.
             let count = AggregateCall::new("COUNT", Vec::new(), false, None)?;
             named.push(("count".to_owned(), count));
@@ -253,7 +253,7 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanErro
             let mut named = select.projection.iter().filter(|item| has_alias(item)).map(expr_of);
             if named.next().is_some_and(|first| named.any(|other| other != first)) {
                 let message = format!("column `{name}` is ambiguous; give the columns distinct names with AS");
-                reject_since_version_3(name.span, &message)?;
+                reject_if_strict(name.span, &message)?;
             }
             select.projection.iter().position(has_alias)
         }
@@ -262,7 +262,7 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanErro
     let selected = index.and_then(|index| expr_of(select.projection.get(index)?));
     let follows_star =
         index.is_some_and(|index| select.projection.iter().take(index).any(|item| expr_of(item).is_none()));
-    if whole_number(ast).is_some() && (selected.is_none() || follows_star) && !compat::is_stored_v1_job() {
+    if whole_number(ast).is_some() && (selected.is_none() || follows_star) && compat::CLAUSE_CHECKS.applies() {
         return plan_err!(
             ast.span(),
             "GROUP BY position {ast} is not in the select list, or follows a *; name the column instead"

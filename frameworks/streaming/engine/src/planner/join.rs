@@ -164,7 +164,7 @@ impl Planner {
     /// Computes the logical columns of a side in its node.
     fn materialize_side(&mut self, side: &mut JoinSide, scope: &str) -> Result<(), PlanError> {
         let (node, indices) = self.materialize(side.node, &side.exprs, scope)?;
-        if node != side.node && compat::is_version_1() {
+        if node != side.node && !compat::TABLE_VIEWS.applies() {
             side.primary_key.clear();
         }
         let schema = self.schema(node);
@@ -194,7 +194,7 @@ impl Planner {
             // A random condition is evaluated for each pair.
             if volatile::is_random(&conjunct)
                 && join_keys::equality_operands(&conjunct).is_none()
-                && !compat::is_version_1()
+                && compat::SINGLE_EVALUATION.applies()
             {
                 residual.push(conjunct);
             } else if is_left(&conjunct) && matches!(join_type, JoinKind::Inner | JoinKind::Right) {
@@ -374,7 +374,7 @@ impl Planner {
                 "a temporal join requires the TABLE to have an event time; declare WATERMARK FOR ts AS ts on it"
             );
         };
-        if !compat::is_version_1() {
+        if compat::TABLE_VIEWS.applies() {
             // A TABLE on the left acts as a stream of its rows.
             left.primary_key.clear();
         }
@@ -386,7 +386,7 @@ impl Planner {
             condition,
         } = self.nodes[joined.node].kind.clone()
         else {
-            if compat::is_stored_v1_job() {
+            if !compat::TEMPORAL_JOINS.applies() {
                 return Ok(joined);
             }
             return plan_err!(
@@ -567,7 +567,7 @@ impl Planner {
     /// If both are bounded and there is a key, neither side counts as the stream.
     fn event_time_side(&self, nodes: [usize; 2], join_type: JoinKind, is_keyless: bool) -> Option<usize> {
         let is_bounded = nodes.map(|node| self.is_bounded(node));
-        (0..2).filter(|_| !compat::is_version_1()).find(|&side| {
+        (0..2).filter(|_| compat::BOUNDED_JOINS.applies()).find(|&side| {
             self.nodes[nodes[side]].event_time.is_some()
                 && is_bounded[1 - side]
                 && (is_keyless || !is_bounded[side])
@@ -612,7 +612,7 @@ fn equi_keys(left: &JoinSide, right: &JoinSide, condition: &Expr) -> Option<Vec<
     );
     match condition.as_call()? {
         (Function::Compare(_), _) => Some(vec![(lhs, rhs)]),
-        _ if right.primary_key.is_empty() && !compat::is_version_1() => join_keys::null_safe(lhs, rhs),
+        _ if right.primary_key.is_empty() && compat::DERIVED_JOIN_KEYS.applies() => join_keys::null_safe(lhs, rhs),
         _ => None,
     }
 }
@@ -620,7 +620,7 @@ fn equi_keys(left: &JoinSide, right: &JoinSide, condition: &Expr) -> Option<Vec<
 /// Splits a join condition that has no equi-join key into one condition per branch of an OR, if each branch has a key.
 /// The returned conditions are disjoint: no pair of rows satisfies more than one.
 fn keyed_branches(left: &JoinSide, right: &JoinSide, residual: &[Expr]) -> Option<Vec<JoinCondition>> {
-    if compat::is_version_1() || residual.iter().any(volatile::is_volatile) {
+    if !compat::DERIVED_JOIN_KEYS.applies() || residual.iter().any(volatile::is_volatile) {
         return None;
     }
     let has_key = |branch: &Vec<Expr>| branch.iter().any(|conjunct| equi_keys(left, right, conjunct).is_some());

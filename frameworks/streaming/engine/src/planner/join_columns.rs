@@ -81,9 +81,10 @@ impl ColumnNumbering {
             }
             Constraint::Natural => self.common_names(start, item.span),
         };
-        match compat::is_before_version_3() {
-            true => self.using_before_version_3(&names, item),
-            false => self.using(&names, start, item.join_type),
+        if compat::STANDARD_USING.applies() {
+            self.using(&names, start, item.join_type)
+        } else {
+            self.legacy_using(&names, item)
         }
     }
 
@@ -91,7 +92,7 @@ impl ColumnNumbering {
     /// columns begin at `start`.
     fn common_names(&self, start: usize, span: Span) -> Vec<Ident> {
         let mut sides = [self.list_item_start..start, start..self.columns.len()];
-        if compat::is_before_version_3() {
+        if !compat::STANDARD_USING.applies() {
             sides.reverse();
         }
         let [first, second] = sides.map(|side| self.columns[side].iter().filter(|column| column.is_visible()));
@@ -135,7 +136,7 @@ impl ColumnNumbering {
 
     /// Like [`ColumnNumbering::using`], for planner versions 1 and 2. They hide one column of each pair, and leave the
     /// other in its place. The state and the sinks of their jobs depend on these positions.
-    fn using_before_version_3(&mut self, names: &[Ident], item: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
+    fn legacy_using(&mut self, names: &[Ident], item: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
         let mut on = Vec::with_capacity(names.len());
         for name in names {
             let (start, end) = (self.columns.len() - item.relation.columns.len(), self.columns.len());
@@ -148,7 +149,7 @@ impl ColumnNumbering {
             match item.join_type {
                 JoinKind::Inner | JoinKind::Left => self.columns[right].hidden = true,
                 JoinKind::Right => self.columns[left].hidden = true,
-                JoinKind::Full if compat::is_version_1() => {}
+                JoinKind::Full if !compat::FULL_JOIN_USING.applies() => {}
                 JoinKind::Full => {
                     let coalesced = Expr::call("COALESCE", both.into()).at(name.span)?;
                     (self.columns[left].hidden, self.columns[right].hidden) = (true, true);
@@ -164,7 +165,7 @@ impl ColumnNumbering {
         let columns = &self.columns[range.clone()];
         let found = relation::column(columns, std::slice::from_ref(name)).map_err(|mut error| {
             // A name in USING never refers to an enclosing query.
-            error.unresolved.take_if(|_| !compat::is_before_version_3());
+            error.unresolved.take_if(|_| compat::STANDARD_USING.applies());
             error
         })?;
         let index = columns.iter().position(|column| std::ptr::eq(column, found));

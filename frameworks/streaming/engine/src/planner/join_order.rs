@@ -128,16 +128,27 @@ impl<'a> JoinOrder<'a> {
         has_event_time: Vec<bool>,
     ) -> Result<JoinOrder<'a>, PlanError> {
         // Planner version 1 keeps the written order, and takes join keys from WHERE only if all joins are inner ones.
-        let is_version_1 = compat::is_version_1();
-        let fixed_prefix = match is_version_1 && items.iter().any(|item| item.join_type != JoinKind::Inner) {
-            true => items.len(),
-            false => items.iter().rposition(FromItem::pads_left).unwrap_or(0),
+        let fixed_prefix =
+            if !compat::JOIN_REORDERING.applies() && items.iter().any(|item| item.join_type != JoinKind::Inner) {
+                items.len()
+            } else {
+                items.iter().rposition(FromItem::pads_left).unwrap_or(0)
+            };
+        let simplified = |conditions: Vec<Expr>| {
+            if compat::JOIN_REORDERING.applies() {
+                factored(conditions)
+            } else {
+                conditions
+            }
         };
-        let simplified = |conditions: Vec<Expr>| if is_version_1 { conditions } else { factored(conditions) };
         let (mut numbering, mut join_conditions, mut shared) = (ColumnNumbering::default(), Vec::new(), Vec::new());
         for (index, item) in items.iter().enumerate() {
             let mut on = simplified(numbering.add(item)?);
-            if !is_version_1 && index > fixed_prefix && item.join_type == JoinKind::Inner && item.as_of_time.is_none() {
+            if compat::JOIN_REORDERING.applies()
+                && index > fixed_prefix
+                && item.join_type == JoinKind::Inner
+                && item.as_of_time.is_none()
+            {
                 shared.append(&mut on);
             }
             join_conditions.push(on.into_iter().map(|expr| numbering.conjunct(expr)).collect());
@@ -147,10 +158,11 @@ impl<'a> JoinOrder<'a> {
             shared.extend(simplified(filters));
         }
         // A random condition samples the joined rows, so it is applied last.
-        let is_sampling = |expr: &Expr| !is_version_1 && is_random(expr) && equality_operands(expr).is_none();
+        let is_sampling =
+            |expr: &Expr| compat::SINGLE_EVALUATION.applies() && is_random(expr) && equality_operands(expr).is_none();
         let (final_filters, shared): (Vec<Expr>, Vec<Expr>) = shared.into_iter().partition(is_sampling);
         let mut shared_conditions: Vec<Conjunct> = shared.into_iter().map(|expr| numbering.conjunct(expr)).collect();
-        if !is_version_1 {
+        if compat::JOIN_REORDERING.applies() {
             let implied: Vec<Conjunct> = shared_conditions
                 .iter()
                 .flat_map(|conjunct| numbering.implied(conjunct))
@@ -179,7 +191,7 @@ impl<'a> JoinOrder<'a> {
     /// condition.
     fn next(&self, has_one_row: impl Fn(usize) -> bool) -> Option<usize> {
         let first = self.unjoined.iter().position(Option::is_some)?;
-        if first <= self.fixed_prefix || compat::is_version_1() {
+        if first <= self.fixed_prefix || !compat::JOIN_REORDERING.applies() {
             return Some(first);
         }
         let mut best = (first, JoinSelectivity::None);

@@ -13,7 +13,7 @@ use crate::plan::DEBEZIUM;
 pub(super) fn add_options(original: &Declaration, native: &mut Declaration, is_source: bool) -> Result<(), PlanError> {
     if !native.has_option("connector", "kafka")
         || native.has_option("format", DEBEZIUM)
-        || compat::is_before_version_3()
+        || !compat::KAFKA_KEYS.applies()
     {
         return Ok(());
     }

@@ -91,7 +91,7 @@ pub(super) fn interval_length(interval: &Interval) -> Result<Length, PlanError> 
             let digits = fraction_part.trim_end_matches('0').len() as u64;
             if !is_exact || interval.fractional_seconds_precision.is_some_and(|kept| kept < digits) {
                 let message = "an interval must be a whole number of milliseconds, and fit its precision";
-                super::error::reject_since_version_3(span, message)?;
+                super::error::reject_if_strict(span, message)?;
             }
             let ms = count
                 .checked_mul(length)

@@ -92,7 +92,7 @@ impl Planner {
             columns.push(Column::new(&result.name, result.expr.transform(&mut output_column)));
         }
         let rules = &mut pattern.rules;
-        let has_event_time = is_event_time && (rules.within_ms.is_some() || !compat::is_before_version_3());
+        let has_event_time = is_event_time && (rules.within_ms.is_some() || compat::PATTERN_EVENT_TIME.applies());
         rules.holds_watermark = has_event_time && first_time.is_some() && rules.lag_ms().is_none();
         let step = Step::Pattern(Box::new(pattern));
         let kind = Kind::Changing(ChangelogNode { step, ttl_ms: None });

@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{Ident, NamedWindowDefinition, NamedWindowExpr, WindowSpec};
 
-use super::error::{PlanError, reject_since_version_3};
+use super::error::{PlanError, reject_if_strict};
 use super::parse::check_distinct;
 
 pub(super) fn check_definitions(named: &[NamedWindowDefinition]) -> Result<(), PlanError> {
@@ -44,7 +44,7 @@ pub(super) fn check_refinement(spec: &WindowSpec, mut named: &[NamedWindowDefini
                 let mut pairs = clauses(spec).into_iter().zip(clauses(base));
                 if let Some(((_, clause), _)) = pairs.find(|(own, inherited)| own.0 && inherited.0) {
                     let message = format!("window `{name}` already has {clause}; write the whole window here");
-                    reject_since_version_3(name.span, &message)?;
+                    reject_if_strict(name.span, &message)?;
                 }
                 base.window_name.as_ref()
             }

@@ -124,7 +124,7 @@ impl Binder<'_> {
         }
         // A repeated ROW_NUMBER, as in QUALIFY, reuses the first call, so a limit such as `<= 10` applies to both.
         let is_same = |first: &Ranking| first.partition == partition && first.order == order;
-        if name == "ROW_NUMBER" && first.is_some_and(is_same) && !compat::is_version_1() {
+        if name == "ROW_NUMBER" && first.is_some_and(is_same) && compat::SHARED_ROW_NUMBER.applies() {
             return Ok(relation::row_number());
         }
         let mut args = self.bind_arguments(name, call)?;
@@ -146,7 +146,7 @@ impl Binder<'_> {
             return positional(name, args, &mut column).at(span);
         };
         // In planner version 1, only a `Frame::Between` can keep distinct values in their state.
-        let has_distinct = !compat::is_version_1() || matches!(frame, Frame::Between { .. });
+        let has_distinct = compat::DISTINCT_OVER.applies() || matches!(frame, Frame::Between { .. });
         args.distinct &= has_distinct;
         args.nulls.get_or_insert(NullTreatment::RespectNulls);
         let result = rewrite_call(name, args, &mut |bound: AggregateCall| {
@@ -210,7 +210,7 @@ fn positional(
         },
         _ => {
             let (rows, arguments, data_type) = bind_lag_lead(name, args.values)?;
-            if args.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || compat::is_version_1() {
+            if args.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || !compat::NULL_TREATMENT.applies() {
                 return Ok(column((OverFunction::Shift(rows), arguments, data_type)));
             }
             let (function, start, end) = match rows {
@@ -274,7 +274,7 @@ fn lookahead(call: &BoundOver) -> Option<Bound> {
     let is_whole_partition = matches!(call.function.aggregate(), Some((_, Frame::All)));
     call.function
         .lookahead()
-        .filter(|_| !(is_whole_partition && compat::is_version_1()))
+        .filter(|_| !(is_whole_partition && !compat::WHOLE_PARTITION_FRAMES.applies()))
 }
 
 /// Decides when a node sorts and emits its rows, from its order and its window end column. `follows_time` is true if
@@ -296,7 +296,7 @@ fn over_trigger(
                  by a column",
             ),
             (None, [(_, Descending(false))]) => return Ok(OverTrigger::Arrival),
-            _ if compat::is_stored_v1_job() => return Ok(OverTrigger::Arrival),
+            _ if !compat::CLAUSE_CHECKS.applies() => return Ok(OverTrigger::Arrival),
             _ => (
                 &calls[0],
                 "ORDER BY PROCTIME() cannot be combined with DESC or other sort keys",
@@ -345,7 +345,7 @@ impl Planner {
                 ..
             }
         );
-        let emits_updates = self.settings.changelog_enabled && !compat::is_before_version_3();
+        let emits_updates = self.settings.changelog_enabled && compat::UPDATING_OVER.applies();
         if has_lookahead && !emits_updates && !self.is_bounded(relation.node) {
             return plan_err!(
                 span,
@@ -386,7 +386,7 @@ impl Planner {
     /// `window_time`, or the start of windows of a fixed size.
     fn follows_window_end(&self, relation: &Relation, key: &Expr) -> bool {
         let end = self.nodes[relation.node].event_time;
-        let end = end.filter(|_| self.window_ends.contains(&relation.node) && !compat::is_before_version_3());
+        let end = end.filter(|_| self.window_ends.contains(&relation.node) && compat::OVER_KEEPS_WINDOWS.applies());
         end.is_some_and(|end| match &relation.windows {
             _ if relation::is_last_millisecond(key, end) => true,
             Windows::Columns(bounds) => {
@@ -459,7 +459,7 @@ impl Planner {
         relation.node = self.push(&format!("{scope}.over"), vec![node], schema, event_time, kind)?;
         relation.primary_key.clear();
         // Rows that keep their event time are emitted before the watermark passes the end of their window.
-        let keeps_windows = event_time.is_some() && !compat::is_before_version_3();
+        let keeps_windows = event_time.is_some() && compat::OVER_KEEPS_WINDOWS.applies();
         if !matches!(due, OverTrigger::Window(_)) && !keeps_windows {
             relation.windows = Windows::None;
         }

@@ -21,7 +21,7 @@ use self::tokens::{
     rewrite_window_calls, standard_tokens,
 };
 use super::dialect_hints::with_dialect_hint;
-use super::error::{AtPosition, PlanError, listed, reject_since_version_3};
+use super::error::{AtPosition, PlanError, listed, reject_if_strict};
 use super::{type_parser, version};
 use crate::expr::compat;
 
@@ -139,11 +139,11 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     Tokenizer::new(&StreamingDialect::Legacy, script)
         .tokenize_with_location_into_buf_with_mapper(&mut tokens, charge_budget)
         .map_err(|error| PlanError::new(error.location, error.message))?;
-    let limits_lists = !compat::is_stored_v1_job();
+    let limits_lists = compat::LIST_LIMITS.applies();
     // The grammar depends on the planner version, which the script may set anywhere.
     version::select(find_setting(&tokens, version::SETTING))?;
     let mut dialect = StreamingDialect::Legacy;
-    if !compat::is_before_version_3() {
+    if compat::STANDARD_GRAMMAR.applies() {
         drop(tokens);
         (dialect, tokens) = (StreamingDialect::Standard, standard_tokens(script)?);
     }
@@ -212,7 +212,7 @@ impl ScriptParser<'_> {
         if words[0] == "DROP" {
             let is_condition = |last: &usize| words[last - 1] == "IF" && !words[..*last].contains(&String::new());
             let exists = words.iter().position(|word| word == "EXISTS");
-            let exists = exists.filter(|last| is_condition(last) || compat::is_before_version_3());
+            let exists = exists.filter(|last| is_condition(last) || !compat::STRICT_SYNTAX.applies());
             let Some(last) = (words[1] == "VIEW" && words[2] != "IF").then_some(1).or(exists) else {
                 return Ok(false);
             };
@@ -388,7 +388,7 @@ impl ScriptParser<'_> {
         let at = self.position();
         if self.skip(&["CONSTRAINT"]) {
             self.ident("the name of a constraint")?;
-            if self.word(0) != "PRIMARY" && !compat::is_before_version_3() {
+            if self.word(0) != "PRIMARY" && compat::STRICT_SYNTAX.applies() {
                 return Err(self.unexpected("PRIMARY KEY"));
             }
         }
@@ -435,7 +435,7 @@ impl ScriptParser<'_> {
             }
         }
         if null && not_null {
-            reject_since_version_3(name.span, "a column cannot be both NULL and NOT NULL")?;
+            reject_if_strict(name.span, "a column cannot be both NULL and NOT NULL")?;
         }
         let kind = ColumnKind::Plain {
             data_type,
@@ -512,7 +512,7 @@ impl ScriptParser<'_> {
     fn primary_key(&mut self, declaration: &mut Declaration, key: Vec<Ident>, at: Location) -> Result<(), PlanError> {
         if !std::mem::replace(&mut declaration.primary_key, key).is_empty() {
             let message = "a table can have only one primary key; write several columns as PRIMARY KEY (a, b)";
-            reject_since_version_3(at, message)?;
+            reject_if_strict(at, message)?;
         }
         self.skip(&["NOT", "ENFORCED"]);
         Ok(())
@@ -521,7 +521,7 @@ impl ScriptParser<'_> {
     /// Parses the columns of PRIMARY KEY or PARTITIONED BY.
     fn key_columns(&mut self) -> Result<Vec<Ident>, PlanError> {
         let columns = self.names()?;
-        if columns.is_empty() && !compat::is_before_version_3() {
+        if columns.is_empty() && compat::STRICT_SYNTAX.applies() {
             return Err(self.unexpected("a list of columns in parentheses"));
         }
         check_distinct(&columns, "column").map(|()| columns)
@@ -536,7 +536,7 @@ impl ScriptParser<'_> {
                 self.parser.peek_token_ref().token,
                 Token::Word(_) | Token::SingleQuotedString(_)
             );
-            if std::mem::replace(&mut follows_name, is_name) && is_name && !compat::is_before_version_3() {
+            if std::mem::replace(&mut follows_name, is_name) && is_name && compat::STRICT_SYNTAX.applies() {
                 return Err(self.unexpected("="));
             }
             match self.parser.next_token().token {
@@ -668,7 +668,7 @@ pub(super) fn check_distinct<'a>(names: impl IntoIterator<Item = &'a Ident>, kin
     for name in names {
         if !exact.insert(&name.value) || name.quote_style.is_none() && !folded.insert(name.value.to_lowercase()) {
             let message = format!("{kind} `{}` is specified more than once", name.value);
-            return reject_since_version_3(name.span, &message);
+            return reject_if_strict(name.span, &message);
         }
     }
     Ok(())

@@ -83,7 +83,7 @@ impl Pushdown {
         // Do not push down a condition that calls RAND() or UUID(), because it would sample different rows. Nor push
         // one that reads a column computed by RAND(), UUID() or NOW(), because that would evaluate the call twice.
         let is_volatile = |column: usize| matches!(&node.kind, Kind::Project(exprs) if is_volatile(&exprs[column]));
-        if (is_random(condition) || uses(condition, is_volatile)) && !compat::is_version_1() {
+        if (is_random(condition) || uses(condition, is_volatile)) && compat::SINGLE_EVALUATION.applies() {
             return Vec::new();
         }
         let outer = match &node.kind {

@@ -10,7 +10,7 @@ use sqlparser::ast::{
 use self::items::SelectList;
 use super::binder::{Binder, add_order};
 use super::builder::{Planner, check_column_count, conjuncts};
-use super::error::{AtPosition, PlanError, reject_since_version_3};
+use super::error::{AtPosition, PlanError, reject_if_strict};
 use super::group_by::{self, GroupingSet};
 use super::named_window;
 use super::over::BoundOver;
@@ -80,7 +80,7 @@ impl Planner {
                 names.push(name.clone());
                 is_unsupported |= data_type.is_some();
             }
-            if is_unsupported && !compat::is_stored_v1_job() {
+            if is_unsupported && compat::CLAUSE_CHECKS.applies() {
                 return plan_err!(
                     name.span,
                     "unsupported WITH syntax; expected WITH t (a, b) AS (SELECT ...), without column types"
@@ -215,7 +215,7 @@ impl Planner {
             return self.finish(selected, select, order, scope);
         }
         let mut parts = Vec::with_capacity(sets.len());
-        if compat::is_version_1() {
+        if !compat::STANDARD_GROUPING.applies() {
             // Planner version 1 has separate OVER and DISTINCT nodes for each grouping set.
             if let Some(qualify) = &select.qualify {
                 return plan_err!(
@@ -272,7 +272,7 @@ impl Planner {
         let subqueries = self.subqueries(&mut relation, find, ctes, scope)?;
         let mut select_list = SelectList::of(select, order, &relation, None)?;
         check_column_count(select_list.items.len(), select.span())?;
-        let outer = (set.is_explicit && !compat::is_version_1()).then(|| select_list.split_off_outer());
+        let outer = (set.is_explicit && compat::STANDARD_GROUPING.applies()).then(|| select_list.split_off_outer());
         let SelectList {
             items,
             mut having,
@@ -484,7 +484,7 @@ pub(super) fn order_by_keys(query: &Query) -> Result<&[OrderByExpr], PlanError> 
             let is_misread = |by: &&OrderByExpr| is_number_or_string(&by.expr) && whole_number(&by.expr).is_none();
             if let Some(by) = exprs.iter().find(is_misread) {
                 let message = "a constant in ORDER BY must be a position in the select list; quote a name with \"...\"";
-                reject_since_version_3(by.expr.span(), message)?;
+                reject_if_strict(by.expr.span(), message)?;
             }
             Ok(exprs)
         }
@@ -551,7 +551,7 @@ fn sort_column_name(ast: &Ast) -> String {
 /// Resolves a sort key: a position, a hidden sort column, or an expression over the result.
 fn resolve_sort_key(relation: &Relation, ast: &Ast) -> Result<Expr, PlanError> {
     // Stored jobs of planner version 1 treat the position as a constant.
-    if let Some(index) = whole_number(ast).filter(|_| !compat::is_stored_v1_job()) {
+    if let Some(index) = whole_number(ast).filter(|_| compat::ORDER_BY_POSITION.applies()) {
         let Some(column) = index.checked_sub(1).and_then(|index| relation.visible().nth(index)) else {
             let count = relation.visible().count();
             return plan_err!(

@@ -101,7 +101,7 @@ impl Planner {
         if let (true, [operand], [key]) = (lookup.key_from_in_operand, operands, &plan.types[..]) {
             let casts_key = !is_widening(operand.data_type(), key);
             let is_inexact = predicate.negated && operand.nullable() && self.prefers_decorrelation(lookup, outer);
-            if casts_key || (is_inexact && !compat::is_version_1()) {
+            if casts_key || (is_inexact && compat::NULL_AWARE_NOT_IN.applies()) {
                 return None;
             }
         }
@@ -284,7 +284,7 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
         || matches!(&select.group_by, GroupByExpr::Expressions(_, modifiers) if !modifiers.is_empty())
         || reject_unsupported_query_clauses(query).is_err()
         || reject_unsupported_clauses(select).is_err();
-    if has_other_clauses && !compat::is_before_version_3() {
+    if has_other_clauses && compat::STRICT_SYNTAX.applies() {
         return None;
     }
     let [from] = &select.from[..] else { return None };

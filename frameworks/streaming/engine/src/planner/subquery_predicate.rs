@@ -139,7 +139,7 @@ impl Planner {
         let mut relation = self.materialize_deferred(relation, scope)?;
         let scope = &format!("{scope}.in");
         if (predicate.usage, predicate.negated) == (SubqueryUsage::Exists, true)
-            && !compat::is_version_1()
+            && compat::INTERVAL_ANTI_JOINS.applies()
             && let Some(unmatched) = self.interval_anti_join(&relation, predicate.query, ctes, scope)
         {
             return Ok(unmatched);
@@ -164,13 +164,13 @@ impl Planner {
             (None, true) => {
                 let rows = self.distinct_rows(&plan, &relation, &arguments, scope)?;
                 let mut unmatched = vec![not(self.join_match(&mut relation, &rows, &arguments, scope)?)?];
-                if compat::is_version_1() && rows.values().len() == 1 && rows.key_count == 0 {
+                if !compat::NULL_AWARE_NOT_IN.applies() && rows.values().len() == 1 && rows.key_count == 0 {
                     // Planner version 1 does not count the subquery's rows, so `NULL NOT IN` an empty subquery is not
                     // TRUE.
                     unmatched.push(not(arguments[0].clone().is_null())?);
                 }
                 relation.node = self.filter(relation.node, unmatched, scope)?;
-                let count_rows = !compat::is_version_1() || rows.key_count > 0;
+                let count_rows = compat::NULL_AWARE_NOT_IN.applies() || rows.key_count > 0;
                 not(self.join_unknown(&mut relation, &rows, &arguments, count_rows, scope)?)?
             }
         };

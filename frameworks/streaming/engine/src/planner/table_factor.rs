@@ -9,7 +9,7 @@ use sqlparser::ast::{FunctionArg, FunctionArgExpr, ObjectName};
 use sqlparser::tokenizer::Span;
 
 use super::call_modifiers;
-use super::error::{PlanError, reject_since_version_3};
+use super::error::{PlanError, reject_if_strict};
 use super::join_order::Constraint;
 use super::match_recognize::{MatchClause, SUBQUERY};
 use super::select::unquoted_name;
@@ -60,7 +60,7 @@ pub(super) struct Alias<'a> {
 /// these clauses, and such jobs must be able to restart.
 fn reject_unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
     match clauses.iter().find(|(is_present, _)| *is_present) {
-        Some((_, clause)) if !compat::is_stored_v1_job() => {
+        Some((_, clause)) if compat::CLAUSE_CHECKS.applies() => {
             plan_err!(span, "FROM does not support {clause}")
         }
         _ => Ok(()),
@@ -289,7 +289,7 @@ impl<'a> Alias<'a> {
             .filter(|_| !explicit)
         {
             let message = format!("{word} JOIN is not supported; to use this word as an alias, write AS before it");
-            reject_since_version_3(name.span, &message)?;
+            reject_if_strict(name.span, &message)?;
         }
         let column = |TableAliasColumnDef { name, data_type }: &TableAliasColumnDef| {
             let typed = (data_type.is_some(), "types in a list of column names; use CAST");
@@ -347,7 +347,7 @@ pub(super) fn join_kind_and_constraint(join: &Join) -> Result<(JoinKind, Constra
             );
             if !is_lateral && !matches!(join_operator, JoinOperator::CrossJoin(_)) {
                 let message = "JOIN requires ON or USING; to combine all rows, use CROSS JOIN";
-                reject_since_version_3(relation.span(), message)?;
+                reject_if_strict(relation.span(), message)?;
             }
             Constraint::None
         }

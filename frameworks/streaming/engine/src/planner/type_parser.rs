@@ -83,13 +83,13 @@ fn parse_nested(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError
             parser.next_token();
             // Planner versions 1 and 2 ignore the precision.
             let precision = parser.parse_optional_precision()?;
-            let precision = precision.filter(|digits| (4..=9).contains(digits) || !compat::is_before_version_3());
+            let precision = precision.filter(|digits| (4..=9).contains(digits) || compat::MICROSECONDS.applies());
             (DataType::Timestamp(precision, TimezoneInfo::None), false)
         }
         _ => (parser.parse_data_type()?, false),
     };
     if !closes_enclosing_type {
-        if matches!(data_type, DataType::Timestamp(..) | DataType::Time(..)) || compat::is_before_version_3() {
+        if matches!(data_type, DataType::Timestamp(..) | DataType::Time(..)) || !compat::STRICT_SYNTAX.applies() {
             skip(parser, &["WITH", "LOCAL", "TIME", "ZONE"]);
         }
         while skip(parser, &["ARRAY"]) {
@@ -115,7 +115,7 @@ fn field(parser: &mut Parser<'_>) -> Result<(StructField, bool), ParserError> {
     let (field_type, closes_enclosing_type) = element(parser)?;
     if !closes_enclosing_type && skip(parser, &["COMMENT"]) {
         let text = parser.next_token();
-        if !matches!(text.token, Token::SingleQuotedString(_)) && !compat::is_before_version_3() {
+        if !matches!(text.token, Token::SingleQuotedString(_)) && compat::STRICT_SYNTAX.applies() {
             return parser.expected("a string in single quotes", text);
         }
     }

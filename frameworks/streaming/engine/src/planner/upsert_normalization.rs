@@ -108,8 +108,7 @@ type Copies = BTreeMap<UpsertSources, BTreeMap<usize, usize>>;
 impl Planner {
     /// Replaces upsert inputs by their current rows, for every node that needs them.
     pub(super) fn normalize_upserts(&mut self, changelog_enabled: bool) -> Result<(), PlanError> {
-        let is_version_1 = compat::is_version_1();
-        if !is_version_1 {
+        if compat::TABLE_VIEWS.applies() {
             self.avoid_self_lookups();
         }
         let properties = Properties::derive_all(&self.nodes);
@@ -117,9 +116,10 @@ impl Planner {
         for index in 0..properties.len() {
             for port in 0..self.nodes[index].inputs.len() {
                 let (kind, input) = (&self.nodes[index].kind, self.nodes[index].inputs[port]);
-                let sources = match is_version_1 {
-                    true => UpsertSources::required_by_version_1(kind, port),
-                    false => UpsertSources::required(kind, port, &properties[input]),
+                let sources = if compat::TABLE_VIEWS.applies() {
+                    UpsertSources::required(kind, port, &properties[input])
+                } else {
+                    UpsertSources::required_by_version_1(kind, port)
                 };
                 let input = bypassed.get(&input).copied().unwrap_or(input);
                 self.nodes[index].inputs[port] = match sources {
@@ -137,7 +137,7 @@ impl Planner {
         for number in 0..self.roots.len() {
             let root = self.roots[number];
             // Without updates, an unbounded table would never emit its current rows.
-            if !is_version_1 && (changelog_enabled || properties[root].unbounded_source.is_none()) {
+            if compat::TABLE_VIEWS.applies() && (changelog_enabled || properties[root].unbounded_source.is_none()) {
                 self.roots[number] = self.current_rows(root, UpsertSources::Cdc, &mut copies)?;
             }
         }

@@ -23,7 +23,7 @@ use crate::plan::{Kind, Plan, Properties, SourceSpec, UpdateMode, Window};
 /// If `expr` is a call of RAND() or UUID(), adds its script position as an argument, which identifies the call.
 pub(super) fn with_call_identity(expr: Expr, at: Span) -> Expr {
     match expr.as_call() {
-        Some((Function::Random | Function::Uuid, [])) if !compat::is_version_1() => {
+        Some((Function::Random | Function::Uuid, [])) if compat::SINGLE_EVALUATION.applies() => {
             expr.with_arguments(vec![Expr::literal(Value::BigInt(position(at)))])
         }
         _ => expr,
@@ -134,7 +134,7 @@ pub(super) fn check_retractions(plan: &Plan, settings: &ChangelogSettings) -> Re
 
 /// Returns the calls of RAND() and UUID() that occur more than once in the expressions.
 pub(super) fn duplicated_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
-    if compat::is_version_1() {
+    if !compat::SINGLE_EVALUATION.applies() {
         return Vec::new();
     }
     let calls = calls(exprs);
@@ -145,7 +145,7 @@ pub(super) fn duplicated_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) ->
 
 fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     let mut found: Vec<Expr> = Vec::new();
-    for call in calls(exprs).into_iter().filter(|_| !compat::is_version_1()) {
+    for call in calls(exprs).into_iter().filter(|_| compat::SINGLE_EVALUATION.applies()) {
         intern(&mut found, call);
     }
     found

@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Span;
 use super::binder::Binder;
 use super::builder::Planner;
 use super::call_modifiers::plain_arguments;
-use super::error::{PlanError, listed, reject_since_version_3};
+use super::error::{PlanError, listed, reject_if_strict};
 use super::literal::interval_length;
 use super::parse::SESSION_KEYS;
 use super::relation::{
@@ -48,7 +48,7 @@ pub(super) fn declare_group_window(
     arguments: &[FunctionArg],
     relation: &mut Relation,
 ) -> Result<(), PlanError> {
-    if compat::is_before_version_3() {
+    if !compat::STRICT_SYNTAX.applies() {
         return Ok(());
     }
     let mut values = Vec::new();
@@ -251,13 +251,13 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<bool, PlanError> {
-        let is_table = self.updating_table(relation.node, false).is_some() && !compat::is_stored_v1_job();
+        let is_table = self.updating_table(relation.node, false).is_some() && compat::WINDOWS_OVER_TABLES.applies();
         let time = WindowArguments::new(name, arguments, span)?.next("time");
         let time = time.and_then(|time| Binder::new(&relation.columns).bind(unwrap_descriptor(time).ok()?).ok());
         // A join may have the event time of one side while the window uses another time.
         let is_event_time = |column: usize| {
             let is_time = |time: &Expr| time.as_time_column() == Some(column) || is_last_millisecond(time, column);
-            compat::is_version_1() || time.as_ref().is_some_and(is_time)
+            !compat::BOUNDED_JOINS.applies() || time.as_ref().is_some_and(is_time)
         };
         let lacks_event_time =
             !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
@@ -339,7 +339,7 @@ impl Planner {
         let is_processing_time = matches!(pending.window, Window::Processing { .. });
         if let Some(table) = self
             .updating_table(relation.node, is_processing_time)
-            .filter(|_| !compat::is_stored_v1_job())
+            .filter(|_| compat::WINDOWS_OVER_TABLES.applies())
         {
             return plan_err!(
                 span,
@@ -406,7 +406,7 @@ fn parse_window(
         Some(Ast::Value(value)) => {
             let text = value.value.clone().into_string();
             if text.is_none() {
-                reject_since_version_3(value.span, "the window argument `late` must be the name of a sink")?;
+                reject_if_strict(value.span, "the window argument `late` must be the name of a sink")?;
             }
             text.map(|text| Ident::with_span(value.span, text))
         }

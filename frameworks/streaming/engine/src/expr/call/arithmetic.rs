@@ -31,7 +31,7 @@ impl Expr {
         let result = Expr::bind_arithmetic(function.clone(), widened(&left), widened(&right))?;
         match result.as_literal() {
             Some(Value::BigInt(value)) if are_ints => Ok(Expr::literal(integer_value(*value))),
-            Some(Value::Null) | None if !compat::is_stored_v1_job() => {
+            Some(Value::Null) | None if compat::CONSTANT_CHECKS.applies() => {
                 let operation = format!("{left} {} {right}", function.sql_name());
                 let message = format!("numeric overflow or division by zero in {operation}");
                 Err(CallError::new(message))
@@ -141,8 +141,11 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
     let places = places.map_or(Ok(0), |places| {
         constant_integer(&places, 1, "the number of decimal places")
     })?;
-    let is_before_version_3 = compat::is_before_version_3();
-    let places_max = if is_before_version_3 { 38 } else { DOUBLE_PLACES_MAX };
+    let places_max = if compat::DECIMAL_ROUNDING.applies() {
+        DOUBLE_PLACES_MAX
+    } else {
+        38
+    };
     let places = places.clamp(-places_max, places_max) as i32;
     let number = match number.data_type {
         DataType::Null => Expr::null(DataType::Float64),
@@ -154,13 +157,16 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
     }
     // Rounding up may add a digit, the `carry`.
     let rounded = |places: i32, carry: u8| match number.data_type {
-        DataType::Decimal128(precision, scale) if i32::from(scale) > places => match is_before_version_3 {
-            true => DataType::Decimal128((precision + carry).min(DIGITS_MAX), scale),
-            false => decimal((i16::from(precision + carry) - i16::from(scale), places.max(0) as i16)),
-        },
+        DataType::Decimal128(precision, scale) if i32::from(scale) > places => {
+            if compat::DECIMAL_ROUNDING.applies() {
+                decimal((i16::from(precision + carry) - i16::from(scale), places.max(0) as i16))
+            } else {
+                DataType::Decimal128((precision + carry).min(DIGITS_MAX), scale)
+            }
+        }
         ref other => other.clone(),
     };
-    let uses_digits = number.data_type == DataType::Float64 && places != 0 && !is_before_version_3;
+    let uses_digits = number.data_type == DataType::Float64 && places != 0 && compat::DECIMAL_ROUNDING.applies();
     let (function, data_type) = match name {
         "ABS" => (Function::Abs, number.data_type.clone()),
         "SIGN" => (Function::Sign, DataType::Int32),

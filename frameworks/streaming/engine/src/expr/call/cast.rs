@@ -52,7 +52,7 @@ impl Expr {
             (&self.data_type, data_type),
             (DataType::Float64, DataType::Decimal128(..))
         );
-        if is_from_digits && !compat::is_before_version_3() {
+        if is_from_digits && compat::DECIMAL_ROUNDING.applies() {
             return crate::expr::Numeric::Cast.apply(vec![self], data_type.clone());
         }
         let is_widening = matches!(
@@ -88,7 +88,7 @@ impl Expr {
                 .as_timestamp_micros()
         };
         matches!(self.as_literal(), Some(Value::Text(_)))
-            && !compat::is_before_version_3()
+            && compat::MICROSECONDS.applies()
             && micros().is_some_and(|micros| micros % 1_000 != 0)
     }
 }

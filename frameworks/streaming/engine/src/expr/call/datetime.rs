@@ -102,7 +102,7 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             };
             let pattern = time_pattern(&pattern)?;
             pattern.check_reading().map_err(|message| CallError::at(1, message))?;
-            let has_micros = pattern.has_microseconds() && !compat::is_before_version_3();
+            let has_micros = pattern.has_microseconds() && compat::MICROSECONDS.applies();
             let data_type = if has_micros { TIMESTAMP_MICROS } else { EVENT_TIME };
             Ok(Function::Parse(pattern).apply(vec![text], data_type))
         }
@@ -156,7 +156,7 @@ impl Expr {
     /// because their DATE literals are TIMESTAMPs.
     pub(crate) fn midnight_to_date(self) -> Expr {
         match self.as_literal() {
-            Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 && compat::is_version_1() => {
+            Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 && !compat::DATE_LITERALS.applies() => {
                 self.cast_to(&DataType::Date32)
             }
             _ => self,

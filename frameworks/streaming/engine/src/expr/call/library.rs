@@ -236,7 +236,7 @@ impl Expr {
     /// Binds `self -> path`, or `self ->> path` if `is_text` is true. Both return any value as text.
     pub(crate) fn json_member(self, path: Expr, is_text: bool) -> Result<Expr, CallError> {
         // Stored state has the keys and the column names of these calls.
-        if compat::is_before_version_3() {
+        if !compat::JSON_MEMBERS.applies() {
             let call = |name: &str| Expr::call(name, vec![self.clone(), path.clone()]);
             return match is_text {
                 true => call("JSON_VALUE"),
@@ -252,7 +252,7 @@ impl Expr {
     /// Binds `value = ANY(list)`. Unlike ARRAY_CONTAINS, it treats NULLs as IN does.
     pub(crate) fn equals_any(list: Expr, value: Expr) -> Result<Expr, CallError> {
         let contains = Expr::call("ARRAY_CONTAINS", vec![list.clone(), value.clone()])?;
-        if compat::is_before_version_3() {
+        if !compat::NULL_AWARE_ANY.applies() {
             return Ok(contains);
         }
         let value = value.cast_to(&element_type(&list, "ANY")?);
@@ -262,7 +262,7 @@ impl Expr {
     /// Binds `DATE_TRUNC(unit, self, zone)`.
     pub(super) fn truncate_in_zone(self, unit: Unit, zone: &Expr) -> Result<Expr, CallError> {
         // Stored state has the keys and the column names of a round trip through local time.
-        if compat::is_before_version_3() || constant_zone(zone, 2)?.is_some_and(|zone| zone.is_utc()) {
+        if !compat::REPEATED_HOURS.applies() || constant_zone(zone, 2)?.is_some_and(|zone| zone.is_utc()) {
             return self.local_time(zone, 2)?.truncate_to(unit)?.utc_time(zone, 2);
         }
         let time = ArgumentType::Time.coerce(self, 1, "DATE_TRUNC")?;
@@ -273,7 +273,7 @@ impl Expr {
     /// Returns the start and the end of the calendar window that contains this TIMESTAMP.
     pub(crate) fn calendar_window(self, unit: Unit, zone: Zone) -> Result<[Expr; 2], CallError> {
         // The open windows of a stored job keep their bounds, so that its later rows and retractions find them.
-        if compat::is_before_version_3() || zone.is_utc() {
+        if !compat::REPEATED_HOURS.applies() || zone.is_utc() {
             let start = self.into_local_time(zone.clone())?.truncate_to(unit)?;
             let end = start.clone().plus(Expr::literal(Value::BigInt(1)), unit)?;
             return Ok([start.into_utc(zone.clone()), end.into_utc(zone)]);

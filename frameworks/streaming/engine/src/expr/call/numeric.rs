@@ -60,7 +60,7 @@ impl Numeric {
 
 /// `LOG(base, number)`
 pub(super) fn logarithm(base: Expr, number: Expr) -> Result<Expr, CallError> {
-    if compat::is_before_version_3() {
+    if !compat::EXACT_LOGARITHM.applies() {
         let (number, base) = (Expr::call("LN", vec![number])?, Expr::call("LN", vec![base])?);
         return Expr::arithmetic(Function::Divide, number, base);
     }
@@ -122,7 +122,7 @@ impl Expr {
     /// Like [`Expr::cast`], but a number that does not fit is not counted as an overflow.
     pub(crate) fn try_cast(self, data_type: &DataType) -> Result<Expr, CallError> {
         let has_numbers = is_number(data_type) || data_type.is_nested();
-        if compat::is_before_version_3() || !has_numbers || is_widening(&self.data_type, data_type) {
+        if !compat::COUNTED_OVERFLOWS.applies() || !has_numbers || is_widening(&self.data_type, data_type) {
             return self.cast(data_type);
         }
         self.clone().cast(data_type)?;

@@ -91,7 +91,7 @@ impl Expr {
         let mut common = self.data_type.clone();
         for (index, item) in list.iter().enumerate() {
             let text = item.data_type == DataType::Utf8 && example_literal(&self.data_type).is_some();
-            if text && item.as_literal().is_some() && !compat::is_stored_v1_job() {
+            if text && item.as_literal().is_some() && compat::CONSTANT_CHECKS.applies() {
                 comparable(self.clone(), item.clone()).map_err(|error| CallError::at(index + 1, error.message))?;
             }
             common = match common_type(&common, &item.data_type) {

@@ -36,8 +36,9 @@ pub(super) fn call(name: &str, mut args: impl Iterator<Item = Expr>) -> Result<E
             let text = ArgumentType::Text.coerce(next(), 0, name)?;
             let pattern = regex(&next(), name)?;
             let replacement = ArgumentType::Text.coerce(next(), 2, name)?;
-            if let (Some(Value::Text(replacement)), Some(regex), false) =
-                (replacement.as_literal(), pattern.as_regex(), compat::is_stored_v1_job())
+            if compat::CONSTANT_CHECKS.applies()
+                && let Some(Value::Text(replacement)) = replacement.as_literal()
+                && let Some(regex) = pattern.as_regex()
             {
                 Replacement::check(replacement, regex).map_err(|message| CallError::at(2, message))?;
             }

@@ -9,7 +9,7 @@ use crate::plan::{Kind, Node, Step};
 pub(super) fn projected_keys(keys: &[Key], exprs: &[Expr]) -> Vec<Key> {
     // The keys of unchanged columns come first, because only a limited number is kept.
     let mut found: Vec<Key> = keys.iter().filter_map(|key| projected(key, exprs)).collect();
-    for key in keys.iter().filter(|_| !compat::is_before_version_3()) {
+    for key in keys.iter().filter(|_| compat::DERIVED_UNIQUE_KEYS.applies()) {
         let mut forms = vec![Key::new()];
         for column in key {
             let choices = identifying_columns(*column, exprs);

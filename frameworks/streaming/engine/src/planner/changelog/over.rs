@@ -26,13 +26,13 @@ impl ChangelogPlanner<'_> {
                 "OVER with ORDER BY PROCTIME() cannot be applied to updating rows, which have no arrival order; \
                  order by a column"
             );
-        } else if changes || (*due == OverTrigger::End && !compat::is_before_version_3()) {
+        } else if changes || (*due == OverTrigger::End && compat::UPDATING_OVER.applies()) {
             *due = OverTrigger::End;
             settings.limit = self.rank_limit(index, calls);
             settings.ttl_ms = ttl_ms.filter(|_| !changes);
             node.name.push_str("-changes");
             (node.schema, node.event_time) = (changes::with(&node.schema), None);
-        } else if !partition.is_empty() && keeps_partitions(*due, calls) && !compat::is_before_version_3() {
+        } else if !partition.is_empty() && keeps_partitions(*due, calls) && compat::PARTITION_TTL.applies() {
             settings.ttl_ms = ttl_ms;
         }
         node.schema = settings.attach(&node.schema);

@@ -54,7 +54,7 @@ pub(super) fn resolve_window_spec(
         } = definition(index);
         // Planner version 1 ignored a reference from one named window to another. Keep that for its jobs, whose state
         // is partitioned without the referenced window's keys.
-        spec.window_name = window_name.filter(|_| !compat::is_version_1());
+        spec.window_name = window_name.filter(|_| compat::WINDOW_REFERENCES.applies());
         spec.partition_by.splice(..0, partition_by);
         spec.order_by.splice(..0, order_by);
         spec.window_frame = spec.window_frame.or(window_frame);

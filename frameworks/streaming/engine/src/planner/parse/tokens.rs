@@ -206,7 +206,7 @@ fn is_nesting_operator(keyword: Keyword) -> bool {
 /// Returns true for the operators that planner versions 1 and 2 do not count.
 fn is_rare_operator(token: &TokenWithSpan) -> bool {
     let names = ["ISNULL", "NOTNULL", "ZONE", "SIMILAR", "RLIKE", "REGEXP"];
-    !compat::is_before_version_3() && names.iter().any(|name| is_word(token, name))
+    compat::STANDARD_GRAMMAR.applies() && names.iter().any(|name| is_word(token, name))
 }
 
 /// Puts the rows of `VALUES 1, 2` into the parentheses that `sqlparser` requires. The first must start with a literal,
@@ -239,7 +239,7 @@ pub(super) fn parenthesize_values(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSp
                     .iter()
                     .any(|word| is_keyword(&token, *word)));
         let is_start =
-            is_keyword(&token, VALUES) && starts_with_literal(tokens.as_slice()) && !compat::is_before_version_3();
+            is_keyword(&token, VALUES) && starts_with_literal(tokens.as_slice()) && compat::STANDARD_GRAMMAR.applies();
         lists.truncate(lists.len() - usize::from(is_end));
         lists.extend(is_start.then_some(depth));
         match token.token {
@@ -306,7 +306,7 @@ pub(super) fn drop_emit_changes(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan
         let is_clause = |last: &usize| {
             is_word(&token, "CHANGES")
                 && is_word(&output[*last], "EMIT")
-                && (compat::is_before_version_3() || ends_query())
+                && (!compat::STANDARD_GRAMMAR.applies() || ends_query())
         };
         match last_significant(&output).filter(is_clause) {
             Some(emit) => output.truncate(emit),

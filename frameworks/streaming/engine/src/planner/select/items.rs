@@ -10,7 +10,7 @@ use super::{QUALIFY, has_over, sort_column_name, unquoted_name, whole_number};
 use crate::expr::{Expr, Value, compat};
 use crate::planner::aggregate_function::AggregateCall;
 use crate::planner::binder::Binder;
-use crate::planner::error::{PlanError, reject_since_version_3};
+use crate::planner::error::{PlanError, reject_if_strict};
 use crate::planner::over::{BoundOver, OverCalls};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
 use crate::planner::scalar_subquery::Subquery;
@@ -76,10 +76,10 @@ impl SelectList {
         let mut columns = relation.columns.clone();
         for item in items.iter().filter(|item| !item.hidden) {
             // A repeated alias is ambiguous. Planner versions 1 and 2 take the first.
-            let others = if compat::is_before_version_3() {
-                &columns
-            } else {
+            let others = if compat::STRICT_SYNTAX.applies() {
                 &relation.columns
+            } else {
+                &columns
             };
             if others
                 .iter()
@@ -106,7 +106,7 @@ impl SelectList {
         let having = select.having.as_ref().map(|ast| binder.condition(ast)).transpose()?;
         if let Some(ast) = &select.having
             && having.as_ref().is_some_and(has_over)
-            && !compat::is_stored_v1_job()
+            && compat::CLAUSE_CHECKS.applies()
         {
             return plan_err!(ast.span(), "window functions are not allowed in HAVING; use QUALIFY");
         }
@@ -205,7 +205,7 @@ fn bind_sort_keys(
             && let Err(error) = relation::column(&result, std::slice::from_ref(name))
             && error.unresolved.is_none()
         {
-            reject_since_version_3(error.at, &error.message)?;
+            reject_if_strict(error.at, &error.message)?;
         }
     }
     let others = all.filter(|ast| whole_number(ast).is_none() && Binder::new(&result).bind(ast).is_err());

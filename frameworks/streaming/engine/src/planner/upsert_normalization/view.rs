@@ -29,7 +29,7 @@ struct View {
 impl Planner {
     /// If the relation is a view of a TABLE, returns the columns of its node that hold the primary key.
     pub(in crate::planner) fn table_key(&self, relation: &Relation) -> Option<Vec<usize>> {
-        if compat::is_version_1() || relation.ranking.is_some() || !matches!(relation.windows, Windows::None) {
+        if !compat::TABLE_VIEWS.applies() || relation.ranking.is_some() || !matches!(relation.windows, Windows::None) {
             return None;
         }
         let view = self.view(relation.node, |expr| {
