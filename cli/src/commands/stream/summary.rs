@@ -69,6 +69,7 @@ pub(super) fn describe_dropped(dropped: &DroppedRows) -> String {
         reason @ DroppedRows::OVERFLOW => {
             format!("{vertex}: {count} with NULL for a rejected result, {reason}, the first in {first}")
         }
+        reason @ DroppedRows::UNMATCHED_RETRACTION => format!("{vertex}: {reason}: {count}, the first {first}"),
         reason @ DroppedRows::UNKNOWN_VALUE => format!("{vertex}: {count} with NULL, {reason}, the first {first}"),
         reason => format!("{vertex}: {count} rejected, {reason}, the first at {first}"),
     }

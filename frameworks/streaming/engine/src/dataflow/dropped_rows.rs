@@ -27,6 +27,8 @@ impl DroppedRows {
     pub const OVERFLOW: &str = "numeric overflow";
     /// The reason for table rows in which NULL replaced a value that the source omitted.
     pub const UNKNOWN_VALUE: &str = crate::operators::UNKNOWN_VALUE;
+    /// The reason for retractions of rows that a step never got.
+    pub const UNMATCHED_RETRACTION: &str = crate::operators::UNMATCHED_RETRACTION;
 }
 
 /// Accumulates [`DroppedRows`] counters.

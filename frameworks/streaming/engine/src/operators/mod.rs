@@ -29,7 +29,7 @@ mod updating_tests;
 pub(crate) mod upsert;
 
 pub use self::operator::{Combiner, Operator, OperatorError, Output};
-pub(crate) use self::operator::{NULL_KEY, NULL_TIME, TOO_LATE, UNKNOWN_VALUE, Warning};
+pub(crate) use self::operator::{NULL_KEY, NULL_TIME, TOO_LATE, UNKNOWN_VALUE, UNMATCHED_RETRACTION, Warning};
 #[allow(deprecated)]
 pub use crate::deprecated::{deliver, first, settle};
 

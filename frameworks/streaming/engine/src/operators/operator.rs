@@ -10,8 +10,11 @@
 use std::fmt;
 use std::ops::Range;
 
+use arrow_array::ArrayRef;
+
 use super::join::AsyncOperator;
 use crate::batch::{END, EventTime, RecordBatch, SchemaRef, row_text};
+use crate::expr::Value;
 use crate::state::{Part, Writer};
 
 /// A fatal error of an operator.
@@ -28,6 +31,9 @@ impl From<arrow_schema::ArrowError> for OperatorError {
 /// The warning for rows in which NULL replaces a value that the source omitted.
 pub(crate) const UNKNOWN_VALUE: &str =
     "an update omitted an unchanged TOAST value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
+
+/// The warning for a retraction whose insertion has not arrived by the end of its epoch.
+pub(crate) const UNMATCHED_RETRACTION: &str = "a retraction matches no row, so results may be wrong";
 
 /// The reasons for which operators drop rows.
 pub(crate) const TOO_LATE: &str = "late";
@@ -72,6 +78,16 @@ impl Output {
         if rows.num_rows() > 0 {
             self.warn(reason, rows.num_rows() as u64, row_text(rows, 0..rows.num_columns(), 0));
         }
+    }
+
+    /// Counts unmatched retractions. `first` has the columns of the first one, or the key of its group.
+    pub(crate) fn count_unmatched(&mut self, rows: usize, first: &[ArrayRef]) {
+        let values = first.iter().map(|column| Value::from_array(column, 0).to_string());
+        self.warn(
+            UNMATCHED_RETRACTION,
+            rows as u64,
+            format!("({})", Vec::from_iter(values).join(", ")),
+        );
     }
 
     /// Removes the emitted batches in order, each with its port.

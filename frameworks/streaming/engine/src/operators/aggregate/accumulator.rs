@@ -44,6 +44,11 @@ pub(crate) trait Accumulator: Any + fmt::Debug {
     }
     /// Deserializes the state of a group. Returns `None` if it is malformed.
     fn deserialize(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()>;
+    /// Returns true if the group is known to have a value that was retracted more often than inserted.
+    fn has_unmatched(&self, slot: usize) -> bool {
+        let _ = slot;
+        false
+    }
     /// The approximate memory size.
     fn bytes(&self) -> usize;
     /// The number of values stored for all groups, for an accumulator that stores a collection. Otherwise 0.

@@ -265,6 +265,10 @@ impl Accumulator for Multiset {
         self.values.capacity() * 24 + trees + self.size + self.changes.bytes()
     }
 
+    fn has_unmatched(&self, slot: usize) -> bool {
+        self.negatives > 0 && self.values[slot].values().any(|count| *count < 0)
+    }
+
     fn stored_values(&self) -> u64 {
         self.values.iter().map(|values| values.len() as u64).sum()
     }

@@ -309,6 +309,12 @@ impl Pane {
         self.groups.len() + values.sum::<u64>() as usize
     }
 
+    pub(super) fn has_unmatched(&self, slot: u32) -> bool {
+        self.accumulators
+            .iter()
+            .any(|accumulator| accumulator.has_unmatched(slot as usize))
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let accumulators = self.accumulators.iter().map(|accumulator| accumulator.bytes());
         self.groups.bytes() + self.changed.capacity() + self.slots.capacity() * 4 + accumulators.sum::<usize>()

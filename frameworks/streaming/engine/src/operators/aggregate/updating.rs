@@ -180,10 +180,23 @@ impl UpdatingAggregate {
         Some((0..rows).map(|row| Some(counts[row] > 0)).collect())
     }
 
+    /// Reports the groups that have lost a row or a value which they never had.
+    fn report_unmatched(&self, slots: &[u32], results: &[ArrayRef], output: &mut Output) {
+        let Some(counts) = self.operation.and(results.last()) else {
+            return;
+        };
+        let groups = slots.iter().zip(counts.as_primitive::<Int64Type>().values());
+        let mut unmatched = groups.filter(|(slot, count)| **count < 0 || self.pane.has_unmatched(**slot));
+        if let Some((first, _)) = unmatched.next() {
+            output.count_unmatched(1 + unmatched.count(), &self.pane.groups.columns(&[*first]));
+        }
+    }
+
     /// Emits the changelog rows for `previous_results`.
     fn emit(&mut self, previous_results: &ChangedGroups, output: &mut Output) -> Result<(), OperatorError> {
         let slots = &previous_results.slots;
         let after: Vec<ArrayRef> = self.pane.results(slots).collect();
+        self.report_unmatched(slots, &after, output);
         let exists = self.non_empty(&after, slots.len());
         let exists = |row: usize| {
             self.updated_at.get(slots[row] as usize) != Some(&DELETED)

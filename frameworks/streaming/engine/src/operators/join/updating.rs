@@ -51,6 +51,8 @@ struct Side {
     rows: SideRows,
     /// Changes since the last snapshot: slot, row, count increment and arrival time.
     dirty_rows: Vec<(u32, Box<[u8]>, i32, u32)>,
+    /// The slots and rows of this epoch's retractions that came before their insertions.
+    early_retractions: Vec<(u32, Box<[u8]>)>,
     expiry: Option<Expiry>,
 }
 
@@ -91,6 +93,7 @@ impl UpdatingJoin {
             format: RowFormat::for_schema(&inputs[side]),
             rows: SideRows::new(changes::has_operation_column(&spec.inputs[side])),
             dirty_rows: Vec::new(),
+            early_retractions: Vec::new(),
             expiry: ttl_ms[side].map(Expiry::new),
         };
 
@@ -272,7 +275,9 @@ impl UpdatingJoin {
         for (index, (row, &slot)) in rows.iter().zip(incoming.slots).enumerate() {
             let (bytes, delta) = (row.as_ref(), i32::from(incoming.signs[index]));
             let match_count = match_count.get(index).copied().unwrap_or(0);
-            side.add(slot, bytes, delta, match_count, arrived_at);
+            if side.add(slot, bytes, delta, match_count, arrived_at) < 0 && delta < 0 {
+                side.early_retractions.push((slot, bytes.into()));
+            }
             side.dirty_rows.push((slot, bytes.into(), delta, arrived_at));
         }
     }
@@ -432,21 +437,35 @@ impl Side {
         Ok((batch, rows.map(|row| row.slot).collect()))
     }
 
-    /// Adds `delta` to the count of a row.
-    fn add(&mut self, slot: u32, bytes: &[u8], delta: i32, match_count: i64, arrived_at: u32) {
+    fn report_unmatched(&mut self, output: &mut Output) {
+        let early = std::mem::take(&mut self.early_retractions);
+        let stored = early.iter().filter_map(|(slot, bytes)| self.rows.find(*slot, bytes));
+        let mut unmatched = stored.map(|number| self.rows.row(number)).filter(|row| row.count < 0);
+        if let Some(first) = unmatched.next() {
+            output.count_unmatched(
+                1 + unmatched.count(),
+                &self.format.columns(std::iter::once(&*first.bytes)),
+            );
+        }
+    }
+
+    /// Adds `delta` to the count of a row, and returns the new count.
+    fn add(&mut self, slot: u32, bytes: &[u8], delta: i32, match_count: i64, arrived_at: u32) -> i32 {
         let existing = match self.rows.is_indexed() || delta < 0 {
             true => self.rows.find(slot, bytes),
             false => None,
         };
         let Some(number) = existing else {
             self.rows.add(slot, bytes, delta, match_count, arrived_at);
-            return;
+            return delta;
         };
         let row = self.rows.row_mut(number);
         row.count += delta;
-        if row.count == 0 {
+        let count = row.count;
+        if count == 0 {
             self.rows.remove(number);
         }
+        count
     }
 
     /// Writes the changed rows, or all rows for a base snapshot.
@@ -543,6 +562,7 @@ impl Operator for UpdatingJoin {
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
+        self.sides.iter_mut().for_each(|side| side.report_unmatched(output));
         self.expire(0, output)?;
         self.expire(1, output)
     }

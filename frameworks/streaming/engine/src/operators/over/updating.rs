@@ -159,8 +159,9 @@ impl Partition {
         self.is_full && self.rows.last_key_value().is_none_or(|(last, _)| key > last.key())
     }
 
-    /// Applies the pending changes, and keeps only the rows within `stored_limit`.
-    fn apply(&mut self, stored_limit: Option<RankLimit>) {
+    /// Applies the pending changes, and keeps only the rows within `stored_limit`. Returns the number of retractions
+    /// that matched no row.
+    fn apply(&mut self, stored_limit: Option<RankLimit>) -> usize {
         let mut pending = std::mem::take(&mut self.pending);
         for (row, delta) in &pending {
             self.add(row.clone(), *delta);
@@ -171,6 +172,7 @@ impl Partition {
         }
         self.changed |= !pending.is_empty();
         self.dirty.extend(pending.into_iter().map(|(row, _)| row));
+        unmatched
     }
 
     fn serialize(&self, is_base: bool, bytes: &mut Vec<u8>) {
@@ -276,7 +278,10 @@ impl UpdatingOver {
         let before = overflow::uncounted(|| self.evaluate(slots))?;
         let stored_limit = self.stored_limit();
         for slot in slots {
-            self.partitions[*slot as usize].apply(stored_limit);
+            let unmatched = self.partitions[*slot as usize].apply(stored_limit);
+            if unmatched > 0 {
+                output.count_unmatched(unmatched, &self.groups.columns(&[*slot]));
+            }
         }
         let after = self.evaluate(slots)?;
         let encoded = [&before, &after].map(|columns| columns.as_ref().map(|columns| self.output_format.rows(columns)));

@@ -74,6 +74,8 @@ pub struct UpdatingTop {
     /// True if the restored partitions were never emitted, because an older version emitted only at the end of the
     /// input.
     has_unemitted: bool,
+    /// The slots and rows of this epoch's retractions that came before their insertions.
+    early_retractions: Vec<(u32, Box<[u8]>)>,
     expiry: Option<Expiry>,
     updated_at: Vec<u32>,
     /// The partitions whose update time changed since the last snapshot.
@@ -126,6 +128,7 @@ impl UpdatingTop {
             changed: Vec::new(),
             previous_results: Vec::new(),
             dirty_rows: Vec::new(),
+            early_retractions: Vec::new(),
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
             updated_at: Vec::new(),
@@ -179,10 +182,22 @@ impl UpdatingTop {
         if self.keeps_all() {
             self.save_previous(slot);
             self.sorted.add(slot as usize, row, sign);
+            if sign < 0 && self.sorted.multiplicity(slot as usize, row) < 0 {
+                self.early_retractions.push((slot, row.into()));
+            }
             self.dirty_rows.push((slot, row.into()));
         } else if self.sorted.admits(slot as usize, row) {
             self.save_previous(slot);
             self.sorted.add(slot as usize, row, 1);
+        }
+    }
+
+    fn report_unmatched(&mut self, output: &mut Output) {
+        let mut unmatched = std::mem::take(&mut self.early_retractions);
+        unmatched.retain(|(slot, row)| self.sorted.multiplicity(*slot as usize, row) < 0);
+        if let Some((_, first)) = unmatched.first() {
+            let values = self.format.columns(std::iter::once(&**first));
+            output.count_unmatched(unmatched.len(), &in_schema_order(&self.columns, values));
         }
     }
 
@@ -388,6 +403,7 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.end_epoch(output);
         }
+        self.report_unmatched(output);
         self.expire();
         if std::mem::take(&mut self.has_unemitted) {
             self.previous_results = (0..self.groups.len() as u32).map(|slot| (slot, Vec::new())).collect();
