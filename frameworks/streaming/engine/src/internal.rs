@@ -8,6 +8,7 @@ use crate::connect::{self, ConnectError};
 use crate::dataflow::Graph;
 pub use crate::dataflow::readiness::Readiness;
 use crate::plan::{Kind, Node, Plan};
+pub use crate::update::descriptor::StateRules;
 use crate::{lower, update};
 
 /// The time within which a working connector passes its probe.

@@ -20,9 +20,10 @@ use crate::dataflow::{
     Settings, WorkerCommand, WrittenEpoch,
 };
 use crate::key;
-use crate::sql::{self, PlanVersion};
+use crate::sql::PlanVersion;
 use crate::state::manifest::{Manifest, Report, SnapshotCollector};
 use crate::state::store::{Store, StoreError};
+use crate::update::descriptor::StateRules;
 
 /// The extensions of a job's marker files: the path of its latest snapshot, and the sequence number of its latest
 /// attempt.
@@ -206,7 +207,7 @@ impl Local {
     }
 
     /// Runs the job until it finishes or is stopped. `graph` must build the same graph for every worker. Its scripts
-    /// get the [planner version of the snapshot](sql::with_version).
+    /// get the [planner version of the snapshot](crate::sql::with_version).
     ///
     /// # Errors
     /// A worker failed, or a snapshot could not be written.
@@ -222,7 +223,7 @@ impl Local {
         let build_graph = {
             let (graph, sinks) = (Arc::clone(&graph), sinks.clone());
             move |restore: &mut Restore| {
-                let (graph, version) = sql::with_version(version, &*graph).map_err(|error| error.to_string())?;
+                let (graph, version) = StateRules::of(restore, version)?.build(|| Ok(graph()))?;
                 restore.continue_with(version);
                 Ok((sinks.watch(graph.migrate(restore)?), version))
             }
@@ -261,7 +262,7 @@ impl Local {
     }
 
     /// Returns the planner version of the snapshot that a run would resume from. A script that only this version
-    /// accepts must be planned [with it](sql::with_version).
+    /// accepts must be planned [with it](crate::sql::with_version).
     ///
     /// # Errors
     /// The snapshot could not be read.

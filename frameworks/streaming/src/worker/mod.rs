@@ -78,7 +78,7 @@ use proffer_identity::SharedKey;
 use proffer_sdk::state::State;
 use proffer_sdk::{Masters, program};
 use proffer_stream_engine::dataflow::{self, End, Event, Graph, Restore, Settings, WorkerCommand, WrittenEpoch};
-use proffer_stream_engine::{internal, sql};
+use proffer_stream_engine::internal;
 use timely::CommunicationConfig;
 use timely::communication::Hooks;
 use timely::communication::allocator::zero_copy::initialize::initialize_networking_from_sockets;
@@ -158,7 +158,9 @@ pub fn refuse(error: &AssignmentError) -> ExitCode {
 }
 
 /// Runs a worker of the graph from `build`, which must be the same on all workers. SQL scripts in the graph get the
-/// [planner version of the snapshot](sql::with_version). This function blocks, and replaces the panic hook. The process
+/// [planner version of the snapshot](proffer_stream_engine::sql::with_version).
+///
+/// This function blocks, and replaces the panic hook. The process
 /// should exit with the returned code.
 ///
 /// Logs to stderr at the level in `PROFFER_STREAM_LOG_LEVEL` (default `info`), unless logging is already set up.
@@ -260,10 +262,9 @@ async fn start(
         Start::Restored(restore, version) => (restore, version),
         Start::Outdated(lost_progress) => return Err(event_loop.repair_commit_entry(lost_progress).await),
     };
-    let build = move || {
-        let (graph, version) = sql::with_version(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
-        Ok((graph?, version))
-    };
+    let rules = internal::StateRules::of(&restore, state_version);
+    let rules = rules.map_err(|error| Shutdown::fatal(Exit::Program, error))?;
+    let build = move || rules.build(&*build);
     let (_, planner) = build().map_err(|error: String| Shutdown::fatal(Exit::Program, error))?;
     event_loop.set_planner(planner);
     restore.continue_with(planner);

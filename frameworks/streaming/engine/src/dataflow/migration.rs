@@ -75,6 +75,8 @@ pub(crate) struct Migration {
     pub(crate) allow_state_loss: bool,
     /// True if the scheduler waits for the first snapshot, which must not wait for a long epoch to end.
     pub(crate) needs_proof: bool,
+    /// See [`crate::expr::legacy`].
+    pub(crate) has_legacy_functions: bool,
 }
 
 impl Migration {

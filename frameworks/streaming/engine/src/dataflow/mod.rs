@@ -177,6 +177,7 @@ pub fn run(
     on_event: impl Fn(Event) + 'static,
 ) -> End {
     allocator_tuning::raise_trim_threshold();
+    let _functions = crate::expr::legacy::scope(graph.migration.has_legacy_functions);
     let credit = Rc::new(Credit::new(settings.credit_bytes));
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());

@@ -159,8 +159,8 @@ pub(crate) const CONCAT_OF_ARRAYS: Behaviour = Since(V3);
 pub(crate) const JSON_MEMBERS: Behaviour = Since(V3);
 /// `= ANY` treats NULLs as IN does.
 pub(crate) const NULL_AWARE_ANY: Behaviour = Since(V3);
-/// Row constructors are compared value by value.
-pub(crate) const ROW_COMPARISONS: Behaviour = Since(V3);
+/// IS NULL tests each value of a row constructor.
+pub(crate) const ROW_NULL_TESTS: Behaviour = Since(V3);
 /// DATE_TRUNC and TUMBLE distinguish the two occurrences of a repeated hour.
 pub(crate) const REPEATED_HOURS: Behaviour = Since(V3);
 /// USING and NATURAL put the common columns first, and see only their own join.
@@ -183,3 +183,5 @@ pub(crate) const CONNECTOR_DEFAULTS: Behaviour = Since(V3);
 pub(crate) const KAFKA_KEYS: Behaviour = Since(V3);
 /// A snapshot may have bundles of deltas, and parts of earlier attempts.
 pub(crate) const SNAPSHOT_CHAINS: Behaviour = Since(V3);
+/// State never has the [legacy functions](super::legacy). In earlier versions, that depends on the snapshot.
+pub(crate) const CURRENT_FUNCTIONS: Behaviour = Since(V3);

@@ -9,6 +9,7 @@ pub(crate) mod compat;
 mod display;
 mod function;
 mod kernel;
+pub(crate) mod legacy;
 mod matcher;
 pub(crate) mod overflow;
 mod replacement;

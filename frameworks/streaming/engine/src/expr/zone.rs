@@ -5,6 +5,7 @@ use std::fmt;
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
+use super::legacy;
 use crate::calendar::DAY;
 
 /// The Gregorian calendar repeats after 400 years, weekdays included.
@@ -54,12 +55,20 @@ impl Zone {
 
     /// Converts a UTC timestamp to local time.
     pub(crate) fn to_local(&self, timestamp: i64) -> Option<i64> {
+        if legacy::is_active() {
+            let at = Timestamp::from_millisecond(timestamp).ok()?;
+            return timestamp.checked_add(offset_ms(self.zone.to_offset(at)));
+        }
         timestamp.checked_add(self.offset_at(timestamp))
     }
 
     /// Converts a local time to UTC. An ambiguous time takes its first occurrence. A time in a gap moves forward by the
     /// length of the gap.
     pub(crate) fn to_utc(&self, local: i64) -> Option<i64> {
+        if legacy::is_active() {
+            let civil = Offset::UTC.to_datetime(Timestamp::from_millisecond(local).ok()?);
+            return Some(self.zone.to_timestamp(civil).ok()?.as_millisecond());
+        }
         local.checked_sub(self.offsets_around(local).0)
     }
 

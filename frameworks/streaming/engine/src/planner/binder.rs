@@ -19,7 +19,7 @@ use super::{routines, window};
 use crate::batch::{DataType, EVENT_TIME, TIMESTAMP_MICROS};
 use crate::calendar::Length;
 use crate::expr::{
-    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, budget, compat, is_number, unit,
+    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, budget, compat, is_number, legacy, unit,
 };
 use crate::plan::Descending;
 
@@ -607,7 +607,7 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
 /// Returns the values of `(a, b)` or `ROW(a, b)`. Planner versions 1 and 2 treat such a row as a single value.
 fn row_values(ast: &Ast) -> Option<Vec<&Ast>> {
     match ast {
-        _ if !compat::ROW_COMPARISONS.applies() => None,
+        _ if !compat::ROW_NULL_TESTS.applies() => None,
         Ast::Nested(inner) => row_values(inner),
         Ast::Tuple(values) => Some(values.iter().collect()),
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("ROW") => {
@@ -642,9 +642,10 @@ fn similar_to_regex(pattern: &str) -> String {
             '_' if !in_brackets => regex.push('.'),
             '.' | '^' | '$' if !in_brackets => regex.extend(['\\', character]),
             '\\' => match characters.next().unwrap_or('\\') {
-                class @ ('d' | 'D' | 's' | 'S' | 'w' | 'W') => regex.extend(['\\', class]),
+                class @ ('d' | 'D' | 's' | 'S' | 'w' | 'W') if !legacy::is_active() => regex.extend(['\\', class]),
                 other => regex.push_str(&regex::escape(&other.to_string())),
             },
+            '[' if in_brackets && legacy::is_active() => regex.push('['),
             other => {
                 depth = (depth + usize::from(other == '[')).saturating_sub(usize::from(other == ']'));
                 regex.push(other);

@@ -83,7 +83,7 @@ pub(crate) use self::version::{PlanOrigin, replanned, with_version_up_to};
 pub use self::version::{VersionConflict, pin, with_version};
 use crate::capabilities::Connectors;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, NAME_BYTES_MAX, TYPE_FIELDS_MAX};
-use crate::expr::compat;
+use crate::expr::{compat, legacy};
 use crate::plan::Plan;
 
 /// The stack size of the planning thread. Planning is recursive, and its frames are large in a debug build.
@@ -125,7 +125,13 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         Ok((plan, compat::planner_version().number()))
     })?;
     let script = script.to_owned();
-    PlanOrigin { script, mode, version }.attach(&mut plan);
+    let origin = PlanOrigin {
+        script,
+        mode,
+        version,
+        has_legacy_functions: legacy::is_active(),
+    };
+    origin.attach(&mut plan);
     Ok(plan)
 }
 
@@ -168,7 +174,9 @@ fn on_planner_thread<T: Send>(script: &str, work: impl FnOnce() -> Result<T, Pla
         PlanError::new(Location::new(1, 1), message)
     };
     let versions = VERSION_SCOPE.get();
+    let has_legacy_functions = legacy::is_active();
     let work = move || {
+        let _functions = legacy::scope(has_legacy_functions);
         VERSION_SCOPE.set(versions);
         let result = budget::with_budget(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
         (result, VERSION_SCOPE.get())

@@ -14,6 +14,7 @@ use super::error::PlanError;
 use super::parse::Setting;
 use crate::capabilities::Connectors;
 use crate::expr::compat::{self, PlanVersion};
+use crate::expr::legacy;
 use crate::plan::{Kind, Plan};
 
 pub(super) const SETTING: &str = "planner_version";
@@ -57,6 +58,8 @@ pub(crate) struct PlanOrigin {
     pub(crate) script: String,
     pub(crate) mode: super::Mode,
     pub(crate) version: u32,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_legacy_functions: bool,
 }
 
 /// Appends `SET planner_version` to a script, so that every later release plans it with this version. A version that
@@ -155,8 +158,9 @@ impl PlanOrigin {
         Some(PlanOrigin { script, ..self })
     }
 
-    /// Plans the script again, with its own version.
+    /// Plans the script again, with its own version and functions.
     pub(crate) fn replan(&self, connectors: &'static dyn Connectors) -> Option<Plan> {
+        let _functions = legacy::scope(self.has_legacy_functions);
         self.plan(PlanVersion::from_number(self.version)?, connectors)
     }
 
@@ -174,15 +178,15 @@ impl PlanOrigin {
     }
 }
 
-/// Returns the plan from which to build the dataflow graph instead of `plan`, if the job's state has another version.
+/// Returns the plan from which to build the dataflow graph instead of `plan`, if the job's state has another version
+/// or other functions.
 pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Option<Plan> {
     let scope = VERSION_SCOPE.get()?;
     let origin = PlanOrigin::of(plan)?;
     let version = PlanVersion::from_number(origin.version)?;
     let target = scope.version.unwrap_or(version.min(scope.newest));
-    if target != version
-        && let (Some(original), Some(mut replanned)) =
-            (origin.plan(version, connectors), origin.plan(target, connectors))
+    if (target != version || origin.has_legacy_functions != legacy::is_active())
+        && let (Some(original), Some(mut replanned)) = (origin.replan(connectors), origin.plan(target, connectors))
     {
         if original == *plan {
             record(target);

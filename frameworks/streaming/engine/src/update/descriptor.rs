@@ -9,12 +9,16 @@ use super::analysis::Analysis;
 use super::{Resume, is_captured, tables};
 use crate::connect::BuiltinConnectors;
 use crate::dataflow::{DESCRIPTOR, Graph, Layouts};
+use crate::expr::compat::{self, PlanVersion};
+use crate::expr::legacy;
 use crate::key;
 use crate::plan::{Plan, SourceSpec};
-use crate::planner::{Mode, PlanOrigin};
+use crate::planner::{Mode, PlanOrigin, with_version};
 use crate::state::{Restore, Writer};
 
 const VERSION: u32 = 1;
+/// The version for state with the [`legacy`] functions. Release 0.1.3 lacks them, and refuses it.
+const LEGACY_FUNCTIONS_VERSION: u32 = 2;
 const REMEDY: &str = "go back to the old script, or add --allow-state-loss";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -41,9 +45,37 @@ impl Descriptor {
             return Ok(None);
         }
         match serde_json::from_slice::<Descriptor>(&bytes) {
-            Ok(descriptor) if descriptor.version == VERSION => Ok(Some(descriptor)),
+            Ok(descriptor) if matches!(descriptor.version, VERSION | LEGACY_FUNCTIONS_VERSION) => Ok(Some(descriptor)),
             _ => Err("the snapshot was written by a newer release; upgrade Proffer on all agents".to_owned()),
         }
+    }
+}
+
+/// The planner version and the functions with which a job's state was built.
+#[derive(Debug, Clone, Copy)]
+pub struct StateRules {
+    version: Option<PlanVersion>,
+    has_legacy_functions: bool,
+}
+
+impl StateRules {
+    /// Reads the rules of a snapshot. `version` is that of its manifest, or `None` for a job without state.
+    pub fn of(restore: &Restore, version: Option<PlanVersion>) -> Result<StateRules, String> {
+        let has_legacy_functions = version.is_some_and(|version| !compat::CURRENT_FUNCTIONS.applies_to(version))
+            && Descriptor::read(restore)?.is_none_or(|stored| stored.version == LEGACY_FUNCTIONS_VERSION);
+        Ok(StateRules {
+            version,
+            has_legacy_functions,
+        })
+    }
+
+    /// Builds a graph under these rules. Also returns the planner version for the job's next snapshots.
+    pub fn build(self, build: impl FnOnce() -> Result<Graph, String>) -> Result<(Graph, PlanVersion), String> {
+        let _functions = legacy::scope(self.has_legacy_functions);
+        let (graph, version) = with_version(self.version, build).map_err(|conflict| conflict.to_string())?;
+        let mut graph = graph?;
+        graph.migration.has_legacy_functions = self.has_legacy_functions;
+        Ok((graph, version))
     }
 }
 
@@ -67,6 +99,7 @@ impl Graph {
     /// The job would lose state without consent, or the snapshot is unreadable.
     pub fn migrate(mut self, restore: &mut Restore) -> Result<Graph, String> {
         let (plan, resume) = (self.plan.take(), std::mem::take(&mut self.resume));
+        let has_legacy_functions = self.migration.has_legacy_functions;
         let stored = Descriptor::read(restore)?;
         let origin = plan.as_ref().and_then(PlanOrigin::of);
         let scripts = resume.previous.as_ref().zip(origin.as_ref());
@@ -75,7 +108,11 @@ impl Graph {
         let texts = origin.as_ref().zip(plan.as_ref());
         let texts = texts.map(|(origin, plan)| [origin.script.clone(), plan.explain()]);
         let mut descriptor = Descriptor {
-            version: VERSION,
+            version: if has_legacy_functions {
+                LEGACY_FUNCTIONS_VERSION
+            } else {
+                VERSION
+            },
             hashes: texts
                 .iter()
                 .flatten()
@@ -127,6 +164,7 @@ impl Graph {
             self.migration.descriptor = serde_json::to_vec(&descriptor).ok();
         }
         self.migration.needs_proof = is_update || resume.early_snapshot;
+        self.migration.has_legacy_functions = has_legacy_functions;
         self.migration.allow_state_loss = resume.allow_state_loss;
         Ok(self)
     }
@@ -137,7 +175,7 @@ fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &Plan
     let previous = resume.previous.as_ref().map(|script| PlanOrigin {
         script: script.text.clone(),
         mode: if script.at_end { Mode::AtEnd } else { Mode::Accepted },
-        version: origin.version,
+        ..*origin
     });
     let fits = |steps: &Layouts| stored.is_none_or(|stored| stored.steps == *steps);
     let Some(old) = stored.and_then(|stored| stored.origin.clone()).or(previous) else {
@@ -248,13 +286,34 @@ mod tests {
     }
 
     #[test]
+    fn only_state_from_before_descriptors_has_the_legacy_functions() {
+        let is_legacy = |descriptor, version| {
+            StateRules::of(&restore(descriptor), version)
+                .unwrap()
+                .has_legacy_functions
+        };
+        let old = Some(PlanVersion::V2);
+        assert!(is_legacy("", old));
+        assert!(is_legacy(
+            include_str!("../../tests/fixtures/state/descriptor-2.json"),
+            old
+        ));
+        assert!(!is_legacy(
+            include_str!("../../tests/fixtures/state/descriptor-1.json"),
+            old
+        ));
+        assert!(!is_legacy("", Some(PlanVersion::V3)));
+        assert!(!is_legacy("", None));
+    }
+
+    #[test]
     fn version_1_is_read_and_written_and_a_later_one_is_refused() {
         let text = include_str!("../../tests/fixtures/state/descriptor-1.json");
         let descriptor = Descriptor::read(&restore(text)).unwrap().unwrap();
         assert_eq!(serde_json::to_string(&descriptor).unwrap(), text.trim_end());
         let plan = descriptor.origin.unwrap().replan(&BuiltinConnectors).unwrap();
         assert_eq!(plan.layouts(), descriptor.steps);
-        let newer = restore(&text.replacen(r#""version":1"#, r#""version":2"#, 1));
+        let newer = restore(&text.replacen(r#""version":1"#, r#""version":3"#, 1));
         assert!(Descriptor::read(&newer).unwrap_err().contains("newer release"));
     }
 }

@@ -12,7 +12,7 @@
 //! | `descriptor` | tells the next attempt which script wrote a snapshot |
 
 mod analysis;
-mod descriptor;
+pub(crate) mod descriptor;
 mod meaning;
 mod migration;
 mod report;

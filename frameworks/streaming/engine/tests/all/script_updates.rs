@@ -5,4 +5,5 @@ mod changelogs;
 mod database;
 mod decisions;
 pub(crate) mod former_sinks;
+mod functions;
 mod job;

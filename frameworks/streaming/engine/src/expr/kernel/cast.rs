@@ -12,6 +12,7 @@ use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::calendar::DAY;
 use crate::encoding::json_nested::{is_nested, nested_from_json, nested_to_json};
 use crate::encoding::text::{date_text, parse_double};
+use crate::expr::legacy;
 use crate::timestamp::is_timestamp;
 
 pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
@@ -25,6 +26,12 @@ pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
     match (array.data_type(), data_type) {
         (from, DataType::Utf8) if is_nested(from) => nested_to_json(array),
         (DataType::Utf8, to) if is_nested(to) => nested_from_json(array.as_string::<i32>().iter(), to),
+        (DataType::Utf8, &EVENT_TIME | DataType::Date32 | DataType::Float64)
+        | (_, DataType::List(_) | DataType::Struct(_))
+            if legacy::is_active() =>
+        {
+            convert(array, data_type)
+        }
         (DataType::Utf8, to) if is_timestamp(to) => time_text::timestamps(array, to),
         (DataType::Utf8, DataType::Date32) => time_text::dates(array),
         (DataType::Utf8, DataType::Float64) => {

@@ -13,6 +13,7 @@ use arrow_buffer::{ArrowNativeType, NullBuffer, i256};
 use super::Operand;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::function::{Function, Math};
+use crate::expr::legacy;
 
 /// Integer arithmetic. Each operation returns its result, and a flag that is true on overflow or division by zero.
 trait CheckedInteger: Copy {
@@ -377,6 +378,7 @@ fn math_function(math: Math, operands: &[Operand]) -> ArrayRef {
     let y = operands
         .get(1)
         .map_or(NumericOperand::Scalar(0.0), NumericOperand::new::<Float64Type>);
+    let is_legacy = legacy::is_active();
     let op = |x: f64, y: f64| {
         let result = match math {
             Math::Power => x.powf(y),
@@ -395,6 +397,9 @@ fn math_function(math: Math, operands: &[Operand]) -> ArrayRef {
             Math::Degrees => x.to_degrees(),
             Math::Radians => x.to_radians(),
         };
+        if is_legacy {
+            return (result, !result.is_finite() && x.is_finite());
+        }
         let is_outside_domain = result.is_nan() && !x.is_nan() && !y.is_nan();
         let is_outside_range = result.is_infinite() && x.is_finite() && y.is_finite();
         (result, is_outside_domain || is_outside_range)

@@ -12,6 +12,7 @@ use super::{Operand, StringOperand};
 use crate::encoding::json_path::{self, Accept};
 use crate::encoding::text::hex;
 use crate::expr::function::{Change, Function, TrimSides};
+use crate::expr::legacy;
 use crate::expr::replacement::Replacement;
 
 /// Limit on the length of one result.
@@ -71,6 +72,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
                 let (text, start) = (first.get(row)?, start.get(row)?);
                 out.push_str(match &length {
                     Some(length) => substring(text, start, length.get(row)?)?,
+                    None if legacy::is_active() => substring(text, start, i64::MAX)?,
                     None => substring(text, start.max(1), i64::MAX)?,
                 });
                 Some(())
@@ -83,6 +85,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
                 let text = first.get(row)?;
                 let count = match count.get(row)? {
                     count @ 0.. => count,
+                    _ if legacy::is_active() => 0,
                     omitted => (characters(text) as i64 + omitted).max(0),
                 };
                 let skipped = if *left {
@@ -287,7 +290,7 @@ fn replace_matches(regex: &Regex, text: &str, replacement: &Replacement<'_>, out
 fn split_part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) -> Option<&'a str> {
     let number = if from_zero { number.checked_add(1)? } else { number };
     let missing = if from_zero { None } else { Some("") };
-    if separator.is_empty() && number != 0 {
+    if separator.is_empty() && (number != 0 || legacy::is_active()) {
         return if number == 1 || (number == -1 && !from_zero) {
             Some(text)
         } else {
@@ -300,6 +303,9 @@ fn split_part<'a>(text: &'a str, separator: &str, number: i64, from_zero: bool) 
         Err(_) if from_zero => None,
         Err(_) => {
             let from_end = usize::try_from(number.unsigned_abs()).ok()?;
+            if legacy::is_active() {
+                return text.rsplit(separator).nth(from_end - 1).or(missing);
+            }
             // Separators that overlap are found from the left.
             let index = text.split(separator).count().checked_sub(from_end);
             index.and_then(|index| text.split(separator).nth(index)).or(missing)

@@ -11,6 +11,7 @@ use crate::batch::DataType;
 use crate::calendar::DAY;
 use crate::encoding::text;
 use crate::expr::function::Function;
+use crate::expr::legacy;
 use crate::timestamp::NANOS_PER_MS;
 
 /// Computes TIME + DATE, TIME - TIME, or TIME plus or minus an INTERVAL. A result that is a TIME wraps around at
@@ -41,8 +42,12 @@ pub(super) fn calculate(function: &Function, operands: &[Operand], rows: usize) 
 /// `CAST(varchar AS TIME)`. The text may also be a timestamp.
 pub(super) fn parsed(array: &ArrayRef) -> ArrayRef {
     let parse = |value: &str| {
-        let of_timestamp =
-            || Some((time_text::parse(value)?.rem_euclid(i128::from(DAY) * NANOS_PER_MS) / 1_000) as i64);
+        let of_timestamp = || {
+            if legacy::is_active() {
+                return Some(text::parse_timestamp(value.trim().as_bytes())?.rem_euclid(DAY) * 1_000);
+            }
+            Some((time_text::parse(value)?.rem_euclid(i128::from(DAY) * NANOS_PER_MS) / 1_000) as i64)
+        };
         text::parse_time(value.trim().as_bytes()).or_else(of_timestamp)
     };
     let times = array.as_string::<i32>().iter().map(|value| parse(value?));

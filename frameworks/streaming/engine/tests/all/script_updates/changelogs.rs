@@ -74,7 +74,7 @@ impl Files {
     }
 }
 
-fn net_rows(directory: &Path) -> BTreeMap<String, i64> {
+pub(super) fn net_rows(directory: &Path) -> BTreeMap<String, i64> {
     let mut counts = BTreeMap::new();
     let files = fs::read_dir(directory)
         .into_iter()
@@ -129,7 +129,7 @@ fn changelogs_converge_through_random_updates_kills_and_rescales() {
 }
 
 /// Removes the descriptor from the newest snapshot, which is then like one of release 0.1.2.
-fn remove_descriptor(job: &Job) {
+pub(super) fn remove_descriptor(job: &Job) {
     let store = Store::open(job.store.path().to_str().unwrap()).unwrap();
     let marker = job.store.path().join("job.current");
     let (mut manifest, version) = store.read_versioned(&fs::read_to_string(&marker).unwrap()).unwrap();
