@@ -29,6 +29,7 @@ use super::launching::{attempt_of_task, request_id};
 use super::monitors::{self, Monitor};
 use super::placement::Search;
 use super::record::Millis;
+use super::releases::AgentReleases;
 use super::script::{Plans, ScriptFacts};
 use super::store::{Recovered, Store, StoreError, is_stored};
 use super::supervision::AttemptMonitors;
@@ -127,6 +128,7 @@ pub struct Streaming {
     pub(super) is_placing: bool,
     /// It records no successes, so it pauses no job on an agent: one worker's crash says little about its peers' agents.
     pub(super) avoidance: AgentAvoidance,
+    pub(super) releases: AgentReleases,
     pub(super) cluster_poll: Option<Monitor>,
     /// Draining agents, with their unanswered inverse offers.
     pub(super) draining: BTreeMap<String, Vec<OfferId>>,
@@ -199,6 +201,7 @@ impl Streaming {
             searches: HashMap::new(),
             is_placing: false,
             avoidance: AgentAvoidance::default(),
+            releases: AgentReleases::default(),
             cluster_poll: None,
             draining: BTreeMap::new(),
             requires_tls: false,

@@ -24,6 +24,7 @@ mod diagnostics;
 mod events;
 mod locality;
 mod migration;
+mod releases;
 mod timeouts;
 mod verdict;
 

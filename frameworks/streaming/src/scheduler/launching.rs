@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use proffer_sdk::offers::Placement;
-use proffer_sdk::operator::AccessClient;
+use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_sdk::proto::internal::restore::label_launch;
 use proffer_sdk::proto::v1::{FrameworkId, OfferId};
 use proffer_sdk::{Context, Gang, Masters};
@@ -32,6 +32,8 @@ use crate::{probes, resume};
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before a launch that could not be stored is retried.
 const STORE_RETRY_MS: Millis = 1_000;
+/// The time that a placement waits for the agents' versions.
+const RELEASES_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Streaming {
     /// Runs a placement pass: launches the jobs that fit, and declares the others as demand.
@@ -45,6 +47,7 @@ impl Streaming {
         let mut unplaced = self.place_cleanups(context);
         let mut waiting = Vec::new();
         for name in self.jobs_by_urgency() {
+            self.check_releases(&name, now).await;
             let job = &self.jobs[&name];
             if let PlacementNeed::These(placements) = job.placement_need(now) {
                 let offers = self.reserved_offers.remove(&name).unwrap_or_default();
@@ -80,6 +83,21 @@ impl Streaming {
         unplaced.retain(|request| self.roles.subscribed().contains(&request.role));
         self.declare_demand(context, unplaced);
         self.track_waiting(context, &waiting);
+    }
+
+    /// Fetches the agents' versions if a job needs them, because offers lack them, and checks its placements.
+    async fn check_releases(&mut self, name: &str, now: Millis) {
+        let Some(job) = self.jobs.get_mut(name) else { return };
+        if !job.runs_agents_program() || job.placement_need(now) == PlacementNeed::Nothing {
+            return;
+        }
+        if self.releases.is_stale(now) {
+            let mut operator = OperatorClient::new(self.config.masters.clone());
+            let response = tokio::time::timeout(RELEASES_TIMEOUT, operator.get_agents()).await;
+            let agents = response.ok().and_then(Result::ok).map(|response| response.agents);
+            self.releases.update(now, agents.as_deref());
+        }
+        job.check_releases(now, &self.releases);
     }
 
     /// Returns false if a new job is spread over hosts, although its store is local. It then asks for the first of them.
@@ -123,6 +141,7 @@ impl Streaming {
         let mut constraints = job.options().constraints.clone();
         constraints.extend(job.required_host(now).map(on_host));
         Some(WorkerRequest {
+            incompatible: job.incompatible_agents(now, &self.releases, kept.as_deref().unwrap_or_default()),
             avoided: avoided.into_iter().map(str::to_owned).collect(),
             id,
             workload: Some(job.record().name().to_owned()),
@@ -199,6 +218,10 @@ impl Streaming {
         stored
             .lineage
             .record_launch(&needed, previous, &script::program(&stored.record.versions));
+        let release = self.releases.of_placements(&placements).pop_last();
+        stored
+            .rollout
+            .record_release(&needed, release.filter(|_| job.runs_agents_program()));
         if let Err(error) = self.store.save(&stored).await {
             return self.postpone(context, name, offers, Err(error));
         }
@@ -252,6 +275,7 @@ impl Streaming {
         context.launch_gang(offers, gang);
         self.step(context, name, |job, now, _| {
             job.set_lineage(lineage);
+            job.set_releases(rollout.releases);
             job.on_launched(now, record, commit_entry, placements);
         })
         .await;

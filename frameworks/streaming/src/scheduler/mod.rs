@@ -45,6 +45,7 @@ mod placement;
 mod program;
 pub mod record;
 mod redact;
+mod releases;
 mod request;
 mod response;
 mod restores;

@@ -41,6 +41,8 @@ pub(super) struct WorkerRequest {
     pub(super) kept: Option<Vec<Placement>>,
     /// The ids of the agents that the request avoids from the start.
     pub(super) avoided: Vec<String>,
+    /// The ids of the agents whose release does not suit the job. They are no last resort.
+    pub(super) incompatible: BTreeSet<String>,
     /// True once the request has waited long enough for preferred agents.
     pub(super) accepts_last_resort: bool,
 }
@@ -122,7 +124,12 @@ impl Search {
         options.workload.clone_from(&request.workload);
         (options.gang, options.spread) = (true, true);
         options.constraints = role_constraints(&request.constraints);
-        let avoided: BTreeSet<&String> = self.skipped.keys().chain(&request.avoided).collect();
+        let avoided: BTreeSet<&String> = self
+            .skipped
+            .keys()
+            .chain(&request.avoided)
+            .chain(&request.incompatible)
+            .collect();
         options.avoid = avoided.into_iter().map(|agent_id| agent_id.as_str().into()).collect();
         options
     }
@@ -154,6 +161,7 @@ impl WorkerRequest {
             offer.agent_id == placement.agent_id && placement.ports.iter().any(is_offered)
         };
         offered_request(offer).is_none_or(|name| self.names().any(|own| own == name))
+            && !self.incompatible.contains(&offer.agent_id.value)
             && !self.kept.iter().flatten().any(has_port)
     }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lineage::Lineage;
 use super::record::{Millis, Record};
+use super::releases::Release;
 use super::script::ScriptFacts;
 use super::spec::JobSpec;
 use super::state_host::StateHost;
@@ -42,6 +43,15 @@ pub(super) struct Rollout {
     /// The host with the snapshots, if the store is a directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) state_host: Option<StateHost>,
+    /// The release of the workers, for the latest attempt and for those whose snapshots may be restored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) releases: Vec<AttemptRelease>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct AttemptRelease {
+    pub(super) attempt: u64,
+    pub(super) release: Release,
 }
 
 /// A version that has yet to prove that it works.
@@ -89,6 +99,16 @@ impl Trial {
 }
 
 impl Rollout {
+    /// Records the release of the attempt in `entry`, and forgets those that wrote none of its snapshots.
+    pub(super) fn record_release(&mut self, entry: &CommitEntry, release: Option<Release>) {
+        let savepoints = entry.savepoints.iter().map(|savepoint| &savepoint.manifest);
+        let writers = BTreeSet::from_iter(savepoints.chain(&entry.manifest).filter_map(|path| attempt_of(path)));
+        self.releases.retain(|known| writers.contains(&known.attempt));
+        let attempt = entry.attempt;
+        self.releases
+            .extend(release.map(|release| AttemptRelease { attempt, release }));
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -168,6 +188,19 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn recorded_releases_are_read() {
+        let rollout: Rollout =
+            serde_json::from_str(include_str!("../../tests/fixtures/rollout-releases.json")).unwrap();
+        assert_eq!(
+            rollout.releases,
+            [AttemptRelease {
+                attempt: 7,
+                release: [0, 1, 4]
+            }]
+        );
+    }
 
     #[test]
     fn a_recorded_rollout_opens_whole() {

@@ -46,6 +46,8 @@ impl Streaming {
     /// Publishes the reason of each waiting job.
     pub(super) fn explain_waiting(&mut self, cluster: &Result<ClusterSnapshot, CallError>) {
         let now = self.now();
+        self.releases
+            .update(now, cluster.as_ref().ok().map(|cluster| &cluster.agents[..]));
         for name in &Vec::from_iter(self.jobs.keys().cloned()) {
             let Some(request) = self.worker_request(&self.jobs[name], now) else {
                 continue;
@@ -61,6 +63,7 @@ impl Streaming {
             if job.attempt().is_some() {
                 let mut workers = WorkerRequest::smallest(&job.stored(), &self.config.role);
                 workers.constraints.clone_from(&request.constraints);
+                workers.incompatible.clone_from(&request.incompatible);
                 job.set_has_room(match cluster {
                     Ok(cluster) => explain_in_place(cluster, &workers, job.placements()).cause == WaitCause::Offer,
                     // A scheduler that may not list agents can only try.
@@ -124,6 +127,9 @@ pub(super) fn waiting_workers<'a>(request: &'a WorkerRequest, search: Option<&'a
                 singular: format!("does not satisfy {constraint}"),
                 plural: format!("do not satisfy {constraint}"),
             }),
+            None if request.incompatible.contains(&agent.agent_id) => Some(Obstacle::Unavailable(
+                "on another release than the job's other workers or its snapshot",
+            )),
             None if request.avoided.contains(&agent.agent_id) => {
                 Some(Obstacle::Unavailable("avoided after failures or for maintenance"))
             }

@@ -214,7 +214,10 @@ async fn handshake(
     let transcript = hello.encode();
     stream.write_all(&transcript).await?;
     let mut response_bytes = [0; RESPONSE_BYTES];
-    stream.read_exact(&mut response_bytes).await?;
+    stream.read_exact(&mut response_bytes).await.map_err(|error| {
+        let message = format!("it dropped the handshake, as a worker of another release does: {error}");
+        io::Error::new(error.kind(), message)
+    })?;
     let response = HelloResponse::decode(&response_bytes).ok_or(io::ErrorKind::InvalidData)?;
     if response.verdict != Verdict::Accepted {
         return Ok(Err((response.verdict, response.attempt)));

@@ -16,7 +16,8 @@
 
 use std::fmt;
 
-const MAGIC: &[u8; 8] = b"prffrst\x04";
+/// The last byte changes with each release whose dataflow, messages or functions differ.
+const MAGIC: &[u8; 8] = b"prffrst\x05";
 const NONCE_BYTES: usize = 32;
 const FIXED_BYTES: usize = 8 + 4 + 4 + 1 + 1 + NONCE_BYTES;
 

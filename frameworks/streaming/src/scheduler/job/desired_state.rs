@@ -94,7 +94,7 @@ impl Job {
     }
 
     /// Makes the next attempt use new placements only.
-    fn discard_placements(&mut self) {
+    pub(super) fn discard_placements(&mut self) {
         match &mut self.stage {
             Stage::Active(active) => {
                 active.shape_changed = true;

@@ -324,7 +324,7 @@ fn reads_are_open_and_commands_need_the_token() {
         assert_eq!(code, expected, "{method} {path}: {answered:?}");
     }
     for garbage in [
-        &b"prffrst\x04\xff\xff"[..],
+        &b"prffrst\x05\xff\xff"[..],
         b"prffrst\x01\x00\x40",
         b"\x16\x03\x01\x02\x00\x01",
         b"GET /\xff \0\r\n\r\n",

@@ -231,3 +231,97 @@ async fn a_waiting_job_reports_its_obstacles_without_any_offer() {
         })
         .await;
 }
+
+impl Cluster {
+    /// Sets the versions of the agents `a`, `b` and `c`.
+    fn set_releases(&self, versions: [&str; 3]) {
+        let agent = |(name, version): (&str, &str)| Agent {
+            agent_info: AgentInfo {
+                id: Some(name.into()),
+                hostname: name.to_owned(),
+                ..AgentInfo::default()
+            },
+            active: true,
+            version: version.to_owned(),
+            total_resources: Resources::parse("cpus:0.5;mem:256;ports:[1-9]").unwrap().to_wire(),
+            ..Agent::default()
+        };
+        let agents = ["a", "b", "c"].into_iter().zip(versions).map(agent).collect();
+        let answer = master::Response {
+            get_agents: Some(GetAgents {
+                agents,
+                ..GetAgents::default()
+            }),
+            ..master::Response::default()
+        };
+        self.master.answer_operator(master::call::Type::GetAgents, answer);
+    }
+
+    async fn run_sql(&self, workers: usize) {
+        let sql = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator');
+                   CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s";
+        let spec = json!({"name": "clicks", "sql": sql, "workers": workers, "store": "/shared"});
+        self.http("PUT", Some(&spec)).await;
+    }
+
+    /// Offers agents with the loopback address, and returns the launched tasks.
+    async fn launch_on(&mut self, agents: &[&str], request: &str) -> Vec<TaskInfo> {
+        let mut offers = Vec::from_iter(agents.iter().map(|agent| self.dedicated(agent, request)));
+        offers.iter_mut().for_each(|offer| offer.hostname = HOST.to_owned());
+        self.master.offers(offers);
+        self.launched().await
+    }
+}
+
+const OLD: &str = "0.1.9+0a1b2c3d";
+const NEW: &str = "0.1.10";
+
+#[tokio::test]
+#[ignore = "run by .ci/run streaming"]
+async fn during_an_upgrade_a_job_restarts_on_agents_of_one_release() {
+    let mut cluster = Cluster::start().await;
+    cluster.set_releases([OLD, OLD, NEW]);
+    cluster.run_sql(2).await;
+    cluster.gang_request(2, &["a", "b"]).await;
+    let names_releases = |job: &JobStatus| job.shortfall.iter().any(|text| text.contains("on another release"));
+    cluster.wait("the reason", names_releases).await;
+
+    // The new release lacks room, so the old one gets its turn.
+    let request = cluster.gang_request(2, &["c"]).await;
+    let tasks = cluster.launch_on(&["a", "b"], &request).await;
+    cluster.until_running(&tasks, 1).await;
+
+    cluster.set_releases([OLD, NEW, NEW]);
+    cluster.fail_over().await;
+    cluster.until_running(&tasks, 1).await;
+    cluster.update(&tasks[0], TaskState::TaskFailed, "killed");
+    let request = cluster.gang_request(2, &["a"]).await;
+    let tasks = cluster.launch_on(&["a", "b", "c"], &request).await;
+    assert!(tasks.iter().all(|task| task.agent_id.value != "a"));
+}
+
+#[tokio::test]
+#[ignore = "run by .ci/run streaming"]
+async fn a_snapshot_goes_to_an_older_release_only_after_a_downgrade() {
+    let mut cluster = Cluster::start().await;
+    cluster.set_releases([OLD, NEW, NEW]);
+    cluster.run_sql(1).await;
+    let request = cluster.gang_request(1, &[]).await;
+    let tasks = cluster.launch_on(&["b"], &request).await;
+    cluster.until_running(&tasks, 1).await;
+    cluster
+        .write(|entry| {
+            entry.epoch = 1;
+            entry.manifest = Some("clicks/attempt-1/manifest-1.json".to_owned());
+        })
+        .await;
+
+    cluster.set_releases([OLD, OLD, NEW]);
+    cluster.fail_over().await;
+    cluster.until_running(&tasks, 1).await;
+    cluster.wait("the commit", |job| job.committed == 1).await;
+    cluster.update(&tasks[0], TaskState::TaskFailed, "killed");
+    cluster.gang_request(1, &["a", "b"]).await;
+    cluster.set_releases([OLD; 3]);
+    cluster.gang_request(1, &[]).await;
+}
