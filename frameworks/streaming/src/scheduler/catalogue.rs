@@ -1,9 +1,8 @@
 //! The job catalogue: the status of every job, as the HTTP API returns it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use proffer_control_api::changes::Verdicts;
 use proffer_task_spec::task_resources::TaskResources;
 use serde::{Deserialize, Serialize};
@@ -70,8 +69,31 @@ pub struct JobStatus {
     pub report: Option<Status>,
 }
 
-/// The details of all jobs, by name. The lock is held while a status is published, so a reader can get both of one time.
-pub(super) type DetailsByJob = Arc<Mutex<HashMap<String, JobDetails>>>;
+/// The jobs as the event loop publishes them. The released entry points convert it to a [`Catalogue`].
+#[derive(Debug, Clone, Default)]
+pub(super) struct Published {
+    pub(super) connected: bool,
+    pub(super) jobs: BTreeMap<String, PublishedJob>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct PublishedJob {
+    pub(super) status: Arc<JobStatus>,
+    pub(super) details: Arc<JobDetails>,
+}
+
+impl Published {
+    pub(super) fn to_catalogue(&self) -> Catalogue {
+        let jobs = self
+            .jobs
+            .iter()
+            .map(|(name, job)| (name.clone(), Arc::clone(&job.status)));
+        Catalogue {
+            connected: self.connected,
+            jobs: jobs.collect(),
+        }
+    }
+}
 
 /// The parts of a job's status for which the frozen [`JobStatus`] has no room.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ use proffer_sdk::{CallError, Context, Framework, KnownTask, Offers, Roles, Sched
 use proffer_stream_engine::job_id;
 use tokio::sync::watch;
 
-use super::catalogue::{Catalogue, DetailsByJob, JobDetails, JobStatus};
+use super::catalogue::{JobDetails, JobStatus, Published, PublishedJob};
 use super::cleanup::{self, Cleanup};
 use super::control::Control;
 use super::failures::{Failure, Fault};
@@ -112,11 +112,10 @@ pub struct Streaming {
     pub(super) commit_entries: HashMap<String, (CommitEntry, u64)>,
     pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) worker_summaries: monitors::WorkerSummaries,
-    pub(super) details: DetailsByJob,
     pub(super) cleanups: Vec<Cleanup>,
     /// The Tokio tasks that watch the keys that workers write in the masters' state.
     watches: Monitor,
-    catalogue: watch::Sender<Arc<Catalogue>>,
+    catalogue: watch::Sender<Published>,
     /// The offers that the scheduler holds until they suffice for a whole job.
     pub(super) held_offers: Vec<Offer>,
     pub(super) offers_held_since: Instant,
@@ -147,7 +146,7 @@ impl Streaming {
         store: Store,
         capacity: Capacity,
         recovered: Recovered,
-        catalogue: watch::Sender<Arc<Catalogue>>,
+        catalogue: watch::Sender<Published>,
     ) -> (Self, Vec<KnownTask>) {
         let clock = Clock::start();
         let mut known_tasks = Vec::new();
@@ -191,7 +190,6 @@ impl Streaming {
             commit_entries: HashMap::new(),
             monitors: HashMap::new(),
             worker_summaries: Arc::default(),
-            details: Arc::default(),
             cleanups: Vec::new(),
             watches: Monitor::new(),
             catalogue,
@@ -318,32 +316,22 @@ impl Streaming {
     }
 
     pub(super) fn publish(&self, name: &str) {
-        let job = self.jobs.get(name);
-        let mut details = self.details.lock();
-        details.remove(name);
-        details.extend(job.map(|job| (name.to_owned(), JobDetails::of(job))));
-        let status = job.map(|job| JobStatus::of(job, self.now()));
-        self.catalogue.send_if_modified(|catalogue| {
-            if catalogue.jobs.get(name).map(|published| &**published) == status.as_ref() {
-                return false;
-            }
-            let catalogue = Arc::make_mut(catalogue);
-            match status {
-                Some(status) => drop(catalogue.jobs.insert(name.to_owned(), Arc::new(status))),
-                None => drop(catalogue.jobs.remove(name)),
-            }
-            true
+        self.catalogue.send_if_modified(|published| {
+            let Some(job) = self.jobs.get(name) else {
+                return published.jobs.remove(name).is_some();
+            };
+            let job = PublishedJob {
+                status: Arc::new(JobStatus::of(job, self.now())),
+                details: Arc::new(JobDetails::of(job)),
+            };
+            let previous = published.jobs.insert(name.to_owned(), job.clone());
+            previous.is_none_or(|previous| previous.status != job.status)
         });
     }
 
     fn set_connected(&self, connected: bool) {
-        self.catalogue.send_if_modified(|catalogue| {
-            let changed = catalogue.connected != connected;
-            if changed {
-                Arc::make_mut(catalogue).connected = connected;
-            }
-            changed
-        });
+        self.catalogue
+            .send_if_modified(|published| std::mem::replace(&mut published.connected, connected) != connected);
     }
 
     /// The name of the job that has this id. Workers of a removed job can still write under their id.

@@ -48,7 +48,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::assignment::Savepoint;
-use crate::scheduler::catalogue::JobDetails;
+use crate::scheduler::catalogue::{JobDetails, PublishedJob};
 use crate::scheduler::request::{Action, Request, Reviewed};
 use crate::scheduler::{JobDefinition, JobResponse, JobStatus, Remote, metrics, redact};
 
@@ -94,37 +94,29 @@ impl Jobs {
     }
 
     /// The jobs that the caller may list.
-    fn visible(&self) -> Vec<Arc<JobStatus>> {
-        let catalogue = self.api.remote.catalogue();
-        let listed = catalogue
+    fn visible(&self) -> Vec<PublishedJob> {
+        let published = self.api.remote.catalogue.borrow();
+        let listed = published
             .jobs
             .values()
-            .filter(|job| self.caller.lists_in(self.role(job)));
+            .filter(|job| self.caller.lists_in(self.role(&job.status)));
         listed.cloned().collect()
     }
 
-    fn find(&self, name: &str) -> Option<Arc<JobStatus>> {
-        let job = self.api.remote.catalogue().jobs.get(name).cloned();
-        job.filter(|job| self.caller.lists_in(self.role(job)))
-    }
-
-    fn details(&self, job: &JobStatus) -> JobDetails {
-        let details = self.api.remote.details.lock();
-        details.get(job.name()).cloned().unwrap_or_default()
+    fn find(&self, name: &str) -> Option<PublishedJob> {
+        let job = self.api.remote.catalogue.borrow().jobs.get(name).cloned();
+        job.filter(|job| self.caller.lists_in(self.role(&job.status)))
     }
 
     /// Returns a job as JSON, redacted unless the caller has the `read` permission.
     fn to_json(&self, name: &str) -> Option<serde_json::Value> {
-        let all_details = self.api.remote.details.lock();
         let job = self.find(name)?;
-        let mut details = all_details.get(name)?.clone();
-        drop(all_details);
-
-        if self.caller.reads_in(self.role(&job)) {
-            return Some(json!(JobResponse::new((*job).clone(), details)));
+        let mut details = JobDetails::clone(&job.details);
+        if self.caller.reads_in(self.role(&job.status)) {
+            return Some(json!(JobResponse::new(JobStatus::clone(&job.status), details)));
         }
         redact::details(name, &mut details);
-        Some(json!(JobResponse::new(redact::job(&job), details)))
+        Some(json!(JobResponse::new(redact::job(&job.status), details)))
     }
 
     fn request(&self, name: &str, action: Action, body: &[u8]) -> Request {
@@ -151,7 +143,7 @@ impl Jobs {
 
     fn not_found(&self, name: &str) -> RequestError {
         let listed = self.visible();
-        let names: Vec<&str> = listed.iter().take(20).map(|job| job.name()).collect();
+        let names: Vec<&str> = listed.iter().take(20).map(|job| job.status.name()).collect();
         let message = match names.is_empty() {
             true => format!("no job `{name}`; there are no jobs"),
             false => format!("no job `{name}`; existing jobs: {}", names.join(", ")),
@@ -192,7 +184,7 @@ async fn list(jobs: Jobs) -> Response {
     let listed = jobs.visible();
     let entries = listed
         .iter()
-        .filter_map(|job| Some((job.name().to_owned(), jobs.to_json(job.name())?)));
+        .filter_map(|job| Some((job.status.name().to_owned(), jobs.to_json(job.status.name())?)));
     Json(entries.collect::<serde_json::Map<_, _>>()).into_response()
 }
 
@@ -288,7 +280,7 @@ async fn restart(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Reply {
 async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Result<Json<Savepoint>, RequestError> {
     // The contact comes first, so that it cannot belong to a job that took the name after the check.
     let contact = jobs.api.remote.contact(&name).await;
-    let job = jobs.find(&name).ok_or_else(|| jobs.not_found(&name))?;
+    let job = jobs.find(&name).ok_or_else(|| jobs.not_found(&name))?.status;
     jobs.caller.record_change(&name, jobs.role(&job));
     jobs.caller.require(Right::Run, jobs.role(&job))?;
 
@@ -302,12 +294,16 @@ async fn show_metrics(jobs: Jobs) -> Response {
     if let Err(forbidden) = jobs.caller.require(Right::List, ALL) {
         return forbidden.into_response();
     }
-    let text = metrics::render_jobs(jobs.visible().iter().map(|job| (&**job, jobs.details(job))));
+    let text = metrics::render_jobs(
+        jobs.visible()
+            .iter()
+            .map(|job| (&*job.status, JobDetails::clone(&job.details))),
+    );
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
 async fn health(State(api): State<Api>) -> Response {
-    let connected = api.remote.catalogue().connected;
+    let connected = api.remote.catalogue.borrow().connected;
     let status = if connected {
         StatusCode::OK
     } else {

@@ -9,7 +9,7 @@ use proffer_sdk::restore::WriteCache;
 use proffer_sdk::{Driver, Options, Publisher, Sender};
 use tokio::sync::watch;
 
-use super::catalogue::{Catalogue, DetailsByJob};
+use super::catalogue::{Catalogue, Published};
 use super::change::{Accepted, Change, ChangeError};
 use super::control::Control;
 use super::event_loop::{Message, Streaming, TICK};
@@ -77,7 +77,7 @@ impl Program for StreamingProgram {
         let framework = term.framework();
         let framework_id = recovered.framework_id.clone();
         let capacity = term.state().capacity().await;
-        let (catalogue_tx, catalogue) = watch::channel(Arc::default());
+        let (catalogue_tx, catalogue) = watch::channel(Published::default());
         let (mut streaming, known_tasks) =
             Streaming::new(self.config.clone(), framework, store, capacity, recovered, catalogue_tx);
         streaming.requires_tls = term.requires_tls();
@@ -93,7 +93,6 @@ impl Program for StreamingProgram {
         // Start with all roles suppressed. A role is revived when one of its jobs needs resources.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let worker_summaries = streaming.worker_summaries.clone();
-        let details = streaming.details.clone();
         let control = streaming.control.clone();
         let fenced_store = streaming.store.fenced_store();
         let driver = Driver::new(streaming, options).with_restores(fenced_store);
@@ -101,7 +100,6 @@ impl Program for StreamingProgram {
         term.spawn(web_ui::follow(
             catalogue.clone(),
             worker_summaries,
-            details.clone(),
             driver.publisher(),
             self.config.role.clone(),
         ));
@@ -110,7 +108,6 @@ impl Program for StreamingProgram {
             publisher: driver.publisher(),
             sender,
             catalogue,
-            details,
         };
         term.answer(http_api::router(remote.clone(), self.config.role.clone()));
         Ok((driver, remote))
@@ -127,11 +124,10 @@ pub struct Remote {
     control: Control,
     publisher: Publisher,
     sender: Sender<Message>,
-    catalogue: watch::Receiver<Arc<Catalogue>>,
-    pub(super) details: DetailsByJob,
+    pub(super) catalogue: watch::Receiver<Published>,
 }
 
-// The released type has these auto traits. A panic cannot leave the shared details half written.
+// The released type has these auto traits. A panic cannot leave the shared state half written.
 impl std::panic::UnwindSafe for Remote {}
 impl std::panic::RefUnwindSafe for Remote {}
 
@@ -178,7 +174,7 @@ impl Remote {
 
     /// The current catalogue.
     pub fn catalogue(&self) -> Arc<Catalogue> {
-        Arc::clone(&self.catalogue.borrow())
+        Arc::new(self.catalogue.borrow().to_catalogue())
     }
 
     /// Waits until the catalogue satisfies `predicate`.
@@ -190,7 +186,11 @@ impl Remote {
         mut predicate: impl FnMut(&Catalogue) -> bool,
     ) -> Result<Arc<Catalogue>, SchedulerStopped> {
         let mut catalogue = self.catalogue.clone();
-        let found = catalogue.wait_for(|catalogue| predicate(catalogue)).await;
-        found.map(|found| Arc::clone(&found)).map_err(|_| SchedulerStopped)
+        let found = catalogue
+            .wait_for(|published| predicate(&published.to_catalogue()))
+            .await;
+        found
+            .map(|found| Arc::new(found.to_catalogue()))
+            .map_err(|_| SchedulerStopped)
     }
 }

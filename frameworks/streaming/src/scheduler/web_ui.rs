@@ -4,7 +4,6 @@ mod credentials;
 mod history;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_control_api::streaming::{Details, Savepoint, Step, Worker};
@@ -19,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::history::{JobHistory, Sample};
-use super::catalogue::{Catalogue, DetailsByJob, JobDetails, JobStatus, LOCAL_STATE_FINDING, MEMORY_FINDING};
+use super::catalogue::{JobDetails, JobStatus, LOCAL_STATE_FINDING, MEMORY_FINDING, Published, PublishedJob};
 use super::job::{JobPhase, MigrationStatus};
 use super::monitors::WorkerSummaries;
 use super::record::Outcome;
@@ -54,36 +53,37 @@ const NO_BOTTLENECK_REASON: &str =
 
 /// Publishes each change of `catalogue`, the status of all jobs, until its sender is dropped.
 pub(super) async fn follow(
-    mut catalogue: watch::Receiver<Arc<Catalogue>>,
+    mut catalogue: watch::Receiver<Published>,
     summaries: WorkerSummaries,
-    details: DetailsByJob,
     publisher: Publisher,
     role: String,
 ) {
     let mut histories: BTreeMap<String, JobHistory> = BTreeMap::new();
     loop {
-        let current = Arc::clone(&catalogue.borrow_and_update());
+        let current = catalogue.borrow_and_update().clone();
         histories.retain(|name, _| current.jobs.contains_key(name));
         summaries.lock().retain(|name, _| current.jobs.contains_key(name));
         let (now, at_s) = (Instant::now(), unix_time::now().as_secs());
-        let jobs = current.jobs.iter().map(|(name, job)| {
-            let history = histories.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
-            let details = details.lock().get(name).cloned().unwrap_or_default();
-            let sample = sample(at_s, job, &details);
-            history.record(now, &sample);
-            // The lag that a rebuild or a restart leaves behind is no growth.
-            if details.migration.is_some() || sample.lag_ms == 0 {
-                history.reset_trend(now);
-            }
-            let attempt = job.attempt.as_ref().map(|attempt| attempt.number);
-            let workers = summaries.lock().get(name).cloned();
-            let workers = workers
-                .filter(|(number, _)| Some(*number) == attempt)
-                .unwrap_or_default()
-                .1;
-            let secrets = job.versions.spec.secrets().filter(|_| job.outcome.is_none());
-            workload_secrets::declare(to_workload(job, history, &workers, &details, &role), secrets)
-        });
+        let jobs = current
+            .jobs
+            .iter()
+            .map(|(name, PublishedJob { status: job, details })| {
+                let history = histories.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
+                let sample = sample(at_s, job, details);
+                history.record(now, &sample);
+                // The lag that a rebuild or a restart leaves behind is no growth.
+                if details.migration.is_some() || sample.lag_ms == 0 {
+                    history.reset_trend(now);
+                }
+                let attempt = job.attempt.as_ref().map(|attempt| attempt.number);
+                let workers = summaries.lock().get(name).cloned();
+                let workers = workers
+                    .filter(|(number, _)| Some(*number) == attempt)
+                    .unwrap_or_default()
+                    .1;
+                let secrets = job.versions.spec.secrets().filter(|_| job.outcome.is_none());
+                workload_secrets::declare(to_workload(job, history, &workers, details, &role), secrets)
+            });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;
         let needs_polling = histories.values().any(|history| history.downtime().needs_polling());
