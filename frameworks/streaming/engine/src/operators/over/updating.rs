@@ -166,6 +166,10 @@ impl Partition {
         for (row, delta) in &pending {
             self.add(row.clone(), *delta);
         }
+        let unmatched = pending
+            .iter()
+            .filter(|(row, delta)| *delta < 0 && self.multiplicity(row) < 0)
+            .count();
         if stored_limit.is_some() {
             self.trim(stored_limit);
             pending.retain(|(row, delta)| *delta < 0 || self.rows.contains_key(row));
