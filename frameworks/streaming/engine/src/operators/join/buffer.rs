@@ -8,7 +8,7 @@
 //! so a probe visits at most two buckets, however many rows of its key are stored for other times.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 
 use arrow_array::{ArrayRef, RecordBatch};
 
@@ -30,19 +30,12 @@ pub(super) struct Link {
     chunk: u32,
 }
 
-const NO_LINK: Link = Link {
-    hash: 0,
-    time: 0,
-    older: NONE,
-    chunk: 0,
-};
-
 /// The buffered rows of one join side that can still match.
 #[derive(Debug)]
 pub(super) struct JoinBuffer {
     rows: RowBuffer,
-    /// A ring buffer whose length is a power of two. Row `n` is at index `n % links.len()`, here and in `matched`.
-    links: Vec<Link>,
+    /// Row `n` is at index `n - first_live`, here and in `matched`.
+    links: VecDeque<Link>,
     /// The newest row of each bucket.
     heads: Vec<u32>,
     /// How long a row is kept, in milliseconds after its event time. After that, only late rows of the other side could
@@ -56,7 +49,7 @@ pub(super) struct JoinBuffer {
     /// True for an outer side, whose unmatched rows are emitted when they expire.
     outer: bool,
     /// For an outer side: which rows have matched.
-    matched: Vec<bool>,
+    matched: VecDeque<bool>,
     /// For an outer side: the expiry time of each row.
     expiry_queue: BinaryHeap<Reverse<(EventTime, u32)>>,
     first_live: u32,
@@ -74,14 +67,14 @@ impl JoinBuffer {
     pub(super) fn new(retention_ms: i64, outer: bool) -> JoinBuffer {
         JoinBuffer {
             rows: RowBuffer::new(NONE + 1),
-            links: Vec::new(),
+            links: VecDeque::new(),
             heads: Vec::new(),
             retention_ms,
             slice_bits: EventTime::BITS - 1,
             only_chunk: None,
             sealed: None,
             outer,
-            matched: Vec::new(),
+            matched: VecDeque::new(),
             expiry_queue: BinaryHeap::new(),
             first_live: NONE + 1,
             first_dirty_row: NONE + 1,
@@ -141,27 +134,24 @@ impl JoinBuffer {
         (self.rows.end() - self.first_live) as usize
     }
 
-    fn ring_index(&self, row: u32) -> usize {
-        row as usize & (self.links.len() - 1)
+    fn index(&self, row: u32) -> usize {
+        (row - self.first_live) as usize
     }
 
     pub(super) fn link(&self, row: u32) -> &Link {
-        &self.links[self.ring_index(row)]
+        &self.links[self.index(row)]
     }
 
     pub(super) fn slice_of(&self, time: EventTime) -> i64 {
         time >> self.slice_bits
     }
 
-    /// The factor is odd, so neighbouring slices of one key never share a bucket.
-    fn bucket(&self, hash: u64, slice: i64) -> usize {
-        let spread = (slice as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        hash.wrapping_add(spread) as usize & self.heads.len().wrapping_sub(1)
-    }
-
     /// The newest row in the bucket of a hash and a time slice. Check it with [`JoinBuffer::contains`].
     pub(super) fn newest(&self, hash: u64, slice: i64) -> u32 {
-        self.heads.get(self.bucket(hash, slice)).copied().unwrap_or(NONE)
+        self.heads
+            .get(bucket(hash, slice, self.heads.len()))
+            .copied()
+            .unwrap_or(NONE)
     }
 
     /// Returns true if `row` has not been evicted.
@@ -174,8 +164,9 @@ impl JoinBuffer {
         if additional > (u32::MAX - self.rows.end()) as usize {
             self.compact(|_, _| true)?;
         }
+        self.links.reserve(additional);
         let slots = (self.len() + additional).next_power_of_two().max(16);
-        if slots <= self.links.len() {
+        if 2 * slots <= self.heads.len() {
             return Ok(());
         }
         if u32::try_from(slots).is_err() {
@@ -183,30 +174,22 @@ impl JoinBuffer {
                 "a join side exceeds the limit of 2 billion rows per worker".to_owned(),
             ));
         }
-        let rows = self.first_live..self.rows.end();
-        let mut links = vec![NO_LINK; slots];
-        let mut matched = vec![false; if self.outer { slots } else { 0 }];
-        for row in rows.clone() {
-            let (from, to) = (self.ring_index(row), row as usize & (slots - 1));
-            links[to] = self.links[from];
-            if self.outer {
-                matched[to] = self.matched[from];
-            }
-        }
-        (self.links, self.matched) = (links, matched);
-        self.heads = vec![NONE; 2 * slots];
-        for row in rows {
-            self.chain(row);
-        }
+        // Reusing the memory saves half of the page faults.
+        self.heads.clear();
+        self.heads.resize(2 * slots, NONE);
+        self.chain_from(self.first_live);
         Ok(())
     }
 
-    /// Links a row in as the head of its bucket.
-    fn chain(&mut self, row: u32) {
-        let ring_index = self.ring_index(row);
-        let Link { hash, time, .. } = self.links[ring_index];
-        let bucket = self.bucket(hash, self.slice_of(time));
-        self.links[ring_index].older = std::mem::replace(&mut self.heads[bucket], row);
+    /// Links each row from `first` on in as the head of its bucket. The loop is short, so that its cache misses overlap.
+    fn chain_from(&mut self, first: u32) {
+        let start = self.index(first);
+        let heads = &mut self.heads[..];
+        let slice_bits = self.slice_bits;
+        for (link, row) in self.links.range_mut(start..).zip(first..) {
+            let bucket = bucket(link.hash, link.time >> slice_bits, heads.len());
+            link.older = std::mem::replace(&mut heads[bucket], row);
+        }
     }
 
     /// Appends rows with their hashes and optional event times. Returns the first new row number.
@@ -220,23 +203,22 @@ impl JoinBuffer {
         let first = self.rows.end();
         let (chunk, from) = self.rows.push(batch);
         for row in from.max(self.first_live)..first {
-            let ring_index = self.ring_index(row);
-            self.links[ring_index].chunk = chunk;
+            let index = self.index(row);
+            self.links[index].chunk = chunk;
         }
-        for (offset, (row, &hash)) in (first..).zip(hashes).enumerate() {
-            let ring_index = self.ring_index(row);
-            self.links[ring_index] = Link {
-                hash,
-                time: times.map_or(0, |times| times[offset]),
-                older: NONE,
-                chunk,
-            };
-            if self.outer {
-                self.matched[ring_index] = false;
+        self.links.extend(hashes.iter().enumerate().map(|(offset, &hash)| Link {
+            hash,
+            time: times.map_or(0, |times| times[offset]),
+            older: NONE,
+            chunk,
+        }));
+        self.chain_from(first);
+        if self.outer {
+            self.matched.resize(self.links.len(), false);
+            for row in first..self.rows.end() {
                 self.expiry_queue
-                    .push(Reverse((self.expiry_of(self.links[ring_index].time), row)));
+                    .push(Reverse((self.expiry_of(self.link(row).time), row)));
             }
-            self.chain(row);
         }
         Ok(first)
     }
@@ -269,12 +251,12 @@ impl JoinBuffer {
     }
 
     pub(super) fn is_matched(&self, row: u32) -> bool {
-        self.matched[self.ring_index(row)]
+        self.matched[self.index(row)]
     }
 
     pub(super) fn set_matched(&mut self, row: u32) {
-        let ring_index = self.ring_index(row);
-        if self.outer && !std::mem::replace(&mut self.matched[ring_index], true) && row < self.first_dirty_row {
+        let index = self.index(row);
+        if self.outer && !std::mem::replace(&mut self.matched[index], true) && row < self.first_dirty_row {
             self.newly_matched.push(row);
         }
     }
@@ -286,9 +268,9 @@ impl JoinBuffer {
             && expires_at <= watermark
         {
             self.expiry_queue.pop();
-            let ring_index = self.ring_index(row);
+            let index = self.index(row);
             // Mark the row as matched, so that it is not emitted again.
-            unmatched.extend((!std::mem::replace(&mut self.matched[ring_index], true)).then_some(row));
+            unmatched.extend((!std::mem::replace(&mut self.matched[index], true)).then_some(row));
         }
         unmatched.sort_unstable();
         unmatched
@@ -296,11 +278,17 @@ impl JoinBuffer {
 
     /// Evicts the expired rows at the front of the buffer. Compacts the buffer if most remaining rows have expired too.
     pub(super) fn evict_expired(&mut self, watermark: EventTime) -> Result<(), OperatorError> {
-        let previous = self.first_live;
-        while self.first_live < self.rows.end() && self.is_expired(self.link(self.first_live).time, watermark) {
-            self.first_live += 1;
-        }
-        if self.first_live > previous {
+        let expired = self
+            .links
+            .iter()
+            .take_while(|link| self.is_expired(link.time, watermark))
+            .count();
+        if expired > 0 {
+            self.first_live += expired as u32;
+            self.links.drain(..expired);
+            if self.outer {
+                self.matched.drain(..expired);
+            }
             self.rows.drop_before(self.first_live);
             self.sealed = None;
         }
@@ -378,4 +366,10 @@ impl JoinBuffer {
         let sealed = self.sealed.as_ref().map_or(0, Sealed::bytes);
         self.rows.bytes() + links + sealed + self.matched.capacity() + self.expiry_queue.capacity() * 16
     }
+}
+
+/// The factor is odd, so neighbouring slices of one key never share a bucket.
+fn bucket(hash: u64, slice: i64, buckets: usize) -> usize {
+    let spread = (slice as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    hash.wrapping_add(spread) as usize & buckets.wrapping_sub(1)
 }
