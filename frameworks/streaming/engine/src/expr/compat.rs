@@ -85,7 +85,7 @@ impl Behaviour {
 pub(crate) const CONSTANT_CHECKS: Behaviour = UnlessStoredV1;
 /// A clause or modifier that the plan cannot honour is rejected, not ignored.
 pub(crate) const CLAUSE_CHECKS: Behaviour = UnlessStoredV1;
-/// The length of a list is limited.
+/// The length of a list is limited. This is decided before the version is read, so every stored job is exempt.
 pub(crate) const LIST_LIMITS: Behaviour = UnlessStoredV1;
 /// `ORDER BY 1` is a position, not a constant.
 pub(crate) const ORDER_BY_POSITION: Behaviour = UnlessStoredV1;

@@ -7,6 +7,7 @@ mod dropped_rows;
 mod event_time;
 mod files;
 mod functions;
+mod golden_plans;
 mod joins;
 #[cfg(feature = "kafka")]
 mod kafka;

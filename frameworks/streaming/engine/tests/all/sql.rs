@@ -29,7 +29,7 @@ CREATE SINK more WITH (connector = 'blackhole');
 
 /// Compares the result of each script in a golden file with the text below it. With `UPDATE_PLANS=1` the file is
 /// rewritten instead, for review.
-fn transcript(file: &str, of: impl Fn(&str) -> String) {
+pub(crate) fn transcript(file: &str, of: impl Fn(&str) -> String) {
     let path = format!("{}/tests/all/{file}", env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(&path).unwrap();
     let (mut found, mut wrong) = (String::new(), Vec::new());

@@ -514,7 +514,9 @@ fn a_probe_of_an_interval_join_skips_the_rows_of_other_times() {
     let stored: Vec<(i64, i64)> = times.iter().map(|time| (*time, 1)).collect();
     buffer.push(rows(&stored), &[7; 4_000], Some(&times)).unwrap();
     let newest = buffer.newest(7, buffer.slice_of(2_000));
-    let chain = std::iter::successors(Some(newest), |row| Some(buffer.link(*row).older));
+    let chain = std::iter::successors(Some(newest), |row| {
+        buffer.contains(*row).then(|| buffer.link(*row).older)
+    });
     assert_eq!(chain.take_while(|row| buffer.contains(*row)).count(), 16);
 }
 
