@@ -21,6 +21,8 @@ pub use crate::deprecated::{LastWords, Trouble, last_words_key};
 
 /// The start of the text of the [`WorkerProblem`] that only reports a long download. That type has no code.
 pub(crate) const DOWNLOAD_PROGRESS: &str = "the snapshot is still being read";
+/// The place of the problem that a step takes long to write its state.
+pub(crate) const PIECES_PLACE: &str = "large snapshot";
 
 /// The status of a running job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -1,5 +1,7 @@
 //! The interface for `proffer-streaming`. **Nothing in this module is released.**
 
+pub mod sinks;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +10,9 @@ use crate::connect::{self, ConnectError};
 use crate::dataflow::Graph;
 pub use crate::dataflow::readiness::Readiness;
 use crate::plan::{Kind, Node, Plan};
+use crate::state::manifest::Manifest;
+pub use crate::state::pieces::PieceStore;
+use crate::state::{Download, Restore};
 pub use crate::update::descriptor::StateRules;
 use crate::{lower, update};
 
@@ -17,6 +22,16 @@ pub const PROBE_TIMEOUT: Duration = connect::probe::TIMEOUT;
 /// Returns the readiness that the worker of a migrated graph will report.
 pub fn readiness(graph: &Graph) -> Arc<Readiness> {
     Arc::clone(&graph.readiness)
+}
+
+/// Like [`Download::new`], but leaves large parts in the store. The result needs [`attach_store`].
+pub fn deferring_download(manifest: &Manifest, index: usize, peers: usize) -> Download {
+    Download::new(manifest, index, peers).deferring()
+}
+
+/// Lets the worker that gets `restore` read and write large state in pieces.
+pub fn attach_store(restore: &mut Restore, store: Arc<dyn PieceStore>, job: &str) {
+    restore.attach(store, job);
 }
 
 /// Returns true if a plan keeps the rows of this TABLE.

@@ -21,7 +21,9 @@ use crate::dataflow::{
 };
 use crate::key;
 use crate::sql::PlanVersion;
+use crate::state::Download;
 use crate::state::manifest::{Manifest, Report, SnapshotCollector};
+use crate::state::publication::Publication;
 use crate::state::store::{Store, StoreError};
 use crate::update::descriptor::StateRules;
 
@@ -230,7 +232,7 @@ impl Local {
         };
         let mut settings = self.settings.clone();
         settings.attempt = self.next_attempt()?;
-        let restores = self.restores(store.as_ref(), snapshot.as_ref())?;
+        let restores = self.restores(snapshot.as_ref())?;
         let restored = snapshot.as_ref().map_or(0, |manifest| manifest.epoch);
         let (sender, receiver) = mpsc::channel();
         let running = self.start(build_graph, &settings, restores, handle, &sender);
@@ -240,6 +242,9 @@ impl Local {
         running
             .join()
             .map_err(|_| LocalError::Fault("a worker thread panicked".to_owned()))?;
+        if let (Some(store), Ok(Outcome::Finished)) = (&store, &outcome) {
+            store.write_publication(&self.job, settings.attempt, &Publication::complete(dataflow::LAST))?;
+        }
         let is_killed = handle.lock().is_killed;
         if !is_killed && !matches!(outcome, Ok(Outcome::Finished)) {
             for (name, sink) in sinks.graphs(&*graph) {
@@ -281,10 +286,16 @@ impl Local {
         self.store.as_ref().map(open).transpose()
     }
 
-    fn restores(&self, store: Option<&Store>, manifest: Option<&Manifest>) -> Result<Vec<Restore>, LocalError> {
-        let restore = |index| match (store, manifest) {
-            (Some(store), Some(manifest)) => Ok(store.restore(manifest, index, self.workers)?),
-            _ => Ok(Restore::new(0, key::owned(index, self.workers))),
+    fn restores(&self, manifest: Option<&Manifest>) -> Result<Vec<Restore>, LocalError> {
+        let store = self.open_store()?.map(Arc::new);
+        let restore = |index| {
+            let mut restore = Restore::new(0, key::owned(index, self.workers));
+            let Some(store) = &store else { return Ok(restore) };
+            if let Some(manifest) = manifest {
+                restore = store.download(&mut Download::new(manifest, index, self.workers).deferring(), |_| {})?;
+            }
+            restore.attach(store.clone(), &self.job);
+            Ok(restore)
         };
         (0..self.workers).map(restore).collect()
     }

@@ -37,7 +37,7 @@ use super::rates::{self, RateMeter, now_ms};
 use super::recovery::LostProgress;
 use crate::assignment::{Assignment, Ended, VertexTotals};
 use crate::diagnostics::{Diagnostics, DroppedCount, Readiness};
-use crate::report::{Exit, Phase, Status, Stop, Vertex, WorkerError, WorkerProblem, worker_error_key};
+use crate::report::{Exit, PIECES_PLACE, Phase, Status, Stop, Vertex, WorkerError, WorkerProblem, worker_error_key};
 use crate::worker_summary::{DetailedStatus, WorkerSummary};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
@@ -53,6 +53,8 @@ pub(super) enum Input {
     Started(Thread, BTreeMap<String, Vec<String>>, Arc<internal::Readiness>),
     /// The graph cannot continue from the snapshot, and would not in another attempt either.
     Refused(String),
+    /// A piece of the snapshot cannot be read.
+    RestoreFailed(Shutdown),
     /// A dataflow event. Snapshots do not arrive here, but go directly to the writer thread.
     Dataflow(Event),
     /// An epoch is complete on this worker, and is being written.
@@ -80,6 +82,8 @@ pub(super) enum Input {
     /// The workers' hosts do not share the snapshot store.
     StoreNotShared(String),
     Panicked(String),
+    /// The process got SIGTERM, as when its agent is drained.
+    Terminated,
     HttpRequest(ControlRequest),
 }
 
@@ -122,6 +126,7 @@ pub(super) struct EventLoop {
     dataflow_commands: blocking::Sender<WorkerCommand>,
     /// True once a stop was requested.
     is_stopping: bool,
+    is_terminated: bool,
     dataflow: Option<Thread>,
     readiness: Arc<internal::Readiness>,
     /// The time of the dataflow's last event; `None` before the first and after its end.
@@ -162,6 +167,7 @@ impl EventLoop {
             phase: Phase::Starting,
             dataflow_commands,
             is_stopping: false,
+            is_terminated: false,
             dataflow: None,
             readiness: Arc::default(),
             last_dataflow_event: None,
@@ -276,6 +282,7 @@ impl EventLoop {
                 };
             }
             Input::Refused(why) => return Err(Shutdown::fatal(Exit::Program, why)),
+            Input::RestoreFailed(shutdown) => return Err(shutdown),
             Input::Dataflow(event) => return self.on_dataflow_event(event),
             Input::Complete(epoch) => self.lead.iter_mut().for_each(|lead| lead.on_epoch_complete(epoch)),
             Input::Written(report) => return self.send_to_coordinator(ToCoordinator::Written(report)),
@@ -307,6 +314,11 @@ impl EventLoop {
             }
             Input::StoreNotShared(why) => return Err(Shutdown::fatal(Exit::Usage, why)),
             Input::Panicked(text) => return Err(Shutdown::fatal(Exit::Defect, text)),
+            Input::Terminated => {
+                self.is_terminated = true;
+                self.check_termination()?;
+                return self.send_to_coordinator(ToCoordinator::Terminated);
+            }
             Input::HttpRequest(request) => return self.on_control_request(request),
         }
         Ok(())
@@ -444,6 +456,9 @@ impl EventLoop {
                     savepoint,
                 }),
                 Effect::End(ended) => {
+                    if let Some(lead) = &self.lead {
+                        lead.request_commit(CommitRequest::Publication(lead.coordinator.final_epoch()));
+                    }
                     let dropped_rows = self.diagnostics().dropped_rows;
                     self.request_commit(CommitRequest::End(ended, self.totals(), dropped_rows));
                 }
@@ -499,8 +514,18 @@ impl EventLoop {
         Ok(())
     }
 
+    /// A terminated worker uses its grace period to stop the job with a savepoint, unless none can be expected.
+    fn check_termination(&self) -> Result<(), Shutdown> {
+        if self.is_terminated && (self.metrics.vertices.is_empty() || self.problems.contains_key("masters")) {
+            tracing::warn!("terminated before a savepoint was possible; exiting so that the job can restart");
+            return Err(Exit::PeerLost.into());
+        }
+        Ok(())
+    }
+
     /// Sends heartbeats, and checks the timeouts of the peers and the dataflow.
     fn check_liveness(&mut self) -> Result<(), Shutdown> {
+        self.check_termination()?;
         let tuning = &self.assignment.tuning;
         let silence = Duration::from_millis(tuning.silence_ms);
         let stall = Duration::from_millis(tuning.stall_ms);
@@ -520,6 +545,10 @@ impl EventLoop {
             .find(|(_, last_heard)| now.duration_since(**last_heard) > silence)
         {
             return Err(peer_lost(*worker, "heartbeat timeout"));
+        }
+        // The dataflow waits for the store, and a restart would only repeat that.
+        if self.problems.contains_key(PIECES_PLACE) {
+            self.last_dataflow_event = self.last_dataflow_event.and(Some(now));
         }
         if self
             .last_dataflow_event

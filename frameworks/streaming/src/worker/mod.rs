@@ -18,10 +18,11 @@
 //! | `commit` | snapshot commits in the masters' state |
 //! | `recovery` | restoring the attempt's snapshot |
 //! | `snapshots`, `shared_store`, `watchdog` | writing snapshots, checking that the store is shared, and detecting a hung store |
+//! | `pieces` | reading and writing large state |
 //! | `port`, `handshake`, `connections` | the connection mesh |
 //! | `encryption`, `data_stream` | authentication and TLS between workers |
 //! | `control_messages` | messages to and from worker 0 |
-//! | `cleanup` | ending the transactions of a cancelled or failed job |
+//! | `cleanup` | ending the transactions that earlier attempts left open |
 //! | `probing` | checking the connectors of an update |
 //! | `rates`, `memory` | metrics |
 //! | `http_api` | the status and control API |
@@ -56,6 +57,7 @@ mod handshake;
 mod http_api;
 mod lead;
 mod memory;
+mod pieces;
 mod port;
 mod probing;
 mod rates;
@@ -91,6 +93,7 @@ use self::data_stream::DataStream;
 use self::event_loop::{EventLoop, Input, Shutdown};
 use self::handshake::{JOB_BYTES_MAX, WorkerId};
 use self::http_api::HttpApi;
+use self::pieces::RetryingStore;
 use self::port::Acceptor;
 use self::recovery::Start;
 pub use self::snapshots::SNAPSHOT_WRITE;
@@ -200,6 +203,11 @@ type Build = dyn Fn() -> Result<Graph, String> + Send + Sync;
 async fn run_worker(assignment: Assignment, identity: LocalWorker, masters: Masters, build: Arc<Build>) -> Exit {
     let (input_tx, inputs) = mpsc::unbounded_channel();
     exit::install_panic_hook(input_tx.clone());
+    let signal_tx = input_tx.clone();
+    tokio::spawn(async move {
+        crate::platform::terminated().await;
+        let _ = signal_tx.send(Input::Terminated);
+    });
     let state = State::of(masters, &*assignment.namespace).timeout(MASTERS_TIMEOUT);
     let (commands_tx, commands) = blocking::channel();
     let mut event_loop = EventLoop::new(assignment.clone(), state, inputs, input_tx.clone(), commands_tx);
@@ -247,12 +255,13 @@ async fn start(
     };
     tokio::spawn(Acceptor::new(identity.clone(), incoming_tx, http_api).serve(listener));
 
-    let restored = restore(assignment.clone(), deadline, &input_tx);
+    let restored = restore(assignment.clone(), deadline, Arc::clone(&build), &input_tx);
     let silence = Duration::from_millis(assignment.tuning.silence_ms);
     let connecting = connections::connect(&identity, &assignment.peers, &mut incoming, deadline, silence);
     let mesh = event_loop.run_until(connecting).await?.map_err(mesh_failure)?;
     tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?started_at.elapsed(), "connected to all peers");
     event_loop.connect(mesh.control);
+    let pieces = Arc::new(RetryingStore::new(assignment, &input_tx));
     let begin = spawn_dataflow(assignment, mesh.data, input_tx, commands)?;
     event_loop.run_until(probing::before_start(assignment)).await??;
     let restored = event_loop.run_until(restored).await?;
@@ -268,6 +277,7 @@ async fn start(
     let (_, planner) = build().map_err(|error: String| Shutdown::fatal(Exit::Program, error))?;
     event_loop.set_planner(planner);
     restore.continue_with(planner);
+    internal::attach_store(&mut restore, pieces, &assignment.job);
     let build: Arc<Build> = Arc::new(move || build().map(|(graph, _)| graph));
     tracing::info!(epoch = restore.epoch(), took = ?started_at.elapsed(), "starting the dataflow");
     let _ = begin.send((restore, build));
@@ -278,11 +288,19 @@ async fn start(
 fn restore(
     assignment: Assignment,
     deadline: Instant,
+    build: Arc<Build>,
     input_tx: &mpsc::UnboundedSender<Input>,
 ) -> oneshot::Receiver<Result<Start, Shutdown>> {
     let (done, restored) = oneshot::channel();
     let report_problem = problem_reporter("restore", input_tx);
-    thread::spawn(move || drop(done.send(recovery::restore(&assignment, deadline.into_std(), report_problem))));
+    thread::spawn(move || {
+        drop(done.send(recovery::restore(
+            &assignment,
+            deadline.into_std(),
+            &*build,
+            report_problem,
+        )))
+    });
     restored
 }
 

@@ -16,16 +16,18 @@ use std::time::{Duration, Instant};
 
 use proffer_errors::with_causes;
 use proffer_stream_engine::dataflow::Restore;
+use proffer_stream_engine::internal::sinks;
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::Download;
 use proffer_stream_engine::state::manifest::attempt_of;
 use proffer_stream_engine::state::store::{Store, StoreError};
-use proffer_stream_engine::{job_id, key};
+use proffer_stream_engine::{internal, job_id, key};
 use serde::{Deserialize, Serialize};
 
 use super::event_loop::Shutdown;
 use super::snapshots::{SLOW_OPERATION_THRESHOLD, open};
 use super::watchdog::{Operation, Watchdog};
+use super::{Build, cleanup};
 use crate::assignment::{Assignment, CommitEntry, Ended, RESET_VARIABLE};
 use crate::report::{DOWNLOAD_PROGRESS, Exit, UNREADABLE_SNAPSHOT};
 
@@ -113,13 +115,13 @@ fn supersedes(record: &CommitEntry, entry: &CommitEntry) -> bool {
     record.manifest != entry.manifest && (record.attempt, record.epoch) > (written_by, entry.epoch)
 }
 
-/// Returns the manifest path of the last snapshot that was committed before this cleanup task. If the masters were
-/// restored from a backup, only the store knows it.
+/// Returns the manifest path of the last snapshot that was committed before this cleanup task. Only the store knows it
+/// if the masters were restored from a backup, or if the job was about to return to a savepoint.
 pub(super) fn manifest_for_cleanup(assignment: &Assignment, store: &Store) -> Result<Option<String>, StoreError> {
     let (_, record) = store.read_commit_record::<CommitRecord>(&assignment.job)?;
     let recorded = record.map(|record| record.current);
-    let newer = recorded
-        .filter(|recorded| recorded.attempt + 1 == assignment.attempt && supersedes(recorded, &assignment.begin));
+    let newer =
+        recorded.filter(|recorded| recorded.attempt < assignment.attempt && supersedes(recorded, &assignment.begin));
     Ok(newer.as_ref().unwrap_or(&assignment.begin).manifest.clone())
 }
 
@@ -135,24 +137,49 @@ impl LostProgress {
     }
 }
 
-/// Reads this worker's part of the attempt's snapshot. Blocks while the store fails or is slow, and reports that
-/// through `report_problem`. Workers other than 0 wait until `deadline` for missing objects.
+/// Reads the manifest and the small parts of the attempt's snapshot. Blocks while the store fails or is slow, and
+/// reports that through `report_problem`.
 pub(super) fn restore(
     assignment: &Assignment,
     deadline: Instant,
+    build: &Build,
     report_problem: impl Fn(Option<String>) + Send + 'static,
 ) -> Result<Start, Shutdown> {
     let watchdog = Watchdog::start(&assignment.store, SLOW_OPERATION_THRESHOLD, report_problem);
     let operation = watchdog.begin();
     let is_coordinator = assignment.index == 0;
-    let (mut store, mut download, mut missing_since) = (None, None, None);
+    let mut store = None;
+    let mut download = None;
     loop {
-        let opened = open(&mut store, &assignment.store);
-        match opened.and_then(|store| try_restore(assignment, store, &mut download, &operation)) {
-            Ok(Start::Outdated(_)) if !is_coordinator && Instant::now() >= deadline => return Err(Exit::Fenced.into()),
+        let read = || {
+            try_restore(
+                assignment,
+                open(&mut store, &assignment.store)?,
+                &mut download,
+                &operation,
+            )
+        };
+        match retry_reading(assignment, deadline, &operation, read)? {
+            Start::Outdated(_) if !is_coordinator && Instant::now() >= deadline => return Err(Exit::Fenced.into()),
             // Keep waiting: exiting now would make worker 0 exit before it has corrected the masters' commit entry.
-            Ok(Start::Outdated(_)) if !is_coordinator => {}
-            Ok(start) => return Ok(start),
+            Start::Outdated(_) if !is_coordinator => thread::sleep(RETRY_DELAY),
+            start => return Ok(start),
+        }
+    }
+}
+
+/// Retries a read until it succeeds or fails for good. Workers other than 0 wait until `deadline` for missing objects.
+pub(super) fn retry_reading<T>(
+    assignment: &Assignment,
+    deadline: Instant,
+    operation: &Operation<'_>,
+    mut read: impl FnMut() -> Result<T, StoreError>,
+) -> Result<T, Shutdown> {
+    let is_coordinator = assignment.index == 0;
+    let mut missing_since = None;
+    loop {
+        match read() {
+            Ok(value) => return Ok(value),
             Err(error) if error.is_not_found() => {
                 let since = *missing_since.get_or_insert_with(Instant::now);
                 if is_coordinator && since.elapsed() >= MISSING_TIMEOUT {
@@ -175,6 +202,7 @@ pub(super) fn restore(
 fn try_restore(
     assignment: &Assignment,
     store: &Store,
+    build: &Build,
     download: &mut Option<(Download, PlanVersion)>,
     operation: &Operation<'_>,
 ) -> Result<Start, StoreError> {
@@ -193,14 +221,23 @@ fn try_restore(
     }
     let recorder = CommitRecorder::of(assignment);
     if let Some(recorder) = recorder {
-        let (highest, record) = store.read_commit_record(job)?;
-        if let Some(lost_progress) = recorder.find_lost_progress(begin, highest, record) {
+        let (highest, record) = store.read_commit_record::<CommitRecord>(job)?;
+        if let Some(lost_progress) = recorder.find_lost_progress(begin, highest, record.clone()) {
             return Ok(Start::Outdated(lost_progress));
+        }
+        // This attempt's own record will hide the latest snapshot.
+        if let Some(record) = record.filter(|record| *index == 0 && record.began != recorder.began) {
+            let abandoned = record
+                .current
+                .manifest
+                .as_deref()
+                .filter(|_| supersedes(&record.current, begin));
+            cleanup::before_start(assignment, store, abandoned, build)?;
         }
     }
     if let (None, Some(path)) = (&download, &begin.manifest) {
         let (manifest, version) = store.read_versioned(path)?;
-        *download = Some((Download::new(&manifest, *index, peers), version));
+        *download = Some((internal::deferring_download(&manifest, *index, peers), version));
     }
     if let Some(recorder) = recorder.filter(|_| *index == 0) {
         store.write_commit_record(job, assignment.attempt, recorder.record(begin))?;
@@ -208,15 +245,26 @@ fn try_restore(
     let Some((download, version)) = download else {
         return Ok(Start::Restored(Restore::new(0, key::owned(*index, peers)), None));
     };
+    Ok(Start::Restored(
+        finish_download(store, download, operation)?,
+        Some(*version),
+    ))
+}
+
+/// Continues a download to its end, and reports its progress if it is slow.
+pub(super) fn finish_download(
+    store: &Store,
+    download: &mut Download,
+    operation: &Operation<'_>,
+) -> Result<Restore, StoreError> {
     let mut report_at = Instant::now() + PROGRESS_INTERVAL;
-    let restore = store.download(download, |download| {
+    store.download(download, |download| {
         if Instant::now() >= report_at {
             report_at = Instant::now() + PROGRESS_INTERVAL;
             let (received, total) = download.progress();
             operation.report(format!("{DOWNLOAD_PROGRESS}: {received} of {total} bytes"));
         }
-    })?;
-    Ok(Start::Restored(restore, Some(*version)))
+    })
 }
 
 /// Adds the remedy for a directory that the task may not write.

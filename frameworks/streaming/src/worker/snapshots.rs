@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use proffer_errors::with_causes;
 use proffer_faults::Failpoint;
 use proffer_stream_engine::dataflow::WrittenEpoch;
+use proffer_stream_engine::internal::sinks::record_publication;
 use proffer_stream_engine::sql::PlanVersion;
 use proffer_stream_engine::state::manifest::{Manifest, Report, attempt_of};
 use proffer_stream_engine::state::store::{Store, StoreError};
@@ -30,7 +31,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 pub const SNAPSHOT_WRITE: Failpoint = Failpoint("streaming-snapshot-before-write");
 
 /// Retries until the operation succeeds. The watchdog reports failures and hangs.
-fn retry<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
+pub(super) fn retry<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
     let mut delay = RETRY_DELAY;
     let operation = watchdog.begin();
     loop {
@@ -83,6 +84,8 @@ pub(super) enum StoreTask {
     WriteManifest(Manifest, PlanVersion, oneshot::Sender<Result<String, String>>),
     /// Write the *commit record*: a copy of the masters' entry that names the latest committed snapshot.
     Record(Vec<u8>, oneshot::Sender<()>),
+    /// Write the *publication record*: all output up to this epoch is published.
+    Publication(u64, oneshot::Sender<()>),
     /// Delete the files that neither this snapshot nor the savepoints at these paths need.
     Sweep(Manifest, Vec<String>),
 }
@@ -114,6 +117,12 @@ pub(super) fn manifest_writer(
                 StoreTask::Record(record, reply) => {
                     let write = || open(&mut store, &location)?.write_commit_record(&job, attempt, record.clone());
                     retry(&watchdog, write);
+                    let _ = reply.send(());
+                }
+                StoreTask::Publication(epoch, reply) => {
+                    retry(&watchdog, || {
+                        record_publication(open(&mut store, &location)?, &job, attempt, epoch)
+                    });
                     let _ = reply.send(());
                 }
                 StoreTask::Sweep(manifest, savepoints) => {

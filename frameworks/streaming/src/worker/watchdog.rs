@@ -55,8 +55,13 @@ impl Watchdog {
 
     /// Starts to watch an operation. Operations do not overlap.
     pub(super) fn begin(&self) -> Operation<'_> {
-        let _ = self.0.send(Progress::Started);
+        self.set_busy(true);
         Operation(self)
+    }
+
+    /// Starts or ends an operation that has no scope.
+    pub(super) fn set_busy(&self, is_busy: bool) {
+        let _ = self.0.send(if is_busy { Progress::Started } else { Progress::Ended });
     }
 }
 
@@ -69,6 +74,6 @@ impl Operation<'_> {
 
 impl Drop for Operation<'_> {
     fn drop(&mut self) {
-        let _ = self.0.0.send(Progress::Ended);
+        self.0.set_busy(false);
     }
 }

@@ -57,8 +57,8 @@ use timely::worker::Worker;
 
 pub use self::alignment::PAUSE_PREFIX;
 use self::backpressure::Credit;
-pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;
+pub(crate) use self::cleanup::{OpenedSinks, clean_up_all};
 use self::context::{ReadLimit, WorkerContext};
 pub use self::dropped_rows::{DroppedRowCounters, DroppedRows};
 pub(crate) use self::former_sinks::FormerSink;
@@ -79,6 +79,7 @@ use crate::connect::ConnectError;
 #[allow(deprecated)]
 pub use crate::deprecated::{Loss, Losses, Measures, Order};
 use crate::key;
+use crate::state::pieces::Uploads;
 pub use crate::state::{LAST, Restore, WrittenEpoch, WrittenPart};
 
 /// The settings of a worker.
@@ -181,7 +182,10 @@ pub fn run(
     let credit = Rc::new(Credit::new(settings.credit_bytes));
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());
-    let tracker = SnapshotTracker::new(restored, owned, restore.is_chained());
+    let mut tracker = SnapshotTracker::new(restored, owned, restore.is_chained());
+    if let Some(store) = restore.store.clone() {
+        tracker.upload_with(Uploads::new(store, settings.attempt, worker.index()));
+    }
     let dependencies = source_dependencies::dependencies(&graph);
     let shared = WorkerContext {
         job: crate::job_id::name(&settings.job).into(),
@@ -213,7 +217,7 @@ pub fn run(
     shared.former_sinks.replace(FormerSinks::new(settings, &shared));
     let readiness = Arc::clone(&graph.readiness);
     let built = build::build(worker, graph, settings, &shared);
-    // The vertices have their state now, and the snapshot is about as large.
+    // The vertices have their state now.
     drop(shared.restore.take());
     shared.alignment.attach(&shared.meters.borrow());
     // Sources hold a clone of `shared`, so take them out to avoid a reference cycle.
@@ -328,6 +332,9 @@ impl ControlLoop<'_> {
                 Ok(WorkerCommand::Stop) | Err(mpsc::TryRecvError::Disconnected) => return Some(End::Stopped),
                 Err(mpsc::TryRecvError::Empty) => break,
             }
+        }
+        if let Some(error) = self.shared.tracker.borrow().upload_error() {
+            return Some(End::Fault(error));
         }
         let next = || self.shared.tracker.borrow_mut().complete();
         while let Some(written) = next() {

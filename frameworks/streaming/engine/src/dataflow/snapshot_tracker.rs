@@ -3,18 +3,20 @@
 //! changes.
 //!
 //! Each participant delivers its parts in epoch order, at its own pace. An epoch is complete when every participant has
-//! delivered it.
+//! delivered it, and its [pieces](crate::state::pieces) are durable.
 //!
 //! A base is written once the deltas are half as large as the last one, so its cost is proportional to the changes.
 //! Until then, small deltas are merged into [bundles](chain) of growing size, as in a log-structured merge tree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::state::manifest::PartLocation;
+use crate::state::pieces::{Pieces, Uploads};
 use crate::state::{LAST, Writer, WrittenEpoch, WrittenPart, chain};
 
-/// The maximum number of stored parts after a base.
+/// The maximum number of stored deltas and bundles after a base.
 const PARTS_MAX: usize = 100;
 /// A base may be followed by one delta for this many of its bytes, which bounds the time of a restore.
 const BASE_BYTES_PER_DELTA: usize = 4_096;
@@ -47,6 +49,8 @@ struct Tail {
     bytes: usize,
     /// The stored parts that have these deltas, oldest first.
     runs: Vec<Run>,
+    /// True if a bundle must keep the deltas apart.
+    has_unmergeable: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -65,7 +69,12 @@ impl Participant {
 
     /// Adds a delta to the tail, and returns the part to store: the delta, or a bundle that ends with it.
     fn merge(&mut self, epoch: u64, delta: WrittenPart) -> WrittenPart {
-        let Tail { deltas, bytes, runs } = &mut self.tail;
+        let Tail {
+            deltas,
+            bytes,
+            runs,
+            has_unmergeable,
+        } = &mut self.tail;
         let mut run = Run {
             level: 0,
             start: deltas.len(),
@@ -85,7 +94,8 @@ impl Participant {
         let run = if is_full { runs[0] } else { run };
         let part = match &deltas[run.start..] {
             [delta] => delta.clone(),
-            deltas => chain::bundle(&self.name, run.first_epoch, deltas),
+            deltas if *has_unmergeable => chain::bundle(&self.name, run.first_epoch, deltas),
+            deltas => chain::bundle(&self.name, run.first_epoch, &[chain::merge(&self.name, deltas)]),
         };
         if is_full {
             self.tail = Tail::default();
@@ -104,6 +114,7 @@ pub(super) struct SnapshotTracker {
     key_groups: Range<usize>,
     reported_epoch: u64,
     may_bundle: bool,
+    uploads: Option<Arc<Uploads>>,
 }
 
 impl SnapshotTracker {
@@ -116,7 +127,18 @@ impl SnapshotTracker {
             key_groups,
             reported_epoch: restored_epoch,
             may_bundle,
+            uploads: None,
         }
+    }
+
+    /// Makes operators write large state in pieces.
+    pub(super) fn upload_with(&mut self, uploads: Uploads) {
+        self.uploads = Some(Arc::new(uploads));
+    }
+
+    /// The error of a failed upload, after which no epoch completes.
+    pub(super) fn upload_error(&self) -> Option<String> {
+        self.uploads.as_ref()?.error()
     }
 
     /// Registers a participant. All must be registered before the first delivery.
@@ -129,15 +151,18 @@ impl SnapshotTracker {
         self.participants.len() - 1
     }
 
-    /// Lets a participant continue a restored chain, which starts with a base and has `count` bases and deltas.
+    /// Lets a participant continue a restored chain, which starts with a base and was restored as `count` parts.
     pub(super) fn inherit(&mut self, participant: usize, chain: Vec<PartLocation>, count: usize) {
         let participant = &mut self.participants[participant];
-        let mut lengths = chain.iter().map(|part| part.length as usize);
+        let lengths: Vec<usize> = chain
+            .chunk_by(|one, other| one.epoch == other.epoch)
+            .map(bytes_of)
+            .collect();
         participant.has_base = true;
-        participant.base_bytes = lengths.next().unwrap_or(0);
-        participant.sealed_parts = lengths.len();
-        participant.delta_bytes = lengths.sum();
-        participant.delta_count = count.saturating_sub(1);
+        participant.base_bytes = lengths[0];
+        participant.sealed_parts = lengths.len() - 1;
+        participant.delta_bytes = lengths[1..].iter().sum();
+        participant.delta_count = participant.sealed_parts + count.saturating_sub(chain.len());
         participant.inheritance = Some(chain::inheritance(&participant.name, &chain));
     }
 
@@ -148,7 +173,11 @@ impl SnapshotTracker {
             || participant.sealed_parts + participant.tail.runs.len() >= PARTS_MAX
             || participant.delta_count >= participant.deltas_max()
             || participant.delta_bytes * 2 > participant.base_bytes;
-        Writer::new(base, epoch, self.key_groups.clone())
+        let pieces = self
+            .uploads
+            .clone()
+            .map(|uploads| Pieces::new(uploads, &participant.name, epoch));
+        Writer::new(base, epoch, self.key_groups.clone()).uploading(pieces)
     }
 
     /// Records a participant's part for the epoch of `writer`, and acknowledges all later epochs up to and including
@@ -164,15 +193,10 @@ impl SnapshotTracker {
         if !base && writer.is_empty() {
             return;
         }
-        let (mut bytes, groups) = writer.finish();
-        bytes.shrink_to_fit();
-        let length = bytes.len();
-        let mut part = WrittenPart {
-            participant: participant.name.clone(),
-            base,
-            groups,
-            bytes: bytes.into(),
-        };
+
+        participant.tail.has_unmergeable |= !writer.is_mergeable();
+        let (uploaded, mut part) = writer.finish_pieces(&participant.name);
+        let length = bytes_of(&uploaded) + part.bytes.len();
         if base {
             *participant = Participant {
                 name: std::mem::take(&mut participant.name),
@@ -184,12 +208,19 @@ impl SnapshotTracker {
         } else {
             participant.delta_bytes += length;
             participant.delta_count += 1;
-            match self.may_bundle && participant.deltas_max() > PARTS_MAX {
-                true => part = participant.merge(epoch, part),
-                false => participant.sealed_parts += 1,
+            if self.may_bundle && participant.deltas_max() > PARTS_MAX && uploaded.is_empty() {
+                part = participant.merge(epoch, part);
+            } else {
+                // No bundle may replace a delta that it does not contain.
+                participant.sealed_parts += std::mem::take(&mut participant.tail).runs.len() + 1;
             }
         }
-        self.parts.entry(epoch).or_default().push(part);
+
+        let parts = self.parts.entry(epoch).or_default();
+        if !uploaded.is_empty() {
+            parts.push(chain::inheritance(&participant.name, &uploaded));
+        }
+        parts.push(part);
     }
 
     /// Returns the next complete epoch with its new parts. Skips epochs without changes, except for the newest.
@@ -207,6 +238,9 @@ impl SnapshotTracker {
             return None;
         }
         let epoch = self.parts.keys().next().map_or(newest, |epoch| newest.min(*epoch));
+        if self.uploads.as_ref().is_some_and(|uploads| !uploads.are_durable(epoch)) {
+            return None;
+        }
         self.reported_epoch = epoch;
         Some(WrittenEpoch {
             epoch,
@@ -215,9 +249,63 @@ impl SnapshotTracker {
     }
 }
 
+fn bytes_of(parts: &[PartLocation]) -> usize {
+    parts.iter().map(|part| part.length as usize).sum()
+}
+
 #[cfg(test)]
 mod tests {
+    use std::sync::{Mutex, mpsc};
+    use std::time::Duration;
+
+    use proffer_skip::wait::Wait;
+
     use super::*;
+    use crate::state::pieces::{JobStore, PieceStore};
+    use crate::state::store::StoreError;
+    use crate::state::{Download, Restore};
+
+    /// A store whose writes wait for their result.
+    #[derive(Debug)]
+    struct SlowStore(Mutex<mpsc::Receiver<Result<(), StoreError>>>);
+
+    impl PieceStore for SlowStore {
+        fn write_piece(&self, _: &str, _: bytes::Bytes) -> Result<(), StoreError> {
+            self.0.lock().unwrap().recv().unwrap()
+        }
+
+        fn read_piece(&self, _: &mut Download) -> Result<Restore, String> {
+            unreachable!("the tracker only writes")
+        }
+    }
+
+    #[test]
+    fn an_epoch_is_complete_only_when_its_pieces_are_durable() {
+        for result in [Ok(()), Err(StoreError::Runtime(std::io::ErrorKind::Other.into()))] {
+            let (results, receiver) = mpsc::channel();
+            let mut tracker = SnapshotTracker::new(0, 0..2, true);
+            let store = JobStore {
+                pieces: Arc::new(SlowStore(receiver.into())),
+                job: "job".to_owned(),
+            };
+            tracker.upload_with(Uploads::new(store, 1, 0));
+            let one = tracker.add("one");
+            let mut writer = tracker.writer(one, 1);
+            writer.allow_division();
+            writer.block(0, |bytes| bytes.extend_from_slice(&vec![0; 2 << 20]));
+            writer.block(1, |bytes| bytes.push(0));
+            tracker.deliver(one, 1, writer);
+            assert_eq!(tracker.complete(), None);
+
+            let is_durable = result.is_ok();
+            results.send(result).unwrap();
+            let outcome = Wait::up_to(Duration::from_secs(60)).blocking("the upload", || {
+                let outcome = tracker.complete().map(|_| Ok(())).or(tracker.upload_error().map(Err));
+                outcome.ok_or_else(String::new)
+            });
+            assert_eq!(outcome.is_ok(), is_durable);
+        }
+    }
 
     fn deliver(tracker: &mut SnapshotTracker, participant: usize, epoch: u64, byte: u8) {
         let mut writer = tracker.writer(participant, if epoch == LAST { 7 } else { epoch });

@@ -87,17 +87,16 @@ impl Stage {
             false => key::owned(shared.index, shared.peers),
         });
         let participant = operator.is_stateful().then(|| shared.tracker.borrow_mut().add(&name));
-        for part in restore.parts(&name) {
-            operator.restore(&part?).map_err(|error| error.to_string())?;
-        }
+        let mut part_count = 0;
+        restore.for_each_part(&name, |part| {
+            part_count += 1;
+            operator.restore(&part).map_err(|error| error.to_string())
+        })?;
         if let Some((participant, chain)) = participant.zip(restore.chain(&name))
-            && !shared.migration.pauses_sources()
+            && !shared.migration.truncations.contains_key(&name)
             && operator.continue_snapshot()
         {
-            shared
-                .tracker
-                .borrow_mut()
-                .inherit(participant, chain, restore.count(&name));
+            shared.tracker.borrow_mut().inherit(participant, chain, part_count);
         }
         drop(restore);
         if let Some(port) = shared.migration.truncations.get(&name) {

@@ -151,7 +151,7 @@ impl Operator for FirstRows {
             false if changed.is_empty() => return Ok(()),
             false => changed,
         };
-        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.header(|bytes| bytes.push(FORMAT_VERSION));
         write_blocks(writer, &self.groups.by_key_group(slots), &[], |slot, bytes| {
             self.groups.serialize(slot as usize, bytes);
             bytes.extend_from_slice(&self.first_seen[slot as usize].to_le_bytes());

@@ -148,7 +148,7 @@ impl Operator for FinalRows {
             return Ok(());
         }
         rows.sort_unstable_by_key(|(row, state)| (state.group, *row));
-        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.header(|bytes| bytes.push(FORMAT_VERSION));
         for rows in rows.chunk_by(|(_, one), (_, other)| one.group == other.group) {
             writer.block(rows[0].1.group, |bytes| {
                 for (row, state) in rows {
@@ -171,6 +171,11 @@ impl Operator for FinalRows {
             self.deserialize(*group, block).ok_or_else(corrupt_state)?;
         }
         Ok(())
+    }
+
+    fn continue_snapshot(&mut self) -> bool {
+        self.rows.values_mut().for_each(|state| state.changed = false);
+        true
     }
 
     fn state_bytes(&self) -> usize {

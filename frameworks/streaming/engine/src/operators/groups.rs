@@ -21,6 +21,7 @@ use crate::state::codec::{Reader, put_bytes};
 
 /// The slot of a key that is not in the table.
 pub(crate) const NO_SLOT: u32 = u32::MAX;
+const KEYS_PER_CHUNK: usize = 1_024;
 
 /// Assigns each key a slot (0, 1, 2, …) in order of first appearance.
 #[derive(Debug)]
@@ -216,7 +217,7 @@ impl Groups {
             Table::Integer(integers) => integers.buckets.capacity() * 4 + integers.keys.capacity() * 8,
             Table::Encoded(rows) => {
                 rows.table.capacity() * 5
-                    + rows.bytes.capacity()
+                    + rows.chunks.iter().map(Vec::capacity).sum::<usize>()
                     + rows.ends.capacity() * 8
                     + rows.hashes.capacity() * 8
             }
@@ -389,7 +390,9 @@ struct EncodedKeys {
     types: Vec<DataType>,
     converter: RowConverter,
     table: HashTable<u32>,
-    bytes: Vec<u8>,
+    /// The keys of each [`KEYS_PER_CHUNK`] slots. A single buffer would need twice its size whenever it grows.
+    chunks: Vec<Vec<u8>>,
+    /// The end of each key in its chunk.
     ends: Vec<usize>,
     hashes: Vec<u64>,
 }
@@ -410,7 +413,7 @@ impl EncodedKeys {
             types: types.to_vec(),
             converter: RowConverter::new(fields).expect("the row format supports all planned key types"),
             table: HashTable::new(),
-            bytes: Vec::new(),
+            chunks: Vec::new(),
             ends: Vec::new(),
             hashes: Vec::new(),
         }
@@ -448,8 +451,16 @@ impl EncodedKeys {
             return slot;
         }
         let slot = self.ends.len() as u32;
-        self.bytes.extend_from_slice(key);
-        self.ends.push(self.bytes.len());
+        if self.ends.len().is_multiple_of(KEYS_PER_CHUNK) {
+            // An allocator may keep the spare capacity of a buffer that shrinks, so the full chunk is a copy.
+            let mut buffer = self.chunks.pop().unwrap_or_default();
+            self.chunks.extend((slot > 0).then(|| buffer.clone()));
+            buffer.clear();
+            self.chunks.push(buffer);
+        }
+        let chunk = &mut self.chunks[slot as usize / KEYS_PER_CHUNK];
+        chunk.extend_from_slice(key);
+        self.ends.push(chunk.len());
         self.hashes.push(hash);
         let hashes = &self.hashes;
         self.table.insert_unique(hash, slot, |&slot| hashes[slot as usize]);
@@ -457,8 +468,12 @@ impl EncodedKeys {
     }
 
     fn key(&self, slot: usize) -> &[u8] {
-        let start = if slot == 0 { 0 } else { self.ends[slot - 1] };
-        &self.bytes[start..self.ends[slot]]
+        let start = if slot.is_multiple_of(KEYS_PER_CHUNK) {
+            0
+        } else {
+            self.ends[slot - 1]
+        };
+        &self.chunks[slot / KEYS_PER_CHUNK][start..self.ends[slot]]
     }
 
     fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {

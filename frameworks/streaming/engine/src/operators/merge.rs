@@ -184,7 +184,7 @@ impl Operator for InputMerger {
             false => dirty.iter().map(|(key, group)| (*group, key)).collect(),
         };
         keys.sort_unstable_by_key(|(group, _)| *group);
-        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.header(|bytes| bytes.push(FORMAT_VERSION));
         for keys in keys.chunk_by(|(one, _), (other, _)| one == other) {
             writer.block(keys[0].0, |bytes| {
                 for (_, key) in keys {
@@ -206,6 +206,10 @@ impl Operator for InputMerger {
         let mut blocks = part.blocks.iter();
         let restored = blocks.try_for_each(|(group, block)| self.restore_block(*group, block));
         restored.ok_or_else(corrupt_state)
+    }
+
+    fn continue_snapshot(&mut self) -> bool {
+        true
     }
 
     fn state_bytes(&self) -> usize {

@@ -10,7 +10,7 @@ use crate::changes;
 use crate::key::{self, KeyGroup};
 use crate::operators::rows_of;
 use crate::operators::{Operator, Output};
-use crate::state::{Part, Writer, is_needed};
+use crate::state::{Part, Writer, index, is_needed};
 
 /// A snapshot part: whether it is a base (the full state) or a delta, its range of key groups, and its bytes.
 pub(crate) type SnapshotPart = (bool, Option<(KeyGroup, KeyGroup)>, Vec<u8>);
@@ -44,6 +44,8 @@ pub(crate) struct Instances<F> {
     operators: Vec<Box<dyn Operator>>,
     /// The snapshot parts that each worker has written since its last base snapshot.
     chains: Vec<Vec<SnapshotPart>>,
+    /// For each worker: true if its last part is a delta that may be merged with the next.
+    may_merge: Vec<bool>,
     output: Vec<(usize, RecordBatch)>,
 }
 
@@ -55,6 +57,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
             keys,
             operators: Vec::new(),
             chains: Vec::new(),
+            may_merge: Vec::new(),
             output: Vec::new(),
         };
         instances.make_all(count);
@@ -63,6 +66,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
     }
 
     fn make_all(&mut self, count: usize) {
+        self.may_merge = vec![false; count];
         self.operators = (0..count).map(|_| (self.make)()).collect();
         for (index, operator) in self.operators.iter_mut().enumerate() {
             operator.owns(key::owned(index, count));
@@ -136,7 +140,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         }
     }
 
-    /// Takes a base or delta snapshot of all instances.
+    /// Takes a base or delta snapshot of all instances. Those with an odd index merge their deltas.
     pub(crate) fn snapshot(&mut self, base: bool) {
         let count = self.operators.len();
         for (index, (operator, chain)) in self.operators.iter_mut().zip(&mut self.chains).enumerate() {
@@ -148,19 +152,50 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
             if base {
                 chain.clear();
             }
-            let (bytes, groups) = writer.finish();
+            let may_merge = !base && writer.is_mergeable() && index % 2 == 1;
+            let (mut bytes, mut groups) = writer.finish();
+            if std::mem::replace(&mut self.may_merge[index], may_merge) && may_merge {
+                let (_, earlier_groups, earlier) = chain.pop().unwrap();
+                bytes = index::encode(&[&earlier, &bytes]).0;
+                groups = groups.filter(|_| groups == earlier_groups);
+            }
             chain.push((base, groups, bytes));
         }
     }
 
-    /// Snapshots all instances, and restores the state into `count` new ones.
+    /// Restores the snapshot into `count` new instances, which continue it if their number is the same.
     pub(crate) fn restart(&mut self, count: usize) {
+        let chains = self.chains.clone();
+        self.restore(&self.written(), count);
+        if chains.len() == count {
+            for (index, chain) in chains.into_iter().enumerate() {
+                if !chain.is_empty() && self.operators[index].continue_snapshot() {
+                    self.chains[index] = chain;
+                }
+            }
+        }
+    }
+
+    /// Restores `written` into `count` new instances. Those with an odd index get it in pieces of one block.
+    pub(crate) fn restore(&mut self, written: &[SnapshotPart], count: usize) {
         self.make_all(count);
         for (index, operator) in self.operators.iter_mut().enumerate() {
             let owned = key::owned(index, count);
-            let parts = self.chains.iter().flatten();
+            let parts = written.iter();
             for (base, _, bytes) in parts.filter(|(_, groups, _)| is_needed(*groups, &owned)) {
-                operator.restore(&Part::read(*base, bytes, &owned).unwrap()).unwrap();
+                let mut part = Part::read(*base, bytes, &owned).unwrap();
+                if index % 2 == 1 {
+                    part.blocks.sort_by_key(|(group, _)| *group);
+                    for block in std::mem::take(&mut part.blocks) {
+                        let piece = Part {
+                            base: std::mem::take(&mut part.base),
+                            blocks: vec![block],
+                            common: part.common.clone(),
+                        };
+                        operator.restore(&piece).unwrap();
+                    }
+                }
+                operator.restore(&part).unwrap();
             }
         }
         self.chains = vec![Vec::new(); count];
@@ -214,12 +249,6 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
     /// The parts of all workers since their last base.
     pub(crate) fn written(&self) -> Vec<SnapshotPart> {
         self.chains.iter().flatten().cloned().collect()
-    }
-
-    /// Restores `written` into `count` new instances.
-    pub(crate) fn restore(&mut self, written: &[SnapshotPart], count: usize) {
-        self.chains = vec![written.to_vec()];
-        self.restart(count);
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -2,14 +2,17 @@
 //!
 //! - A *bundle* is a copy of the latest deltas in one part, and replaces them. It bounds the number of objects and the
 //!   size of the manifest. Each of its common blocks is one delta, after the delta's first and last key group as `u16`.
-//! - An *inheritance* lists the locations of a restored chain, which the deltas of the next attempt continue. The store
-//!   reports these locations instead of writing it.
+//!   If possible, the deltas are first merged into one, which has an index.
+//! - An *inheritance* lists parts that are stored already: a restored chain, which the deltas of the next attempt
+//!   continue, or uploaded pieces. The store reports these locations instead of writing it.
 //!
 //! The types of parts are frozen, so the kind is a suffix of the participant's name. Only the state of planner version
-//! 3 and later has such parts, because older releases refuse its manifests.
+//! 3 and later has bundles and restored chains, because older releases refuse its manifests.
+
+use std::ops::Range;
 
 use super::manifest::PartLocation;
-use super::{Part, Restore, Writer, WrittenPart};
+use super::{BLOCK_HEADER_BYTES, CHECKSUM_BYTES, Part, Restore, Writer, WrittenPart, index};
 use crate::key::KeyGroup;
 
 /// Precedes the epoch of a bundle's first delta.
@@ -25,13 +28,38 @@ pub(super) fn split_name(participant: &str) -> (&str, Option<u64>) {
     bundle.unwrap_or((participant, None))
 }
 
+/// The bytes of its object in which a part can have an index. For a bundle, they are those of its only delta.
+pub(super) fn indexed_range(location: &PartLocation) -> Range<u64> {
+    let mut range = location.offset..location.offset + location.length;
+    if split_name(&location.participant).1.is_some() {
+        range.start += (BLOCK_HEADER_BYTES + size_of_val(&ALL_GROUPS)) as u64;
+        range.end -= CHECKSUM_BYTES as u64;
+    }
+    range
+}
+
+/// Merges deltas that are [mergeable](Writer::is_mergeable) into one.
+pub(crate) fn merge(participant: &str, deltas: &[WrittenPart]) -> WrittenPart {
+    let parts: Vec<&[u8]> = deltas.iter().map(|delta| &*delta.bytes).collect();
+    WrittenPart {
+        participant: participant.to_owned(),
+        base: false,
+        groups: groups_of(deltas),
+        bytes: index::encode(&parts).0.into(),
+    }
+}
+
+fn groups_of(deltas: &[WrittenPart]) -> Option<(KeyGroup, KeyGroup)> {
+    let groups = deltas.iter().map(|delta| delta.groups.unwrap_or(ALL_GROUPS));
+    let groups = groups.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
+    groups.filter(|groups| *groups != ALL_GROUPS)
+}
+
 /// Bundles the deltas that a participant has written since `first_epoch`.
 pub(crate) fn bundle(participant: &str, first_epoch: u64, deltas: &[WrittenPart]) -> WrittenPart {
     let mut writer = Writer::new(false, first_epoch, 0..0);
-    let (mut lowest, mut highest) = (KeyGroup::MAX, 0);
     for delta in deltas {
         let (first, last) = delta.groups.unwrap_or(ALL_GROUPS);
-        (lowest, highest) = (lowest.min(first), highest.max(last));
         writer.common(|bytes| {
             bytes.extend_from_slice(&first.to_le_bytes());
             bytes.extend_from_slice(&last.to_le_bytes());
@@ -41,7 +69,7 @@ pub(crate) fn bundle(participant: &str, first_epoch: u64, deltas: &[WrittenPart]
     WrittenPart {
         participant: format!("{participant}{BUNDLE}{first_epoch}"),
         base: false,
-        groups: Some((lowest, highest)).filter(|groups| *groups != ALL_GROUPS),
+        groups: groups_of(deltas),
         bytes: writer.finish().0.into(),
     }
 }
@@ -62,7 +90,7 @@ pub(super) fn unpack(location: &PartLocation, bytes: Vec<u8>, restore: &mut Rest
     }
 }
 
-/// The part by which a participant continues its restored chain.
+/// The part by which a participant adds stored parts to its chain.
 pub(crate) fn inheritance(participant: &str, chain: &[PartLocation]) -> WrittenPart {
     WrittenPart {
         participant: format!("{participant}{INHERITANCE}"),
@@ -84,7 +112,7 @@ mod tests {
 
     const RECORDED: &[u8] = include_bytes!("../../tests/fixtures/state/bundle-1.bin");
 
-    fn restored(bytes: &[u8], groups: std::ops::Range<usize>) -> Result<Vec<u8>, String> {
+    fn restored(bytes: &[u8], groups: Range<usize>) -> Result<Vec<u8>, String> {
         let location = r#"{"participant": "step\nsince 4", "worker": 0, "epoch": 6, "base": false, "path": "",
                            "offset": 0, "length": 0}"#;
         let mut restore = Restore::new(6, groups);

@@ -10,21 +10,28 @@
 //! part:  block ...  · CRC-32C of the blocks u32
 //! block: key group u16 (4096: common) · length u32 · bytes        all little-endian
 //! ```
+//!
+//! The large state of a built-in operator is written as several parts, called *pieces*, and a large part has an index by
+//! key group. Both keep this format, so older releases read them.
 
 pub(crate) mod chain;
 mod checksum;
 pub mod codec;
 mod download;
+pub(crate) mod index;
 pub mod location;
 pub mod manifest;
 mod manifest_file;
 mod permissions;
+pub(crate) mod pieces;
+pub(crate) mod publication;
 mod restore;
 #[cfg(feature = "s3")]
 // The `proffer` command uses it for backups. It is no part of the API.
 #[doc(hidden)]
 pub mod s3_client;
 pub mod store;
+mod writer;
 mod written;
 
 use std::ops::Range;
@@ -32,6 +39,7 @@ use std::ops::Range;
 pub use self::download::Download;
 pub use self::permissions::SHARED_STORE_MODE;
 pub use self::restore::Restore;
+pub use self::writer::Writer;
 pub use self::written::{LAST, WrittenEpoch, WrittenPart};
 #[allow(deprecated)]
 pub use crate::deprecated::place;
@@ -39,99 +47,32 @@ use crate::key::{KEY_GROUPS, KeyGroup};
 
 const NO_KEY_GROUP: u16 = KEY_GROUPS as u16;
 const BLOCK_HEADER_BYTES: usize = 6;
+const CHECKSUM_BYTES: usize = 4;
 
-/// Builds one part of a snapshot.
-#[derive(Debug)]
-pub struct Writer {
-    base: bool,
-    epoch: u64,
-    owned: Range<usize>,
-    bytes: Vec<u8>,
-    key_group_range: Option<(KeyGroup, KeyGroup)>,
-    /// True if all workers must restore the part.
-    is_broadcast: bool,
+/// Appends a block with the contents that `write` appends.
+fn put_block(bytes: &mut Vec<u8>, group: u16, write: impl FnOnce(&mut Vec<u8>)) {
+    let head = bytes.len();
+    bytes.extend_from_slice(&group.to_le_bytes());
+    bytes.extend_from_slice(&[0; 4]);
+    write(bytes);
+    let length = bytes.len() - head - BLOCK_HEADER_BYTES;
+    let length = u32::try_from(length).expect("a snapshot block is smaller than 4 GiB");
+    bytes[head + 2..head + BLOCK_HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
 }
 
-impl Writer {
-    /// Starts a base or delta part for the end of `epoch`, on a worker that owns the key groups `owned`.
-    pub fn new(base: bool, epoch: u64, owned: Range<usize>) -> Writer {
-        Writer {
-            base,
-            epoch,
-            owned,
-            bytes: Vec::new(),
-            key_group_range: None,
-            is_broadcast: false,
-        }
-    }
+/// Removes the first block from `bytes`, if it is complete. Returns its key group, and the block with its framing.
+fn take_block<'a>(bytes: &mut &'a [u8]) -> Option<(u16, &'a [u8])> {
+    let mut reader = codec::Reader(bytes);
+    let group = reader.u16()?;
+    let length = reader.bytes()?.len();
+    Some((group, bytes.split_off(..BLOCK_HEADER_BYTES + length)?))
+}
 
-    /// Returns true if the whole state must be written, not only the changes.
-    pub fn is_base(&self) -> bool {
-        self.base
-    }
-
-    /// The key groups that this worker owns.
-    pub fn owned(&self) -> Range<usize> {
-        self.owned.clone()
-    }
-
-    /// Makes this part a base, which replaces all earlier parts, even if a delta was requested.
-    pub fn force_base(&mut self) {
-        self.base = true;
-    }
-
-    /// The last epoch that the snapshot covers.
-    pub fn epoch(&self) -> u64 {
-        self.epoch
-    }
-
-    /// Writes a block of a key group. A key group may have several blocks.
-    pub fn block(&mut self, group: KeyGroup, write: impl FnOnce(&mut Vec<u8>)) {
-        self.extend_key_group_range(group);
-        self.write(group, write);
-    }
-
-    /// Writes a common block that is restored only by the workers that take over one of this worker's key groups.
-    pub fn common_for_owners(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        if !self.owned.is_empty() {
-            self.extend_key_group_range(self.owned.start as KeyGroup);
-            self.extend_key_group_range((self.owned.end - 1) as KeyGroup);
-        }
-        self.write(NO_KEY_GROUP, write);
-    }
-
-    fn extend_key_group_range(&mut self, group: KeyGroup) {
-        let (first, last) = self.key_group_range.unwrap_or((group, group));
-        self.key_group_range = Some((first.min(group), last.max(group)));
-    }
-
-    /// Writes a common block that all workers restore.
-    pub fn common(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.is_broadcast = true;
-        self.write(NO_KEY_GROUP, write);
-    }
-
-    fn write(&mut self, group: u16, write: impl FnOnce(&mut Vec<u8>)) {
-        let head = self.bytes.len();
-        self.bytes.extend_from_slice(&group.to_le_bytes());
-        self.bytes.extend_from_slice(&[0; 4]);
-        write(&mut self.bytes);
-        let length = self.bytes.len() - head - BLOCK_HEADER_BYTES;
-        let length = u32::try_from(length).expect("a snapshot block is smaller than 4 GiB");
-        self.bytes[head + 2..head + BLOCK_HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
-    }
-
-    /// Returns true if nothing was written.
-    pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
-    }
-
-    /// Returns the encoded part with its first and last key group, or with `None` if all workers need it.
-    pub fn finish(mut self) -> (Vec<u8>, Option<(KeyGroup, KeyGroup)>) {
-        let checksum = crc32c::crc32c(&self.bytes);
-        self.bytes.extend_from_slice(&checksum.to_le_bytes());
-        (self.bytes, self.key_group_range.filter(|_| !self.is_broadcast))
-    }
+/// Completes a part by appending the checksum of its blocks.
+fn seal(mut blocks: Vec<u8>) -> Vec<u8> {
+    let checksum = crc32c::crc32c(&blocks);
+    blocks.extend_from_slice(&checksum.to_le_bytes());
+    blocks
 }
 
 /// Returns true if a worker that owns `owned` needs a part that covers `groups`.
@@ -174,17 +115,13 @@ impl<'a> Part<'a> {
             common: Vec::new(),
         };
         while !rest.is_empty() {
-            let (group, after) = rest.split_first_chunk().ok_or(PartError::Cut)?;
-            let (length, after) = after.split_first_chunk().ok_or(PartError::Cut)?;
-            let length = u32::from_le_bytes(*length) as usize;
-            let (block, after) = after.split_at_checked(length).ok_or(PartError::Cut)?;
-            let group = u16::from_le_bytes(*group);
+            let (group, block) = take_block(&mut rest).ok_or(PartError::Cut)?;
+            let block = &block[BLOCK_HEADER_BYTES..];
             if group == NO_KEY_GROUP {
                 part.common.push(block);
             } else if groups.contains(&usize::from(group)) {
                 part.blocks.push((group, block));
             }
-            rest = after;
         }
         Ok(part)
     }

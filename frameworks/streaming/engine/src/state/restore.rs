@@ -4,10 +4,13 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::manifest::PartLocation;
-use super::{Part, chain, is_needed};
-use crate::expr::compat::PlanVersion;
+use super::pieces::{JobStore, PieceStore};
+use super::publication::Publication;
+use super::{Download, Part, chain, is_needed};
+use crate::expr::compat::{self, PlanVersion};
 use crate::key::KeyGroup;
 
 /// The encoded parts of a snapshot, by participant.
@@ -15,13 +18,22 @@ use crate::key::KeyGroup;
 pub struct Restore {
     epoch: u64,
     finished: bool,
-    groups: Range<usize>,
-    parts: HashMap<String, Vec<(bool, Vec<u8>)>>,
+    pub(super) groups: Range<usize>,
+    parts: HashMap<String, Vec<StoredPart>>,
     /// The participants that restore the parts of another one, or none.
     redirections: HashMap<String, Option<String>>,
     /// The locations of the parts that this worker's predecessor wrote, if it had the same key groups.
     pub(super) own_parts: Vec<PartLocation>,
     is_chained: bool,
+    /// The record that covers this snapshot, on the first worker.
+    pub(crate) publication: Option<Publication>,
+    pub(crate) store: Option<JobStore>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum StoredPart {
+    Downloaded { base: bool, bytes: Vec<u8> },
+    Deferred(PartLocation),
 }
 
 impl Restore {
@@ -53,13 +65,25 @@ impl Restore {
         self.parts
             .entry(participant.to_owned())
             .or_default()
-            .push((base, bytes));
+            .push(StoredPart::Downloaded { base, bytes });
+    }
+
+    /// Like [`Restore::add`], for a part that stays in the store until [`Restore::for_each_part`] reaches it.
+    pub(super) fn defer(&mut self, participant: &str, location: PartLocation) {
+        let parts = self.parts.entry(participant.to_owned()).or_default();
+        parts.push(StoredPart::Deferred(location));
+    }
+
+    /// Sets the store from which the worker reads deferred parts, and to which it writes pieces.
+    pub(crate) fn attach(&mut self, pieces: Arc<dyn PieceStore>, job: &str) {
+        let job = job.to_owned();
+        self.store = Some(JobStore { pieces, job });
     }
 
     /// Declares the planner version with which the job's next manifests are written. From version 3 on, they may have
     /// bundles of deltas, and parts of this snapshot. Both save full snapshots.
     pub fn continue_with(&mut self, version: PlanVersion) {
-        self.is_chained = version >= PlanVersion::V3;
+        self.is_chained = compat::SNAPSHOT_CHAINS.applies_to(version);
     }
 
     /// Returns true if the next snapshots may have the parts of [`chain`].
@@ -67,13 +91,21 @@ impl Restore {
         self.is_chained
     }
 
-    /// The restored base and deltas of a participant, if its next snapshot may continue them. After a change of the
-    /// script, a part may have another layout or writer, so nothing is continued.
+    /// The restored base and deltas of a participant under its present name, if its next snapshot may continue them.
     pub(crate) fn chain(&self, participant: &str) -> Option<Vec<PartLocation>> {
+        let writer = self.writer_of(participant)?;
         let parts = self.own_parts.iter();
-        let parts = parts.filter(|part| chain::split_name(&part.participant).0 == participant);
-        let parts: Vec<PartLocation> = parts.cloned().collect();
-        (self.is_chained && self.redirections.is_empty() && parts.first()?.base).then_some(parts)
+        let parts = parts.filter(|part| chain::split_name(&part.participant).0 == writer);
+        let mut parts: Vec<PartLocation> = parts.cloned().collect();
+        for part in &mut parts {
+            part.participant.replace_range(..writer.len(), participant);
+        }
+        (self.is_chained && parts.first()?.base).then_some(parts)
+    }
+
+    /// Makes the next snapshot continue nothing, because the restored state is altered.
+    pub(crate) fn rewrite_all(&mut self) {
+        self.own_parts.clear();
     }
 
     pub(super) fn needs(&self, groups: Option<(KeyGroup, KeyGroup)>) -> bool {
@@ -96,13 +128,49 @@ impl Restore {
             .insert(participant.to_owned(), writer.map(str::to_owned));
     }
 
-    pub(crate) fn parts<'a>(&'a self, participant: &str) -> impl Iterator<Item = Result<Part<'a>, String>> + use<'a> {
+    fn writer_of<'a>(&'a self, participant: &'a str) -> Option<&'a str> {
         let redirection = self.redirections.get(participant);
-        let writer = redirection.map_or(Some(participant), Option::as_deref);
-        let parts = writer.and_then(|writer| self.parts.get(writer)).into_iter().flatten();
-        parts.map(|(base, bytes)| {
-            Part::read(*base, bytes, &self.groups).map_err(|error| format!("failed to decode a snapshot part: {error}"))
-        })
+        redirection.map_or(Some(participant), Option::as_deref)
+    }
+
+    fn stored_parts(&self, participant: &str) -> &[StoredPart] {
+        let parts = self.writer_of(participant).and_then(|writer| self.parts.get(writer));
+        parts.map_or(&[], Vec::as_slice)
+    }
+
+    fn decode<'a>(&self, part: &'a StoredPart) -> Result<Part<'a>, String> {
+        match part {
+            StoredPart::Downloaded { base, bytes } => Part::read(*base, bytes, &self.groups)
+                .map_err(|error| format!("failed to decode a snapshot part: {error}")),
+            StoredPart::Deferred(location) => Err(format!("{} has the state of another kind of step", location.path)),
+        }
+    }
+
+    /// The parts of a participant without keyed state.
+    pub(crate) fn parts<'a>(&'a self, participant: &str) -> impl Iterator<Item = Result<Part<'a>, String>> + use<'a> {
+        self.stored_parts(participant).iter().map(|part| self.decode(part))
+    }
+
+    /// Visits the parts of a participant, with one deferred part in memory at a time.
+    pub(crate) fn for_each_part(
+        &self,
+        participant: &str,
+        mut visit: impl FnMut(Part<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        for part in self.stored_parts(participant) {
+            if let StoredPart::Deferred(location) = part
+                && let Some(JobStore { pieces, .. }) = &self.store
+            {
+                let empty = Restore::new(self.epoch, self.groups.clone());
+                let downloaded = pieces.read_piece(&mut Download::of_parts(std::slice::from_ref(location), empty))?;
+                for part in downloaded.parts.values().flatten() {
+                    visit(self.decode(part)?)?;
+                }
+            } else {
+                visit(self.decode(part)?)?;
+            }
+        }
+        Ok(())
     }
 
     /// The number of parts of a participant.

@@ -3,9 +3,11 @@
 //! sink.
 //!
 //! ```text
-//! <store>/<job id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
-//! <store>/<job id>/attempt-<n>/<epoch>.json       the manifest of an epoch
-//! <store>/<job id>/attempt-<n>/committed          the commit record: which snapshot the attempt has committed last
+//! <store>/<job                                             id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
+//! <store>/<job                                             id>/attempt-<n>/<epoch>-<worker>-<number>   a piece of a large state
+//! <store>/<job                                             id>/attempt-<n>/<epoch>.json       the manifest of an epoch
+//! <store>/<job                                             id>/attempt-<n>/committed          the commit record: which snapshot the attempt has committed last
+//! <store>/<job id>/attempt-<n>/published          the publication record: which output its sinks have committed
 //! ```
 
 use std::fmt;
@@ -21,6 +23,7 @@ use tokio::runtime::Runtime;
 
 use super::location::StoreLocation;
 use super::manifest::{Manifest, PartLocation, Report, attempt_of};
+use super::publication::Publication;
 use super::{Download, Restore, WrittenEpoch, chain, checksum, manifest_file, permissions};
 use crate::expr::compat::PlanVersion;
 use crate::modes::PRIVATE;
@@ -92,6 +95,7 @@ const MULTIPART_CHUNKS_IN_FLIGHT: usize = 4;
 const MULTIPART_CHUNKS_MAX: usize = 10_000;
 
 const COMMIT_RECORD: &str = "committed";
+const PUBLICATION_RECORD: &str = "published";
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -129,7 +133,7 @@ impl Store {
     /// # Errors
     /// If the write fails. No manifest refers to partially written data.
     pub fn write(&self, job: &str, attempt: u64, worker: usize, written: &WrittenEpoch) -> Result<Report, StoreError> {
-        let path = format!("{job}/attempt-{attempt}/{}-{worker}", written.epoch);
+        let path = parts_path(job, attempt, written.epoch, worker);
         let (mut offset, mut parts) = (0, Vec::new());
         let mut payload = Vec::new();
         for part in &written.parts {
@@ -200,7 +204,7 @@ impl Store {
         download: &mut Download,
         mut on_progress: impl FnMut(&Download),
     ) -> Result<Restore, StoreError> {
-        while let Some((path, range)) = download.next() {
+        while let Some((path, range)) = download.next()? {
             let (before, wanted) = (download.progress().0, range.end - range.start);
             let read = async {
                 let options = GetOptions::new().with_range(Some(range));
@@ -257,6 +261,26 @@ impl Store {
         Ok((highest, Some(record)))
     }
 
+    /// Returns the publication record that covers a snapshot. A corrupt one counts as missing, which repeats commits.
+    pub(crate) fn read_publication(&self, manifest: &Manifest) -> Result<Option<Publication>, StoreError> {
+        let json = match self.get(&Path::from(publication_path(&manifest.job, manifest.attempt))) {
+            Err(error) if error.is_not_found() => return Ok(None),
+            bytes => checksum::verify(&bytes?).unwrap_or_default(),
+        };
+        let publication = serde_json::from_slice::<Publication>(&json).ok();
+        Ok(publication.filter(|publication| manifest.epoch <= publication.epoch))
+    }
+
+    pub(crate) fn write_publication(
+        &self,
+        job: &str,
+        attempt: u64,
+        publication: &Publication,
+    ) -> Result<(), StoreError> {
+        let json = serde_json::to_vec(publication).expect("a publication record is serializable");
+        self.put(&publication_path(job, attempt), checksum::add(json).into())
+    }
+
     /// Garbage-collects a job's objects that are older than `manifest`, unless `manifest` or one of `kept` refers to
     /// them. Returns the number of removed objects.
     pub fn sweep(&self, manifest: &Manifest, kept: &[Manifest]) -> Result<usize, StoreError> {
@@ -265,7 +289,8 @@ impl Store {
 
     /// Like [`Self::sweep`], but leaves all objects of the attempts before `first_attempt`.
     pub fn sweep_from(&self, first_attempt: u64, manifest: &Manifest, kept: &[Manifest]) -> Result<usize, StoreError> {
-        let paths: Vec<String> = kept.iter().map(Manifest::path).collect();
+        let publications = kept.iter().map(|kept| publication_path(&kept.job, kept.attempt));
+        let paths: Vec<String> = kept.iter().map(Manifest::path).chain(publications).collect();
         let mut needed = manifest.objects();
         needed.extend(kept.iter().flat_map(Manifest::objects));
         needed.extend(paths.iter().map(String::as_str));
@@ -274,7 +299,7 @@ impl Store {
             let rest = path.strip_prefix(&*manifest.job)?.strip_prefix("/attempt-")?;
             let (attempt, name) = rest.split_once('/')?;
             let epoch = match name {
-                COMMIT_RECORD => u64::MAX,
+                COMMIT_RECORD | PUBLICATION_RECORD => u64::MAX,
                 _ => name.split(['-', '.']).next()?.parse().ok()?,
             };
             let attempt: u64 = attempt.parse().ok()?;
@@ -327,7 +352,7 @@ impl Store {
         }
     }
 
-    fn put(&self, path: &str, bytes: PutPayload) -> Result<(), StoreError> {
+    pub(super) fn put(&self, path: &str, bytes: PutPayload) -> Result<(), StoreError> {
         let Some(store) = &self.directory else {
             return self.put_object(path, bytes);
         };
@@ -367,6 +392,15 @@ impl Store {
         let result = self.runtime.block_on(put);
         result.map(drop).map_err(|source| object_error("write", path, source))
     }
+}
+
+/// The path of the object with a worker's parts for an epoch.
+pub(super) fn parts_path(job: &str, attempt: u64, epoch: u64, worker: usize) -> String {
+    format!("{job}/attempt-{attempt}/{epoch}-{worker}")
+}
+
+fn publication_path(job: &str, attempt: u64) -> String {
+    format!("{job}/attempt-{attempt}/{PUBLICATION_RECORD}")
 }
 
 /// The path of an object in a directory store, with the same percent-encoding.

@@ -7,7 +7,7 @@ use proffer_control_api::changes::{ChangeState, Verdict};
 use proffer_stream_engine::dataflow::STALL_PREFIX;
 
 use super::{Effect, Job, Stage};
-use crate::report::{DOWNLOAD_PROGRESS, WorkerProblem};
+use crate::report::{DOWNLOAD_PROGRESS, PIECES_PLACE, WorkerProblem};
 use crate::scheduler::draft::Current;
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{DesiredState, Millis, Outcome};
@@ -219,7 +219,7 @@ impl Job {
             }
             "restore" if problem.text.starts_with(DOWNLOAD_PROGRESS) => None,
             // The restore has written to the store, so it is probably just slow.
-            "snapshots" | "manifests" => Some(long_ms),
+            "snapshots" | "manifests" | PIECES_PLACE => Some(long_ms),
             _ => outage_ms.or(Some(long_ms)),
         };
         self.problems()

@@ -499,7 +499,7 @@ impl Operator for WindowAggregate {
     }
 
     fn continue_snapshot(&mut self) -> bool {
-        matches!(self.slicing, Slicing::Unwindowed)
+        true
     }
 
     fn state_bytes(&self) -> usize {

@@ -52,7 +52,7 @@ impl RestoredWatermarks {
     /// Writes the watermarks to a snapshot. Every worker that takes over any of this worker's key groups restores them.
     pub(crate) fn snapshot(&self, watermark: EventTime, writer: &mut Writer) {
         let owned = writer.owned();
-        writer.common_for_owners(|bytes| self.serialize(owned, watermark, bytes));
+        writer.header(|bytes| self.serialize(owned, watermark, bytes));
     }
 
     /// Writes the watermark of each owned key group, run-length encoded: the maximum of `watermark` and the restored

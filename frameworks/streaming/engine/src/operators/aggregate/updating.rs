@@ -414,7 +414,7 @@ impl Operator for UpdatingAggregate {
         }
         let is_base = writer.is_base();
         let version = self.operation.map_or(FORMAT_VERSION, |_| CHANGELOG_FORMAT_VERSION);
-        writer.common_for_owners(|bytes| bytes.push(version));
+        writer.header(|bytes| bytes.push(version));
         for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
             let group_slots: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
             let updated_at = self.update_times(&group_slots);

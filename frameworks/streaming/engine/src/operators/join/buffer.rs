@@ -19,6 +19,7 @@ use crate::operators::row_buffer::RowBuffer;
 
 /// The end of a chain. Row numbers start after it.
 const NONE: u32 = 0;
+pub(super) const FIRST_ROW: u32 = NONE + 1;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Link {
@@ -66,7 +67,7 @@ pub(super) struct JoinBuffer {
 impl JoinBuffer {
     pub(super) fn new(retention_ms: i64, outer: bool) -> JoinBuffer {
         JoinBuffer {
-            rows: RowBuffer::new(NONE + 1),
+            rows: RowBuffer::new(FIRST_ROW),
             links: VecDeque::new(),
             heads: Vec::new(),
             retention_ms,
@@ -76,8 +77,8 @@ impl JoinBuffer {
             outer,
             matched: VecDeque::new(),
             expiry_queue: BinaryHeap::new(),
-            first_live: NONE + 1,
-            first_dirty_row: NONE + 1,
+            first_live: FIRST_ROW,
+            first_dirty_row: FIRST_ROW,
             newly_matched: Vec::new(),
             renumbered: false,
             sweep_threshold: 4 * ROWS_MAX,
@@ -92,10 +93,11 @@ impl JoinBuffer {
         }
     }
 
-    /// Drops all rows, and makes every later row expire at once. The next snapshot must replace the earlier ones.
+    /// Drops all rows, and makes every later row expire at once. If a snapshot has rows, the next must replace it.
     pub(super) fn stop_buffering(&mut self) {
+        let has_written_rows = self.renumbered || self.first_dirty_row > FIRST_ROW;
         *self = JoinBuffer::new(EventTime::MIN, self.outer);
-        self.renumbered = true;
+        self.renumbered = has_written_rows;
     }
 
     /// Merges and indexes the rows to speed up lookups. Call it after the last row has arrived.
@@ -304,14 +306,15 @@ impl JoinBuffer {
         Ok(())
     }
 
-    /// Retains the rows for which `keep(hash, expiry time)` is true, and renumbers them.
-    pub(super) fn compact(&mut self, keep: impl Fn(u64, EventTime) -> bool) -> Result<(), OperatorError> {
+    /// Retains the rows for which `keep(hash, expiry time)` is true, and renumbers them. Returns their old numbers.
+    pub(super) fn compact(&mut self, keep: impl Fn(u64, EventTime) -> bool) -> Result<Vec<u32>, OperatorError> {
         let mut new = JoinBuffer::new(self.retention_ms, self.outer);
         new.slice_bits = self.slice_bits;
         let keep = |link: &Link| keep(link.hash, self.expiry_of(link.time));
         let rows: Vec<u32> = self.rows().filter(|&row| keep(self.link(row))).collect();
         new.reserve(rows.len())?;
         for rows in rows.chunks(ROWS_MAX) {
+            self.rows.drop_before(rows[0]);
             let (hashes, times): (Vec<u64>, Vec<i64>) = rows
                 .iter()
                 .map(|&row| (self.link(row).hash, self.link(row).time))
@@ -334,7 +337,7 @@ impl JoinBuffer {
         new.first_dirty_row = new.first_live + rows.partition_point(|&row| row < self.first_dirty_row) as u32;
         new.renumbered = self.outer;
         *self = new;
-        Ok(())
+        Ok(rows)
     }
 
     /// Returns true if the next snapshot must be a base, because a delta would refer to unknown row numbers.

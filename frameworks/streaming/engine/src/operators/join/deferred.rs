@@ -113,6 +113,10 @@ impl Operator for DeferredJoin {
         self.join.restore(part)
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        self.join.continue_snapshot()
+    }
+
     fn state_bytes(&self) -> usize {
         let queued = self.queue.iter().map(|call| match call {
             Call::Batch(_, batch) => sliced_bytes(batch),

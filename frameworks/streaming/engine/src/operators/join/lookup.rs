@@ -177,6 +177,11 @@ impl Operator for LookupJoin {
             .into_iter()
             .map(|(_, slot)| slot);
         let (present, deleted): (Vec<u32>, Vec<u32>) = slots.partition(|slot| table.has_row(*slot));
+        writer.allow_division();
+        if !deleted.is_empty() {
+            // A restore applies the deletions of a part last.
+            writer.forbid_merging();
+        }
         for (tag, slots) in [(PRESENT, present), (DELETED, deleted)] {
             for slots in slots.chunks(ROWS_MAX) {
                 let hashes: Vec<u64> = slots.iter().map(|&slot| table.keys().hash(slot as usize)).collect();
@@ -209,7 +214,7 @@ impl Operator for LookupJoin {
     }
 
     fn continue_snapshot(&mut self) -> bool {
-        self.table.finish_snapshot().is_ok()
+        self.stored.is_unchanged() && self.table.finish_snapshot().is_ok()
     }
 
     fn state_bytes(&self) -> usize {

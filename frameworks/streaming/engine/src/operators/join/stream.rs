@@ -18,7 +18,7 @@ use arrow_buffer::{BooleanBuffer, ScalarBuffer};
 use arrow_select::filter::filter_record_batch;
 
 use super::JoinSpec;
-use super::buffer::JoinBuffer;
+use super::buffer::{FIRST_ROW, JoinBuffer};
 use super::probe::{LEFT, Matcher, ProbeBatch, has_uniform_hash, split, split_nulls};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
 #[allow(deprecated)]
@@ -71,6 +71,23 @@ struct Side {
     buffer: JoinBuffer,
     /// For an outer side during a restore: maps the key group and stored row number to the new row number.
     restored_rows: HashMap<(KeyGroup, u32), u32>,
+    stored_numbers: StoredNumbers,
+}
+
+/// The numbers that the rows of an outer side have in a restored chain. A base stores those of the buffer.
+#[derive(Debug, Default)]
+struct StoredNumbers {
+    /// The number of each restored row, in the order of the buffer.
+    restored: Vec<u32>,
+    /// The highest number in the chain. It is added to those of later rows.
+    highest: u32,
+}
+
+impl StoredNumbers {
+    fn of(&self, row: u32) -> u32 {
+        let restored = self.restored.get((row - FIRST_ROW) as usize);
+        restored.copied().unwrap_or(row.wrapping_add(self.highest))
+    }
 }
 
 /// Each snapshot block starts with a tag byte, which is the side (0 or 1). If the tag also has this flag, the block
@@ -104,18 +121,22 @@ impl Side {
             codec: RowCodec::new(&spec.inputs[side]),
             buffer,
             restored_rows: HashMap::new(),
+            stored_numbers: StoredNumbers::default(),
         }
     }
 
     /// Writes the rows added since the last snapshot, or all rows for a full (base) snapshot.
     fn snapshot(&mut self, tag: u8, writer: &mut Writer, hashes: &mut Vec<u64>) {
+        if writer.is_base() {
+            self.stored_numbers = StoredNumbers::default();
+        }
         let changed = self.buffer.take_newly_matched();
         for (first, batch) in self.buffer.take_dirty_rows(writer.is_base()) {
             key::hashes(&batch, &self.keys, hashes);
             self.codec.serialize(&batch, hashes, tag, writer, |row, bytes| {
                 if self.outer {
                     let row = first + row as u32;
-                    bytes.extend_from_slice(&row.to_le_bytes());
+                    bytes.extend_from_slice(&self.stored_numbers.of(row).to_le_bytes());
                     bytes.push(u8::from(self.buffer.is_matched(row)));
                 }
             });
@@ -124,7 +145,7 @@ impl Side {
             for row in changed.into_iter().filter(|&row| self.buffer.contains(row)) {
                 writer.block(key::group(self.buffer.link(row).hash), |bytes| {
                     bytes.push(tag | MATCHED);
-                    bytes.extend_from_slice(&row.to_le_bytes());
+                    bytes.extend_from_slice(&self.stored_numbers.of(row).to_le_bytes());
                 });
             }
         }
@@ -141,6 +162,8 @@ impl Side {
                 .push(batch.clone(), hashes, times(self.time_bounds, &batch).as_deref())?;
             for (row, &(group, number, matched)) in (first..).zip(numbers.by_ref().take(rows)) {
                 self.restored_rows.insert((group, number), row);
+                self.stored_numbers.restored.push(number);
+                self.stored_numbers.highest = self.stored_numbers.highest.max(number);
                 if matched {
                     self.buffer.set_matched(row);
                 }
@@ -198,8 +221,12 @@ impl StreamJoin {
         }
         for side in &mut self.sides {
             side.restored_rows = HashMap::new();
-            side.buffer
+            let kept = side
+                .buffer
                 .compact(|hash, end| end > restored_watermarks.for_hash(hash))?;
+            if side.outer {
+                side.stored_numbers.restored = kept.into_iter().map(|row| side.stored_numbers.of(row)).collect();
+            }
         }
         Ok(())
     }
@@ -396,6 +423,16 @@ impl Operator for StreamJoin {
             side.restore(&restored_rows, &mut self.hashes)?;
         }
         Ok(())
+    }
+
+    fn continue_snapshot(&mut self) -> bool {
+        // Row numbers must not wrap around within a chain.
+        let has_numbers_left = self.sides.iter().all(|side| side.stored_numbers.highest < u32::MAX / 2);
+        let continues = has_numbers_left && self.finish_restore().is_ok();
+        self.sides
+            .iter_mut()
+            .for_each(|side| drop(side.buffer.take_dirty_rows(false)));
+        continues
     }
 
     fn state_bytes(&self) -> usize {

@@ -292,6 +292,10 @@ impl Operator for TemporalJoin {
         })
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        true
+    }
+
     fn state_bytes(&self) -> usize {
         let versions = self.versions.iter().map(KeyVersions::bytes);
         let buffered_rows = self.buffered_rows.values().map(|rows| {

@@ -584,7 +584,7 @@ impl Operator for UpdatingJoin {
             return Ok(());
         }
         let (owned, ttl_cutoff) = (writer.owned(), self.ttl_cutoff);
-        writer.common_for_owners(|bytes| {
+        writer.header(|bytes| {
             let is_ambiguous = self.has_null_keys && self.sides.iter().all(|side| side.outer);
             bytes.push(if is_ambiguous {
                 NULL_KEYS_VERSION

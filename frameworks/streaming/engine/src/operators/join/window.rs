@@ -248,6 +248,13 @@ impl Operator for WindowJoin {
         self.restored_watermarks.restore(part)
     }
 
+    fn continue_snapshot(&mut self) -> bool {
+        for rows in self.windows.values_mut().flatten() {
+            rows.first_dirty_row = rows.buffer.end();
+        }
+        true
+    }
+
     fn state_bytes(&self) -> usize {
         let rows = self.windows.values().flatten();
         rows.map(|rows| rows.buffer.bytes()).sum()

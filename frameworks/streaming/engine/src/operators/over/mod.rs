@@ -361,7 +361,7 @@ impl Operator for Over {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.restored_watermarks.snapshot(self.watermark, writer);
-        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.header(|bytes| bytes.push(FORMAT_VERSION));
         for (last, pane) in &mut self.panes {
             if let Some(lookbehind_ms) = self.lookbehind_ms {
                 let watermark = |hash| self.restored_watermarks.effective(self.watermark, hash);

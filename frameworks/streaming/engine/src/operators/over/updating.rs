@@ -390,7 +390,7 @@ impl Operator for UpdatingOver {
         let slots = (0..).zip(&self.partitions).filter(is_written);
         let slots = self.groups.by_key_group(slots.map(|(slot, _)| slot));
         if is_base || !slots.is_empty() {
-            writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+            writer.header(|bytes| bytes.push(FORMAT_VERSION));
         }
         write_blocks(writer, &slots, &[], |slot, bytes| {
             self.groups.serialize(slot as usize, bytes);

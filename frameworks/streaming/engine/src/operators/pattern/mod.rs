@@ -357,7 +357,7 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (owned, is_base) = (writer.owned(), writer.is_base());
         let is_event_time = self.rules.progress == Progress::Watermark;
-        writer.common_for_owners(|bytes| {
+        writer.header(|bytes| {
             bytes.push(FORMAT_VERSION);
             bytes.extend_from_slice(&self.evaluator.fingerprint().to_le_bytes());
             let watermark = if is_event_time { self.watermark } else { BEGINNING };
@@ -383,6 +383,10 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
         self.compact_keys();
         self.compact_records();
         Ok(())
+    }
+
+    fn continue_snapshot(&mut self) -> bool {
+        true
     }
 
     fn state_bytes(&self) -> usize {

@@ -316,7 +316,7 @@ impl Operator for TopN {
         self.restored_watermarks.snapshot(self.watermark, writer);
         let only_added = self.n > REWRITTEN_ROWS_MAX && !writer.is_base();
         if only_added {
-            writer.common_for_owners(|bytes| bytes.push(ADDED_ROWS_VERSION));
+            writer.header(|bytes| bytes.push(ADDED_ROWS_VERSION));
         }
         for ((last, start), pane) in &mut self.panes {
             let header = [last.to_le_bytes(), start.to_le_bytes()];

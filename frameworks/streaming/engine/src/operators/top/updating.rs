@@ -453,7 +453,7 @@ impl Operator for UpdatingTop {
         if is_base || !slots.is_empty() {
             let only_added = self.writes_added_rows() && !is_base;
             let version = if only_added { ADDED_ROWS_VERSION } else { FORMAT_VERSION };
-            writer.common_for_owners(|bytes| bytes.push(version));
+            writer.header(|bytes| bytes.push(version));
             match self.keeps_all() {
                 true => self.write_all_rows(writer),
                 false => self.write_partitions(&slots, only_added, writer),

@@ -257,7 +257,7 @@ impl Operator for UpsertMaterializer {
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
         }
-        writer.common_for_owners(|bytes| bytes.push(FORMAT_VERSION));
+        writer.header(|bytes| bytes.push(FORMAT_VERSION));
         for slots in slots.chunks(ROWS_MAX) {
             let numbers: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
             let rows = self.format.rows(&self.rows.newest(&numbers));
@@ -298,7 +298,7 @@ impl Operator for UpsertMaterializer {
     }
 
     fn continue_snapshot(&mut self) -> bool {
-        !self.has_unemitted_rows && self.rows.finish_snapshot().is_ok()
+        !self.has_unemitted_rows && self.stored.is_unchanged() && self.rows.finish_snapshot().is_ok()
     }
 
     fn state_bytes(&self) -> usize {

@@ -23,6 +23,14 @@ impl StoredColumns {
         }
     }
 
+    /// Returns true if new rows are encoded like the stored ones.
+    pub(crate) fn is_unchanged(&self) -> bool {
+        self.positions
+            .iter()
+            .copied()
+            .eq((0..self.schema.fields().len()).map(Some))
+    }
+
     /// Builds rows of `schema` from stored columns.
     pub(super) fn select(&self, stored: &[ArrayRef], schema: &SchemaRef) -> Result<RecordBatch, ArrowError> {
         let rows = stored.first().map_or(0, |column| column.len());
