@@ -34,6 +34,13 @@ import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
+import org.apache.kafka.common.acl.AccessControlEntry;
+import org.apache.kafka.common.acl.AclBinding;
+import org.apache.kafka.common.acl.AclOperation;
+import org.apache.kafka.common.acl.AclPermissionType;
+import org.apache.kafka.common.resource.PatternType;
+import org.apache.kafka.common.resource.ResourcePattern;
+import org.apache.kafka.common.resource.ResourceType;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -82,6 +89,8 @@ public final class Clients {
             case "elect_leaders" -> admin.electLeaders(ElectionType.PREFERRED, new HashSet<>(names(topic))).partitions().get().size();
             case "set_transaction_version" -> setTransactionVersion((short) number);
             case "transactions" -> transactions();
+            case "fence_producers" -> admin.fenceProducers(transactions().keySet()).all().get();
+            case "allow" -> allow(call);
             case "group_offsets" -> groupOffsets(call.get("group").asText());
             case "produce" -> produce(topic, call);
             case "consume" -> consume(topic);
@@ -123,6 +132,17 @@ public final class Clients {
             admin.updateFeatures(Map.of(feature, new FeatureUpdate(wanted, type)), new UpdateFeaturesOptions()).all().get();
         }
         return present == wanted;
+    }
+
+    /** Creates an ACL, and returns whether the broker that answered has it already. */
+    private boolean allow(JsonNode call) throws Exception {
+        ResourceType type = ResourceType.valueOf(call.get("resource").asText());
+        AclOperation operation = AclOperation.valueOf(call.get("operation").asText());
+        AclBinding acl = new AclBinding(
+                new ResourcePattern(type, call.get("prefix").asText(), PatternType.PREFIXED),
+                new AccessControlEntry("User:" + call.get("user").asText(), "*", operation, AclPermissionType.ALLOW));
+        admin.createAcls(List.of(acl)).all().get();
+        return !admin.describeAcls(acl.toFilter()).values().get().isEmpty();
     }
 
     /** For each transactional id, whether it has a transaction that holds back readers. */

@@ -123,6 +123,18 @@ impl Kafka {
         transactions.filter_map(|(id, is_open)| is_open.then_some(id)).collect()
     }
 
+    /// Fences all transactional ids. As after their expiry, no commit can be repeated.
+    pub fn forget_transactions(&self) {
+        self.retry(&json!({"call": "fence_producers"}));
+    }
+
+    /// Allows a user an operation such as `READ` on the resources of a type, such as `TOPIC`, that have a prefix.
+    pub fn allow(&self, user: &str, operation: &str, resource: &str, prefix: &str) {
+        let call =
+            json!({"call": "allow", "user": user, "operation": operation, "resource": resource, "prefix": prefix});
+        wait_for("the permission", || (self.call(&call) == true).then_some(()));
+    }
+
     /// Returns the committed offsets of a consumer group by `topic/partition`.
     pub fn group_offsets(&self, group: &str) -> BTreeMap<String, i64> {
         from_value(self.retry(&json!({"call": "group_offsets", "group": group}))).unwrap()

@@ -38,12 +38,14 @@ pub struct Process {
 
 impl Java {
     /// Returns `None`, and reports a skipped test, if the jars are missing.
-    pub(crate) fn find() -> Option<Java> {
+    pub(crate) fn find(subdirectory: &str) -> Option<Java> {
         let Some(jars) = std::env::var_os("PROFFER_KAFKA").map(PathBuf::from) else {
             proffer_skip::skip!("PROFFER_KAFKA names no directory from tests/kafka/fetch-jars");
             return None;
         };
-        let libs = format!("{}/libs/*", jars.display());
+        let jars = jars.join(subdirectory);
+        assert!(jars.exists(), "run tests/kafka/fetch-jars again");
+        let libs = format!("{}/*", jars.join("libs").display());
         let classes = compile(&jars, &libs);
         Some(Java { jars, classes, libs })
     }

@@ -41,6 +41,8 @@ pub struct Builder {
     listeners: Vec<(String, String)>,
     properties: Vec<String>,
     format_flags: Vec<String>,
+    /// The subdirectory of `PROFFER_KAFKA` with the release.
+    release: &'static str,
 }
 
 /// A running cluster. Its logs are kept if the test panics.
@@ -58,6 +60,13 @@ impl Builder {
     #[must_use]
     pub fn brokers(mut self, count: usize) -> Builder {
         self.brokers = count;
+        self
+    }
+
+    /// Selects Kafka 3 instead of the newest release.
+    #[must_use]
+    pub fn kafka_3(mut self) -> Builder {
+        self.release = "kafka-3";
         self
     }
 
@@ -89,7 +98,7 @@ impl Builder {
 
     /// Starts the brokers and waits for them. Returns `None`, and reports a skipped test, if the jars are missing.
     pub fn start(self) -> Option<Kafka> {
-        let java = Java::find()?;
+        let java = Java::find(self.release)?;
         let directory = TempDir::with_prefix("kafka-").unwrap();
         let clients = Clients::start(&java, &self.addresses(PLAINTEXT), directory.path());
         let kafka = Kafka {
@@ -149,6 +158,7 @@ impl Kafka {
             listeners: vec![listener("CONTROLLER"), listener("PLAINTEXT")],
             properties: Vec::new(),
             format_flags: Vec::new(),
+            release: "",
         }
     }
 

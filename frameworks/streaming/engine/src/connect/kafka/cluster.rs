@@ -1,20 +1,23 @@
 //! The connection options that sources and sinks share: brokers, TLS and SASL.
 
 use std::error::Error as _;
-use std::num::NonZeroU64;
 use std::ops::Deref;
 use std::time::Duration;
 use std::{fmt, io};
 
+use krafka::__private::tls::build_tls_config;
 use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::error::ErrorCode;
 use krafka::{Kafka, KafkaBuilder, KrafkaError};
 use proffer_identity::trust;
+use rustls::ClientConfig;
 
-use super::tls_tunnel::Tunnel;
-use crate::connect::secret::{Secret, secret_options};
+use super::api_versions;
+use super::tunnel::Tunnel;
+use crate::connect::secret::Secret;
 use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options};
+use crate::options::table;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial request timeout. A reader on a slow link raises it.
@@ -39,7 +42,7 @@ pub(super) struct Cluster {
 /// A connected client. It must outlive the consumers and producers that are made from it.
 pub(super) struct Client {
     kafka: Kafka,
-    _tunnel: Option<Tunnel>,
+    tunnel: Option<Tunnel>,
 }
 
 impl Deref for Client {
@@ -61,18 +64,17 @@ impl fmt::Debug for Cluster {
 impl Cluster {
     /// Parses `brokers`, `client_id`, and the `tls*` and `sasl*` options.
     pub(super) fn parse(options: &mut Options) -> Result<Cluster, OptionError> {
-        let expected = "host:port of one or more brokers, separated by commas";
-        let brokers = options.required("brokers", expected)?;
+        let brokers = options.string(table::kafka::BROKERS)?;
         let address = |address: &str| {
             let (host, port) = address.trim().rsplit_once(':')?;
             (!host.is_empty() && port.parse::<u16>().is_ok()).then_some(())
         };
         if !brokers.split(',').all(|broker| address(broker).is_some()) {
-            return Err(OptionError::new("brokers", expected));
+            return Err(table::kafka::BROKERS.invalid());
         }
         Ok(Cluster {
             brokers,
-            client_id: options.text("client_id").unwrap_or_else(|| "proffer".to_owned()),
+            client_id: options.string(table::kafka::CLIENT_ID)?,
             tls: Tls::parse(options)?,
             sasl: sasl(options)?,
         })
@@ -86,27 +88,43 @@ impl Cluster {
     pub(super) async fn connect(&self, request_timeout: Duration) -> Result<Client, ConnectError> {
         let builder = |tls| Ok(self.builder(tls)?.request_timeout(request_timeout));
         let error = match builder(self.tls.as_ref().map(library_tls))?.connect().await {
-            Ok(kafka) => return Ok(Client { kafka, _tunnel: None }),
+            Ok(kafka) => return Ok(Client { kafka, tunnel: None }),
             Err(error) => error,
         };
         match &self.tls {
             // The client library rejects some certificates that other Kafka clients accept, so retry through a tunnel
             // with our own verifier.
             Some(tls @ Tls { ca: Some(_), .. }) if certificate_rejection(&error).is_some() => {
-                self.connect_through_tunnel(builder(None)?, tls).await
+                self.connect_through_tunnel(builder(None)?, Some(tls.client_config()?)).await
             }
             _ => Err(self.connect_error(error)),
         }
     }
 
-    async fn connect_through_tunnel(&self, builder: KafkaBuilder, tls: &Tls) -> Result<Client, ConnectError> {
-        let tunnel = Tunnel::open(tls.client_config()?, CONNECT_TIMEOUT).await;
+    /// Like [`Self::connect`], for a transactional producer.
+    pub(super) async fn connect_for_transactions(&self) -> Result<Client, ConnectError> {
+        let client = self.connect(REQUEST_TIMEOUT).await?;
+        if client.tunnel.is_some() || !api_versions::need_limit(&client).await {
+            return Ok(client);
+        }
+
+        // The library has accepted the broker's certificate, so the tunnel verifies it in the same way.
+        let tls = match &self.tls {
+            Some(tls) => Some(build_tls_config(&library_tls(tls), CONNECT_TIMEOUT).await),
+            None => None,
+        };
+        let tls = tls.transpose().map_err(|error| self.connect_error(error))?;
+        self.connect_through_tunnel(self.builder(None)?.request_timeout(REQUEST_TIMEOUT), tls).await
+    }
+
+    async fn connect_through_tunnel(&self, builder: KafkaBuilder, tls: Option<ClientConfig>) -> Result<Client, ConnectError> {
+        let tunnel = Tunnel::open(tls, CONNECT_TIMEOUT).await;
         let tunnel = tunnel
-            .map_err(|error| ConnectError::retriable("failed to listen on loopback for the Kafka TLS tunnel", error))?;
+            .map_err(|error| ConnectError::retriable("failed to listen on loopback for the Kafka tunnel", error))?;
         match builder.proxy(tunnel.proxy.clone()).connect().await {
             Ok(kafka) => Ok(Client {
                 kafka,
-                _tunnel: Some(tunnel),
+                tunnel: Some(tunnel),
             }),
             Err(error) => {
                 let cause = tunnel.take_failure().filter(|_| error.is_retriable());
@@ -173,18 +191,13 @@ fn certificate_rejection(error: &KrafkaError) -> Option<String> {
 }
 
 fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>, OptionError> {
-    let mechanisms = [
-        ("plain", SaslMechanism::Plain),
-        ("scram-sha-256", SaslMechanism::Scram256),
-        ("scram-sha-512", SaslMechanism::Scram512),
-    ];
-    let mechanism = options.choice("sasl", &mechanisms)?;
-    let user = options.text("sasl.user");
-    let secret = Secret::parse(options, secret_options!("sasl.password"))?;
+    let mechanism = options.optional::<String>(table::kafka::SASL)?.map(|name| match name.as_str() { "plain" => SaslMechanism::Plain, "scram-sha-256" => SaslMechanism::Scram256, _ => SaslMechanism::Scram512, });
+let user = options.optional(table::kafka::SASL_USER)?;
+let secret = Secret::parse(options, table::kafka::SASL_PASSWORD)?;
     match (mechanism, user, secret) {
         (Some(mechanism), Some(user), Some(secret)) => Ok(Some((mechanism, user, secret))),
         (None, None, None) => Ok(None),
-        (None, _, _) => Err(OptionError::new("sasl", "one of plain, scram-sha-256, scram-sha-512")),
+        (None, _, _) => Err(table::kafka::SASL.invalid()),
         (_, None, _) => Err(OptionError::new("sasl.user", "a user name, because sasl is set")),
         (_, _, None) => Err(OptionError::new(
             "sasl.password_file",
@@ -211,11 +224,7 @@ pub(super) fn is_unknown_topic(error: &KrafkaError) -> bool {
 
 /// Takes the option `lost`. Returns true if the job continues after Kafka has lost data.
 pub(super) fn skip_lost(options: &mut Options) -> Result<bool, OptionError> {
-    Ok(options.choice("lost", &[("fail", false), ("skip", true)])? == Some(true))
+    Ok(options.string(table::kafka::LOST)? == "skip")
 }
 
 /// Parses a positive number of milliseconds.
-pub(super) fn duration(key: &'static str, options: &mut Options) -> Result<Option<Duration>, OptionError> {
-    let ms = options.parsed(key, "a positive number of milliseconds")?;
-    Ok(ms.map(|ms: NonZeroU64| Duration::from_millis(ms.get())))
-}

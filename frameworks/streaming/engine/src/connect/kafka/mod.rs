@@ -10,6 +10,7 @@
 //! ```
 
 mod abort_stale;
+mod api_versions;
 mod append_times;
 mod client_thread;
 mod cluster;
@@ -22,9 +23,9 @@ mod schema_registry;
 mod serializer;
 mod sink;
 mod source;
-mod tls_tunnel;
 mod topic_limits;
 mod transactions;
+mod tunnel;
 mod writer;
 
 pub(crate) use self::schema_registry::{Registry, SchemaLookups};

@@ -126,6 +126,9 @@ pub(super) struct PreparedTransaction {
     /// True if the transaction was started with the protocol of KIP-890, in which each transaction has its own producer
     /// epoch.
     pub(super) own_epoch: bool,
+    /// Its number on its worker. Without `own_epoch`, nothing else distinguishes the transactions of one producer.
+    #[serde(default)]
+    pub(super) sequence: u64,
 }
 
 /// The final outcome of a commit.

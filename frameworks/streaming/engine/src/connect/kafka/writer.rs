@@ -319,7 +319,10 @@ struct Writer {
 
 impl Writer {
     async fn connect(settings: Settings) -> Result<Writer, ConnectError> {
-        let kafka = settings.cluster.connect(REQUEST_TIMEOUT).await?;
+        let kafka = match settings.transactions {
+            Some(_) => settings.cluster.connect_for_transactions().await?,
+            None => settings.cluster.connect(REQUEST_TIMEOUT).await?,
+        };
         let mut writer = Writer {
             kafka,
             plain_producer: None,
@@ -532,7 +535,7 @@ impl Writer {
         self.prepared += 1;
         let slot = &mut self.slots[open];
         slot.state = SlotState::Prepared(self.prepared);
-        Ok(Some(slot.transaction(transactions.workers)))
+        Ok(Some(slot.transaction(transactions.workers, self.prepared)))
     }
 
     async fn commit(&mut self, prepared: &PreparedTransaction) -> Result<(), ConnectError> {
@@ -558,7 +561,7 @@ impl Writer {
             CommitOutcome::Aborted(why) => {
                 let message = format!(
                     "Kafka has aborted transaction {id} of the job's snapshot ({why}): it was open for longer \
-                     than transaction_timeout_ms, or the snapshot is old; with lost = 'skip' the job continues \
+                     than transaction_timeout_ms, or its id has expired; with lost = 'skip' the job continues \
                      without it"
                 );
                 // Commits happen in order, so every later transaction would stay open until it timed out too.
@@ -629,13 +632,14 @@ impl Slot {
     }
 
     /// The open or prepared transaction.
-    fn transaction(&self, workers: usize) -> PreparedTransaction {
+    fn transaction(&self, workers: usize, sequence: u64) -> PreparedTransaction {
         PreparedTransaction {
             name: self.name.clone(),
             workers,
             producer: self.producer.producer_id(),
             epoch: self.producer.producer_epoch(),
             own_epoch: self.producer.transaction_version() >= TransactionVersion::V2,
+            sequence,
         }
     }
 }

@@ -2,6 +2,7 @@
 //! many checks.
 
 mod debezium;
+mod permissions;
 mod records;
 mod security;
 mod transactions;
@@ -26,6 +27,7 @@ fn transactions_of_both_protocol_versions_show_each_row_once() {
         transactions::timeouts_lose_no_row_silently(&kafka, &name("timeout"));
         transactions::interrupted_runs_show_each_row_once(&kafka, &name("runs"));
     }
+    transactions::a_stopped_run_outlasts_its_transactional_ids(&kafka, "forgotten");
     transactions::a_fresh_start_aborts_what_a_killed_run_left(&kafka, "fresh");
 }
 

@@ -31,7 +31,7 @@ impl Certificates {
         made.unwrap().status.success()
     }
 
-    fn path(&self, file: &str) -> String {
+    pub(super) fn path(&self, file: &str) -> String {
         self.0.path().join(file).display().to_string()
     }
 

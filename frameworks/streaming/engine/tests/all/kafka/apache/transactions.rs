@@ -12,19 +12,19 @@ use super::{committed, options, run, with};
 use crate::kafka::sink::{open_as, rows};
 
 /// Retries until the sink returns a final result.
-fn settled<T>(mut ask: impl FnMut() -> Result<T, ConnectError>) -> Result<T, ConnectError> {
+pub(super) fn settled<T>(mut ask: impl FnMut() -> Result<T, ConnectError>) -> Result<T, ConnectError> {
     wait_for("the sink", || match ask() {
         Err(ConnectError::Busy | ConnectError::Again { .. }) => None,
         answer => Some(answer),
     })
 }
 
-fn open(kafka: &Kafka, name: &str, attempt: u64, others: &[(&str, &str)]) -> Box<dyn Sink> {
+pub(super) fn open(kafka: &Kafka, name: &str, attempt: u64, others: &[(&str, &str)]) -> Box<dyn Sink> {
     let options = options(kafka, &[&[("topic", name)], others].concat());
     settled(|| open_as(name, attempt, &options)).unwrap()
 }
 
-fn stage(sink: &mut dyn Sink, numbers: &[i64]) -> Vec<u8> {
+pub(super) fn stage(sink: &mut dyn Sink, numbers: &[i64]) -> Vec<u8> {
     sink.write(&rows(numbers)).unwrap();
     settled(|| sink.prepare(1)).unwrap().unwrap()
 }
@@ -165,4 +165,22 @@ pub(super) fn a_fresh_start_aborts_what_a_killed_run_left(kafka: &Kafka, name: &
     settled(|| namesake.commit(&handle)).unwrap();
     assert_eq!(committed(kafka, name), [0, 1, 2]);
     assert_eq!(committed(kafka, "elsewhere"), [5]);
+}
+
+pub(super) fn a_stopped_run_outlasts_its_transactional_ids(kafka: &Kafka, name: &str) {
+    kafka.create_topic(name, 1);
+    let store = tempfile::tempdir().unwrap();
+    let mut local = Local::new(name, 1);
+    local.settings.epoch = Duration::from_millis(200);
+    local.store = Some(store.path().to_owned());
+    let slow = script(kafka, name, "rows = 20000, rate = 100");
+    interrupt(local.clone(), &slow, |handle| handle.committed() > 3, Handle::stop);
+
+    // The second run continues a finished one.
+    for _ in 0..2 {
+        kafka.forget_transactions();
+        let ended = run(local.clone(), &script(kafka, name, "rows = 20000"), &Handle::default());
+        assert_eq!(ended.unwrap(), Outcome::Finished);
+        assert!(committed(kafka, name).into_iter().eq(0..20_000));
+    }
 }

@@ -1,8 +1,9 @@
-//! A TLS tunnel for brokers whose certificates the client library rejects although `tls.ca` covers them.
+//! A tunnel for connections that the client library cannot make itself: to brokers whose certificates it rejects
+//! although `tls.ca` covers them, and with a limit on [API versions](super::api_versions).
 //!
-//! The library accepts no custom certificate verifier, but supports SOCKS5 proxies (RFC 1928). So it connects in
-//! plaintext to an in-process proxy on loopback, and the proxy opens the TLS connection to the broker. A random
-//! password (RFC 1929) keeps other processes from using the job's client certificate.
+//! The library supports SOCKS5 proxies (RFC 1928). So it connects in plaintext to an in-process proxy on loopback, and
+//! the proxy connects to the broker, with TLS if that is configured. A random password (RFC 1929) keeps other processes
+//! from using the job's client certificate.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -14,10 +15,12 @@ use parking_lot::Mutex;
 use proffer_identity::sha256;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
+
+use super::api_versions;
 
 const USER: &str = "proffer";
 const VERSION: u8 = 5;
@@ -36,13 +39,13 @@ pub(super) struct Tunnel {
 
 impl Tunnel {
     /// Listens on the current runtime. Each side of a connection has `timeout` for its handshake.
-    pub(super) async fn open(config: ClientConfig, timeout: Duration) -> io::Result<Tunnel> {
+    pub(super) async fn open(tls: Option<ClientConfig>, timeout: Duration) -> io::Result<Tunnel> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let password = u128::from_be_bytes(proffer_identity::random()).to_string();
         let proxy = ProxyConfig::with_credentials(listener.local_addr()?.to_string(), USER, &password);
         let failure = Arc::default();
         let relay = Relay {
-            connector: TlsConnector::from(Arc::new(config)),
+            connector: tls.map(|config| TlsConnector::from(Arc::new(config))),
             password_hash: sha256(password.as_bytes()),
             timeout,
             failure: Arc::clone(&failure),
@@ -74,9 +77,13 @@ impl Drop for Tunnel {
     }
 }
 
+trait BrokerStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> BrokerStream for S {}
+
 #[derive(Clone)]
 struct Relay {
-    connector: TlsConnector,
+    connector: Option<TlsConnector>,
     password_hash: [u8; 32],
     timeout: Duration,
     failure: Arc<Mutex<Option<io::Error>>>,
@@ -86,29 +93,34 @@ impl Relay {
     async fn run(self, mut client: TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
         let (host, port) = tokio::time::timeout(self.timeout, self.read_request(&mut client)).await??;
-        let connect = async {
-            let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-            let stream = TcpStream::connect((host.as_str(), port)).await?;
-            stream.set_nodelay(true)?;
-            // Use keepalive, as the library does, to detect dead peers.
-            rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
-            self.connector.connect(name, stream).await
-        };
-        let connected = tokio::time::timeout(self.timeout, connect).await;
+        let connected = tokio::time::timeout(self.timeout, self.connect(&host, port)).await;
         let reply = |code: u8| [VERSION, code, 0, 1, 0, 0, 0, 0, 0, 0];
         match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(mut broker) => {
                 client.write_all(&reply(0)).await?;
+                api_versions::relay_handshake(&mut client, &mut broker).await?;
                 let copied =
                     tokio::io::copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER_BYTES, BUFFER_BYTES);
                 copied.await.map(drop)
             }
             Err(error) => {
-                tracing::warn!(host, port, %error, "failed to open a TLS connection to a Kafka broker");
+                tracing::warn!(host, port, %error, "failed to connect to a Kafka broker");
                 *self.failure.lock() = Some(error);
                 client.write_all(&reply(1)).await
             }
         }
+    }
+
+    async fn connect(&self, host: &str, port: u16) -> io::Result<Box<dyn BrokerStream>> {
+        let stream = TcpStream::connect((host, port)).await?;
+        stream.set_nodelay(true)?;
+        // Use keepalive, as the library does, to detect dead peers.
+        rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
+        let Some(connector) = &self.connector else {
+            return Ok(Box::new(stream));
+        };
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        Ok(Box::new(connector.connect(name, stream).await?))
     }
 
     /// Authenticates the client, and returns the host and port that it asks for.
@@ -140,14 +152,11 @@ async fn read_field(client: &mut TcpStream) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use proffer_identity::trust::Trust;
-
     use super::*;
 
     #[tokio::test]
     async fn a_client_without_the_password_is_disconnected() {
-        let config = Trust::read([""; 0]).unwrap().client().with_no_client_auth();
-        let tunnel = Tunnel::open(config, Duration::from_secs(60)).await.unwrap();
+        let tunnel = Tunnel::open(None, Duration::from_secs(60)).await.unwrap();
         for (sent, answered) in [
             (&b"\x05\x01\x00"[..], &b""[..]),
             (b"\x05\x01\x02\x01\x07proffer\x05guess", b"\x05\x02"),
