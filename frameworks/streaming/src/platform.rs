@@ -31,3 +31,14 @@ pub(crate) fn is_on_network_file_system(path: &std::path::Path) -> bool {
 pub(crate) fn is_on_network_file_system(_path: &std::path::Path) -> bool {
     false
 }
+
+/// Waits for SIGTERM. If it cannot be handled, it terminates the process as usual.
+pub(crate) async fn terminated() {
+    #[cfg(unix)]
+    if let Ok(mut signals) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
+        && signals.recv().await.is_some()
+    {
+        return;
+    }
+    std::future::pending().await
+}

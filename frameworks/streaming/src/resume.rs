@@ -33,6 +33,19 @@ pub(crate) fn from_environment() -> Result<Resume, String> {
     }
 }
 
+/// The environment variables with other scripts of the job, whose sinks may have staged output. Each script has its own,
+/// because a variable is limited to 128 KiB.
+pub(crate) const FORMER_SCRIPT_VARIABLES: [&str; 3] = [
+    "PROFFER_STREAM_FORMER_SCRIPT_1",
+    "PROFFER_STREAM_FORMER_SCRIPT_2",
+    "PROFFER_STREAM_FORMER_SCRIPT_3",
+];
+
+pub(crate) fn former_scripts() -> Vec<Program> {
+    let read = |name: &&str| serde_json::from_str(&std::env::var(name).ok()?).ok();
+    FORMER_SCRIPT_VARIABLES.iter().filter_map(read).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use proffer_stream_engine::sql;

@@ -50,3 +50,32 @@ async fn a_busy_job_takes_another_worker_and_leaves_an_agent_that_is_drained() -
     streams.ask("DELETE", &path, "").await?;
     streams.end().stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
+async fn a_drain_of_any_worker_stops_the_job_with_a_savepoint() -> anyhow::Result<()> {
+    require_isolation!();
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    let writable = format!("--writable={}", directory.path().display());
+    let cluster = Cluster::builder("streaming-drain").agents(3).agent_arg(writable);
+    let mut streams = Streams::start(cluster.start().await?, 3, 1, &directory.path().join("store")).await?;
+    let spec = json!({
+        "name": JOB, "sql": totals(&generator(None, 100), &directory.path().join("out")),
+        "workers": 2, "cpus": 0.2, "mem": 256, "silence_ms": 30_000, "epoch_ms": 3_600_000,
+    });
+    let path = format!("/v1/jobs/{JOB}");
+    streams.ask("PUT", &path, &spec.to_string()).await?;
+
+    let masters = streams.cluster.masters().to_string();
+    let mut job = streams.running_after(JOB, 0).await?;
+    for worker in [1, 0] {
+        let attempt = job.attempt.context("it runs")?;
+        administer(&masters, &["agents", "drain", &attempt.workers[worker].agent_id]).await?;
+        let moved = streams.running_after(JOB, attempt.number).await?;
+        // A savepoint skips the four epochs that may be in flight.
+        ensure!(moved.restarts == 0 && moved.committed > job.committed + 4, "{moved:#?}");
+        job = moved;
+    }
+    streams.ask("DELETE", &path, "").await?;
+    streams.end().stop().await
+}

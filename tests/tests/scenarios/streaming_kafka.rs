@@ -1,5 +1,7 @@
 //! A job between topics of Apache Kafka, while workers and brokers are killed. Kafka's Java consumer must see each row once.
 
+mod abandoned;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -81,13 +83,24 @@ impl World {
     }
 
     async fn submit(&self, failures_max: u32) -> anyhow::Result<()> {
-        let kafka = format!("connector = 'kafka', brokers = '{}'", self.kafka.bootstrap());
-        let sql = format!(
+        self.submit_script(&self.script(), failures_max).await
+    }
+
+    fn connection(&self) -> String {
+        format!("connector = 'kafka', brokers = '{}'", self.kafka.bootstrap())
+    }
+
+    fn script(&self) -> String {
+        let kafka = self.connection();
+        format!(
             "CREATE SOURCE input (n BIGINT) WITH ({kafka}, topic = 'in', look_ms = 500);
              CREATE SOURCE clock (n BIGINT) WITH (connector = 'generator', kind = 'sequence', splits = {SPLITS}, rate = 50);
              CREATE SINK copies WITH ({kafka}, topic = 'copies', key = 'n') AS SELECT n FROM input;
              CREATE SINK ticks WITH ({kafka}, topic = 'ticks', key = 'n') AS SELECT n FROM clock;"
-        );
+        )
+    }
+
+    async fn submit_script(&self, sql: &str, failures_max: u32) -> anyhow::Result<()> {
         let spec = json!({
             "name": JOB, "sql": sql, "workers": 2, "epoch_ms": 500, "cpus": 0.1, "mem": 256, "silence_ms": 30_000,
             "restart": {"failures_max": failures_max},

@@ -1,5 +1,6 @@
 //! Updates, reloads and rollbacks of a streaming job converge or are refused, and the printed remedies work.
 
+use std::io::Write as _;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context as _, ensure};
@@ -376,6 +377,69 @@ async fn a_job_starts_once_its_missing_secret_is_stored() -> anyhow::Result<()> 
     until("the rejection", is_rejected).await?;
     crate::access::secrets::put(&cluster.masters().to_string(), "all/a", "value").await?;
     jobs.ask(&["restart", "job", "--wait", "60"]).await?;
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
+async fn a_preview_changes_nothing_and_a_savepoint_needs_consent_for_stale_keys() -> anyhow::Result<()> {
+    require_isolation!();
+    let Some(postgres) = Postgres::start() else {
+        return Ok(());
+    };
+    postgres.run(
+        "CREATE TABLE t (id int PRIMARY KEY, state text); INSERT INTO t VALUES (1, 'new');
+         CREATE TABLE o (state text PRIMARY KEY, n bigint)",
+    );
+    let mut cluster = Cluster::builder("streaming_stale_keys").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let server = postgres.options();
+    let script = |source: &str, sink: &str| {
+        format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, state VARCHAR) WITH ({source});
+             CREATE SINK {sink} WITH ({server}, table = 'o', key = 'state') AS
+             SELECT state, COUNT(*) AS n FROM t GROUP BY state;"
+        )
+    };
+    let path = jobs.directory.join("preview.sql");
+    std::fs::write(&path, script(&format!("{server}, table = 't', slot = 't'"), "o"))?;
+    let printed = jobs.ask(&["try", "--preview", &path.to_string_lossy()]).await?;
+    ensure!(printed.trim() == r#"o | + {"state":"new","n":1}"#, "{printed}");
+    for table in ["o", "pg_replication_slots", "pg_publication"] {
+        ensure!(
+            postgres.run(&format!("SELECT count(*) FROM {table}")).trim() == "0",
+            "{table}"
+        );
+    }
+
+    let path = jobs.directory.join("orders.json");
+    let mut orders = std::fs::File::create(&path)?;
+    let mut set = |state: &str| writeln!(orders, "{}", json!({ "id": 1, "state": state }));
+    let has_only =
+        async |state: &str| until(state, async || Ok(postgres.run("SELECT state FROM o").trim() == state)).await;
+    let source = format!("connector = 'files', path = '{}'", path.display());
+    set("new")?;
+    jobs.ask(&["run", &write_job(&jobs, &script(&source, "o"))?, "--wait=60"])
+        .await?;
+    has_only("new").await?;
+    let savepoint: Value = serde_json::from_str(&jobs.ask(&["savepoint", "job", "-o", "json"]).await?)?;
+    let savepoint = format!("--savepoint={}", savepoint["epoch"]);
+    set("packed")?;
+    has_only("packed").await?;
+    jobs.ask(&["stop", "job", "--wait=60"]).await?;
+    set("sent")?;
+    let error = refusal(&jobs, &["restart", "job", &savepoint]).await?;
+    ensure!(error.contains("`o`") && error.contains("--allow-state-loss"), "{error}");
+    jobs.ask(&["restart", "job", &savepoint, "--allow-state-loss", "--wait=60"])
+        .await?;
+
+    // The manual's repair.
+    postgres.run("TRUNCATE o");
+    jobs.ask(&["update", &write_job(&jobs, &script(&source, "renamed"))?, "--wait=60"])
+        .await?;
+    has_only("sent").await?;
+    jobs.ask(&["rm", "job"]).await?;
     jobs.stop().await?;
     cluster.stop().await
 }

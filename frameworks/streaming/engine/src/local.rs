@@ -232,7 +232,10 @@ impl Local {
         };
         let mut settings = self.settings.clone();
         settings.attempt = self.next_attempt()?;
-        let restores = self.restores(snapshot.as_ref())?;
+        let mut restores = self.restores(snapshot.as_ref())?;
+        if let (Some(store), Some(manifest), Some(first)) = (&store, &snapshot, restores.first_mut()) {
+            first.publication = store.read_publication(manifest)?;
+        }
         let restored = snapshot.as_ref().map_or(0, |manifest| manifest.epoch);
         let (sender, receiver) = mpsc::channel();
         let running = self.start(build_graph, &settings, restores, handle, &sender);

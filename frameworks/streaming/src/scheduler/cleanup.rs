@@ -21,9 +21,10 @@ use super::placement::{WorkerRequest, on_host};
 use super::record::{Millis, Outcome, Record};
 use super::spec::JobSpec;
 use super::store::is_stored;
+use super::stored_job::StoredJob;
 use super::worker_options::WorkerOptions;
-use super::{task_updates, worker};
-use crate::assignment::{Assignment, CLEANUP_TIMEOUT, CommitEntry};
+use super::{script, task_updates, worker};
+use crate::assignment::{Assignment, CLEANUP_TIMEOUT, CommitEntry, Program};
 
 const TIMEOUT_MS: Millis = CLEANUP_TIMEOUT.as_millis() as Millis;
 /// How long a cleanup waits for the job's workers to terminate, because running workers may open new transactions.
@@ -37,6 +38,7 @@ pub(super) struct Cleanup {
     pub(super) spec: JobSpec,
     options: WorkerOptions,
     assignment: Assignment,
+    former_scripts: Vec<Program>,
     /// The tasks of the job's last attempt.
     workers: Vec<TaskId>,
     since: Millis,
@@ -64,10 +66,13 @@ impl Streaming {
         else {
             return;
         };
-        if job.record().spec().sql.is_some() && !job.facts().needs_cleanup {
+        let StoredJob { record, lineage, .. } = job.stored();
+        let program = script::program(&record.versions);
+        let may_stage_output = record.spec().sql.is_none() || job.facts().needs_cleanup;
+        let former_scripts = |entry: &CommitEntry| lineage.scripts_to_clean_up(entry, &program);
+        if !may_stage_output && former_scripts(job.commit_entry()).is_empty() {
             return;
         }
-        let record = job.record().clone();
         let mut options = job.options().clone();
         options.constraints.extend(job.required_host(now).map(on_host));
         let last = record.attempt.as_ref().map_or(0, |attempt| attempt.number);
@@ -96,6 +101,7 @@ impl Streaming {
             .insert(name.to_owned(), (commit_entry.clone(), version));
         let workers = record.attempt.iter().flat_map(|attempt| &attempt.workers);
         self.cleanups.push(Cleanup {
+            former_scripts: former_scripts(&commit_entry),
             assignment: self.assignment(&record, None, commit_entry, version),
             workers: workers.map(|worker| worker.task_id.as_str().into()).collect(),
             spec: record.versions.spec,
@@ -157,7 +163,8 @@ impl Streaming {
         let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
         let id = format!("{}.cleanup.{}-{unique}", spec.name, assignment.attempt);
         let task = worker::task(spec, &cleanup.options, &self.config, assignment, &id);
-        let mut task = task.for_request(&*request.id).at(&placements[0]);
+        let task = task.for_request(&*request.id).at(&placements[0]);
+        let mut task = worker::with_former_scripts(task, &cleanup.former_scripts);
         task.name = format!("{}.cleanup", spec.name);
         tracing::info!(job = spec.name, task_id = id, "launching cleanup task");
         context.launch_gang(offers, Gang::new(&*id).role(&*request.role).info(task));

@@ -66,7 +66,7 @@ impl Draft {
         job.rollout.trial = Some(Trial::default());
 
         let facts = plans.facts(&job.record.versions);
-        facts.check_emits()?;
+        facts.check_new()?;
         let response = Reviewed {
             created: true,
             ..Reviewed::new(1, None)
@@ -133,7 +133,7 @@ impl Draft {
         draft.facts = plans.facts(&draft.job.record.versions);
         // A stored job keeps its script, so that its resources can still be changed.
         if matches!(request.action, Action::Run(_)) || draft.job.record.spec().sql != before.spec().sql {
-            draft.facts.check_emits()?;
+            draft.facts.check_new()?;
         }
         if matches!(
             request.action,
@@ -171,6 +171,7 @@ impl Draft {
 
         self.job.options = definition.options.clone();
         self.job.lineage.set_migration(None);
+        self.job.lineage.diverged_after = Some(entry.attempt);
         let rollout = &mut self.job.rollout;
         rollout.trial = None;
         rollout.state_bytes = 0;
@@ -275,6 +276,9 @@ impl Draft {
             review.needs_fence = false;
         } else {
             self.job.lineage.set_migration(review.migration.take());
+            if review.diverges {
+                self.job.lineage.diverged_after = Some(current.entry.attempt);
+            }
         }
         self.response.review = review;
         Ok(())

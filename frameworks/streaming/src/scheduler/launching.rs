@@ -215,9 +215,12 @@ impl Streaming {
         needed
             .savepoints
             .extend(stored.rollout.fallback().and_then(|fallback| fallback.snapshot.clone()));
-        stored
-            .lineage
-            .record_launch(&needed, previous, &script::program(&stored.record.versions));
+        stored.lineage.record_launch(
+            &needed,
+            previous,
+            &script::program(&stored.record.versions),
+            job.facts().needs_cleanup,
+        );
         let release = self.releases.of_placements(&placements).pop_last();
         stored
             .rollout
@@ -237,6 +240,7 @@ impl Streaming {
         let trial = rollout.trial.filter(|trial| !trial.has_committed(&commit_entry));
         let probes = serde_json::json!(trial.unwrap_or_default().probes).to_string();
         let mut assignment = self.assignment(&record, Some(&attempt), commit_entry.clone(), version);
+        let abandoned = lineage.abandoned_scripts(&commit_entry, &assignment.program);
         if lineage.needs_migration(&commit_entry, &assignment.program) {
             resume::add_guard(&mut assignment.program);
         }
@@ -261,6 +265,7 @@ impl Streaming {
             let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
             let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             let task = worker::with_secret(task, resume::VARIABLE, &resume);
+            let task = worker::with_former_scripts(task, if index == 0 { &abandoned } else { &[] });
             let task = worker::with_secret(task, probes::VARIABLE, &probes);
             let task = worker::with_secret(task, REQUIRE_TLS_VARIABLE, &self.requires_tls.to_string());
             gang = gang.info(worker::with_credential(task, spec, credential.as_deref()));

@@ -14,6 +14,7 @@ use super::record::{Millis, Record};
 use super::script;
 use super::spec::SQL_BYTES_MAX;
 use crate::assignment::{CommitEntry, Program};
+use crate::resume::FORMER_SCRIPT_VARIABLES;
 
 /// Scripts that only savepoints need are forgotten beyond this total size, because a stored job is limited to 1 MiB.
 const SCRIPTS_BYTES_MAX: usize = 3 * SQL_BYTES_MAX;
@@ -27,6 +28,9 @@ pub(super) struct Lineage {
     migration: Option<Migration>,
     /// The highest number of a reload request.
     last_reload: u64,
+    /// The last attempt before the job changed its queries, read input again, or left the line of its savepoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) diverged_after: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -34,6 +38,9 @@ struct ScriptRuns {
     program: Program,
     /// The attempts that ran it, as inclusive ranges.
     attempts: Vec<(u64, u64)>,
+    /// True if its sinks stage output in another system.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    needs_cleanup: bool,
 }
 
 /// An accepted change of the job's state. Each attempt repeats it until one commits a snapshot.
@@ -67,6 +74,7 @@ impl Lineage {
         let scripts = vec![ScriptRuns {
             program: script::program(versions),
             attempts: vec![(first, attempt.number)],
+            needs_cleanup: false,
         }];
         Self {
             scripts,
@@ -130,15 +138,52 @@ impl Lineage {
         })
     }
 
+    /// The latest scripts besides `program` that ran after the snapshot in `entry`, and may have left staged output.
+    pub(super) fn abandoned_scripts(&self, entry: &CommitEntry, program: &Program) -> Vec<Program> {
+        self.abandoned_runs(entry, program)
+            .map(|runs| runs.program.clone())
+            .collect()
+    }
+
+    /// Like [`Self::abandoned_scripts`], after the script that wrote the snapshot. Only a restart recovers its sinks.
+    pub(super) fn scripts_to_clean_up(&self, entry: &CommitEntry, program: &Program) -> Vec<Program> {
+        let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
+        let author = self.scripts.iter().filter(|runs| runs.includes(written_by));
+        let author = author.filter(|runs| runs.needs_cleanup && runs.program != *program);
+        author
+            .chain(self.abandoned_runs(entry, program))
+            .map(|runs| runs.program.clone())
+            .collect()
+    }
+
+    /// Each attempt cleans up after its predecessors, so older scripts matter only if several never started.
+    fn abandoned_runs(&self, entry: &CommitEntry, program: &Program) -> impl Iterator<Item = &ScriptRuns> {
+        let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
+        let later = self
+            .scripts
+            .iter()
+            .rev()
+            .filter(move |runs| runs.last_attempt() > written_by);
+        let abandoned = later.filter(move |runs| runs.needs_cleanup && runs.program != *program);
+        abandoned.take(FORMER_SCRIPT_VARIABLES.len() - 1)
+    }
+
     /// Records that the attempt of `entry` runs `program`, and forgets the attempts that no longer matter.
     ///
     /// The `previous` attempt is kept, because masters that were restored from a backup may have lost its commits.
-    pub(super) fn record_launch(&mut self, entry: &CommitEntry, previous: Option<u64>, program: &Program) {
+    pub(super) fn record_launch(
+        &mut self,
+        entry: &CommitEntry,
+        previous: Option<u64>,
+        program: &Program,
+        needs_cleanup: bool,
+    ) {
         let latest = entry.manifest.as_deref().and_then(attempt_of);
         let essential: BTreeSet<u64> = latest.into_iter().chain(previous).collect();
         let savepoints = entry.savepoints.iter();
         let savepoints = savepoints.filter_map(|savepoint| attempt_of(&savepoint.manifest));
-        let needed: BTreeSet<u64> = savepoints.chain(essential.iter().copied()).collect();
+        let abandoned = self.abandoned_runs(entry, program).map(ScriptRuns::last_attempt);
+        let needed: BTreeSet<u64> = savepoints.chain(abandoned).chain(essential.iter().copied()).collect();
         for runs in &mut self.scripts {
             let kept = needed.iter().filter(|attempt| runs.includes(**attempt));
             runs.attempts = kept.map(|attempt| (*attempt, *attempt)).collect();
@@ -148,7 +193,11 @@ impl Lineage {
             let mut attempts = known.map(|runs| runs.attempts).unwrap_or_default();
             attempts.push((entry.attempt, entry.attempt));
             let program = program.clone();
-            self.scripts.push(ScriptRuns { program, attempts });
+            self.scripts.push(ScriptRuns {
+                program,
+                attempts,
+                needs_cleanup,
+            });
         }
         let mut bytes: usize = self.scripts.iter().map(ScriptRuns::bytes).sum();
         self.scripts.retain(|runs| {
@@ -161,6 +210,10 @@ impl Lineage {
 }
 
 impl ScriptRuns {
+    fn last_attempt(&self) -> u64 {
+        self.attempts.last().map_or(0, |(_, last)| *last)
+    }
+
     fn includes(&self, attempt: u64) -> bool {
         self.attempts
             .iter()
@@ -211,7 +264,7 @@ mod tests {
         for attempt in 1..50 {
             // Attempt 3 has a savepoint, and attempt 7 is the last that commits.
             let entry = entry(attempt, (attempt - 1).min(7), (attempt > 3).then_some(3));
-            lineage.record_launch(&entry, Some(attempt - 1), &script(attempt));
+            lineage.record_launch(&entry, Some(attempt - 1), &script(attempt), false);
         }
         assert_eq!((known(&lineage), lineage.scripts.len()), (vec![3, 7, 48, 49], 4));
         assert_eq!(lineage.author_of("job/attempt-7/9.json"), Some(&script(7)));
@@ -222,9 +275,33 @@ mod tests {
         let mut lineage = Lineage::default();
         for attempt in 1..20 {
             let script = Program::UpdatingSql(format!("{attempt:32768}"));
-            lineage.record_launch(&entry(attempt, 1, 1..attempt), Some(attempt - 1), &script);
+            lineage.record_launch(&entry(attempt, 1, 1..attempt), Some(attempt - 1), &script, false);
         }
         assert_eq!(known(&lineage), [1, 15, 16, 17, 18, 19]);
+    }
+
+    #[test]
+    fn the_scripts_of_failed_versions_are_cleaned_up_until_a_later_snapshot() {
+        let script = |text: &str| Program::UpdatingSql(text.to_owned());
+        let mut lineage = Lineage {
+            diverged_after: Some(1),
+            ..Lineage::default()
+        };
+        for (attempt, text) in (1..).zip(["a", "b", "c", "c"]) {
+            lineage.record_launch(&entry(attempt, 1, None), Some(attempt - 1), &script(text), true);
+        }
+        let recorded = include_str!("../../tests/fixtures/lineage-2.json");
+        assert_eq!(lineage, serde_json::from_str::<Lineage>(recorded).unwrap());
+
+        assert_eq!(
+            lineage.abandoned_scripts(&entry(5, 1, None), &script("a")),
+            ["c", "b"].map(script)
+        );
+        assert_eq!(
+            lineage.scripts_to_clean_up(&entry(5, 1, None), &script("c")),
+            ["a", "b"].map(script)
+        );
+        assert_eq!(lineage.scripts_to_clean_up(&entry(5, 4, None), &script("c")), []);
     }
 
     #[test]

@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::connect::has_end;
+use proffer_stream_engine::internal::sinks::sinks_with_stale_rows;
 use proffer_stream_engine::internal::stores_table;
 use proffer_stream_engine::plan::{Kind, Plan};
+use proffer_stream_engine::state::manifest::attempt_of;
 use proffer_stream_engine::update::{self, Action, StepChange, Update};
 use serde::Serialize;
 
@@ -68,6 +70,9 @@ pub(super) struct Review {
     /// True if a further commit of the last attempt would invalidate this review.
     #[serde(skip)]
     pub(super) needs_fence: bool,
+    /// True if a replay from the job's savepoints so far would not repeat its output after this change.
+    #[serde(skip)]
+    pub(super) diverges: bool,
 }
 
 impl Review {
@@ -180,6 +185,11 @@ impl Proposal<'_> {
         }
         self.review_reloads(plan.as_deref(), has_consent, &mut reloads, &mut review)?;
 
+        review.diverges = changes_script && !review.keeps_all_steps() || !reloads.is_empty();
+        if let (Some(manifest), Some(plan)) = (start.filter(|_| self.savepoint.is_some()), &plan) {
+            self.review_keyed_sinks(manifest, plan, &mut review);
+        }
+
         let last_attempt = self.before.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let running = self.lineage.script_of(last_attempt);
         let can_commit = self.entry.attempt == last_attempt && self.entry.ended.is_none();
@@ -192,6 +202,38 @@ impl Proposal<'_> {
             reloads,
         });
         Ok(review)
+    }
+
+    /// The state in the savepoint `manifest` does not know the rows that the sinks got afterwards.
+    fn review_keyed_sinks(&self, manifest: &str, plan: &Plan, review: &mut Review) {
+        let has_diverged = review.diverges || attempt_of(manifest) <= self.lineage.diverged_after;
+        let sinks = sinks_with_stale_rows(plan, has_diverged);
+        if self.entry.manifest.as_deref() == Some(manifest) {
+            review.needs_fence |= !sinks.is_empty();
+            return;
+        }
+        // The sinks will fall behind the later savepoints.
+        review.diverges |= self
+            .entry
+            .savepoints
+            .last()
+            .is_some_and(|last| last.manifest != manifest);
+        if sinks.is_empty() {
+            return;
+        }
+
+        let risk = format!(
+            "the replay may not correct or delete every row that `{}` got after the savepoint",
+            sinks.join("`, `")
+        );
+        if self.allow_state_loss {
+            review.warnings.push(risk);
+        } else {
+            let name = self.after.name();
+            review.refuse(format!(
+                "`{name}` was not changed, because {risk}; to accept outdated rows, add --allow-state-loss"
+            ));
+        }
     }
 
     /// A replication slot has released the changes between an older savepoint and the latest snapshot.

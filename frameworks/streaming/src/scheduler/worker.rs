@@ -23,13 +23,15 @@ use super::record::Worker;
 use super::spec::JobSpec;
 use super::worker_connection::{self, Access};
 use super::worker_options::{WorkerOptions, same_path};
-use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
+use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Program, Savepoint, Tuning};
 use crate::probes::{ProbeRequest, ProbeResponse};
 use crate::report::{Status, Stop, StopRequest};
+use crate::resume::FORMER_SCRIPT_VARIABLES;
 use crate::worker_summary::DetailedStatus;
 
-/// The grace period in a worker's kill policy. It applies to kills that do not come from this scheduler.
-const KILL_GRACE: Duration = Duration::from_secs(5);
+/// The grace period in a worker's kill policy. It applies to kills that do not come from this scheduler, such as those of a
+/// drain, and is the time in which the job can stop with a savepoint.
+const KILL_GRACE: Duration = Duration::from_secs(10);
 /// The timeout of status and stop requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -135,6 +137,14 @@ pub(super) fn with_credential(task: TaskInfo, spec: &JobSpec, credential: Option
         Some(credential) => with_secret(task, CREDENTIAL_VARIABLE, credential),
         None => task,
     }
+}
+
+/// Adds the job's other scripts whose sinks need a cleanup.
+pub(super) fn with_former_scripts(mut task: TaskInfo, scripts: &[Program]) -> TaskInfo {
+    for (name, script) in FORMER_SCRIPT_VARIABLES.iter().zip(scripts) {
+        task = with_secret(task, name, &serde_json::json!(script).to_string());
+    }
+    task
 }
 
 /// Adds a secret variable.

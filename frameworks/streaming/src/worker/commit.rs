@@ -35,6 +35,8 @@ pub(super) enum CommitRequest {
         planner: PlanVersion,
         savepoint: bool,
     },
+    /// Record in the store that all output up to this epoch is published.
+    Publication(u64),
     /// Record the job's completion and final counters.
     End(Ended, Vec<VertexTotals>, Vec<DroppedCount>),
     /// Masters that were restored from a backup have lost the job's latest commit. Write it again, and stop the attempt.
@@ -102,6 +104,13 @@ impl Committer {
                     planner,
                     savepoint,
                 } => self.commit_snapshot(manifest, planner, savepoint).await,
+                CommitRequest::Publication(epoch) => {
+                    // The scheduler kills the workers once the completion is committed, so that must wait.
+                    let (reply, written) = oneshot::channel();
+                    let _ = self.store_tasks.send(StoreTask::Publication(epoch, reply));
+                    let _ = written.await;
+                    continue;
+                }
                 CommitRequest::End(ended, totals, dropped_rows) => {
                     self.diagnostics.dropped_rows = dropped_rows;
                     let end = |current: &mut CommitEntry| {

@@ -27,6 +27,8 @@ pub(super) enum ToCoordinator {
     Written(Report),
     /// The sender's dataflow has ended, and its sinks have published all their output.
     Ended(Ended),
+    /// The sender will be killed after its grace period.
+    Terminated,
 }
 
 /// A message from worker 0.

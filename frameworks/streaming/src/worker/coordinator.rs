@@ -42,6 +42,8 @@ pub(super) struct Coordinator {
     /// The epochs of requested savepoints. The first snapshot at or after each one is retained.
     savepoints: Vec<u64>,
     stopping: Option<Stop>,
+    /// Workers finish once they have published the first snapshot at or after this epoch.
+    final_epoch: u64,
     ended: Vec<Option<Ended>>,
 }
 
@@ -60,12 +62,18 @@ impl Coordinator {
             committing: false,
             savepoints: Vec::new(),
             stopping: None,
+            final_epoch: LAST,
             ended: vec![None; workers],
         }
     }
 
     pub(super) fn stopping(&self) -> Option<Stop> {
         self.stopping
+    }
+
+    /// The epoch up to which every finished worker has published its output.
+    pub(super) fn final_epoch(&self) -> u64 {
+        self.final_epoch
     }
 
     pub(super) fn is_committing(&self) -> bool {
@@ -95,6 +103,9 @@ impl Coordinator {
     /// Records that the pending commit has succeeded.
     pub(super) fn on_committed(&mut self, epoch: u64) -> Vec<Effect> {
         self.committing = false;
+        if self.committed < self.final_epoch {
+            self.final_epoch = self.final_epoch.max(epoch);
+        }
         self.committed = epoch;
         self.savepoints.retain(|wanted| *wanted > epoch);
         let mut effects = vec![Effect::Broadcast(FromCoordinator::Committed(epoch))];
@@ -125,7 +136,10 @@ impl Coordinator {
         }
         self.stopping = Some(stop);
         let command = match stop {
-            Stop::Savepoint => FromCoordinator::StopAfter(self.end_epochs()),
+            Stop::Savepoint => {
+                self.final_epoch = self.end_epochs();
+                FromCoordinator::StopAfter(self.final_epoch)
+            }
             Stop::Drain => FromCoordinator::Drain,
             Stop::Now => FromCoordinator::Stop,
         };

@@ -14,7 +14,7 @@ use super::coordinator::{Coordinator, Effect};
 use super::event_loop::Input;
 use super::{problem_reporter, snapshots};
 use crate::assignment::{Assignment, Savepoint};
-use crate::report::Snapshot;
+use crate::report::{Snapshot, Stop};
 
 pub(super) type SavepointReply = oneshot::Sender<Result<Savepoint, HttpError>>;
 
@@ -85,6 +85,7 @@ impl Leader {
                 self.coordinator.on_part_written(report)
             }
             ToCoordinator::Ended(ended) => self.coordinator.on_worker_finished(worker, ended),
+            ToCoordinator::Terminated => self.coordinator.stop(Stop::Savepoint).unwrap_or_default(),
         }
     }
 

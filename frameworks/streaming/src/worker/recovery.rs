@@ -155,6 +155,7 @@ pub(super) fn restore(
             try_restore(
                 assignment,
                 open(&mut store, &assignment.store)?,
+                build,
                 &mut download,
                 &operation,
             )
@@ -237,7 +238,11 @@ fn try_restore(
     }
     if let (None, Some(path)) = (&download, &begin.manifest) {
         let (manifest, version) = store.read_versioned(path)?;
-        *download = Some((internal::deferring_download(&manifest, *index, peers), version));
+        let mut planned = internal::deferring_download(&manifest, *index, peers);
+        if *index == 0 {
+            sinks::restore_publication(store, &manifest, &mut planned)?;
+        }
+        *download = Some((planned, version));
     }
     if let Some(recorder) = recorder.filter(|_| *index == 0) {
         store.write_commit_record(job, assignment.attempt, recorder.record(begin))?;

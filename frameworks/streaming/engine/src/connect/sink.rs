@@ -81,7 +81,8 @@ pub trait Sink: fmt::Debug + Send {
     }
 
     /// Returns true if staged output blocks other clients of the external system, as an open Kafka transaction does. If
-    /// the job is cancelled or fails, such a sink is opened once more for [`Sink::commit`] and [`Sink::sweep`].
+    /// the job is cancelled, fails or returns to a savepoint, such a sink is opened once more for [`Sink::commit`] and
+    /// [`Sink::sweep`]. A restart omits its handles that are known to be committed.
     fn needs_cleanup(&self) -> bool {
         false
     }

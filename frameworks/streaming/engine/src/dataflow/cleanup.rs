@@ -1,5 +1,6 @@
-//! Cleanup of sinks after a job was cancelled or has failed. It performs the recovery that a restart would: it commits
-//! the output that the last snapshot covers, and aborts the rest.
+//! Cleanup of sinks that no restart will recover: after a job was cancelled, has failed, was rolled back or has returned
+//! to a savepoint. It commits the output that the last snapshot covers, aborts the rest, and writes the attempt's
+//! [publication record](crate::state::publication).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,11 +10,12 @@ use proffer_errors::with_causes;
 
 use super::graph::{Body, Graph, OpenSink};
 use super::sink::restored_handles;
-use crate::connect::{ConnectError, SinkContext};
-use crate::state::Restore;
+use crate::connect::{ConnectError, SinkContext, needs_cleanup};
+use crate::job_id;
+use crate::plan::Kind;
 use crate::state::manifest::Manifest;
-use crate::state::store::Store;
-use crate::{job_id, key};
+use crate::state::publication::Publication;
+use crate::state::store::{Store, StoreError};
 
 /// Commits the pending transactions of the job's newest committed snapshot and aborts all others, in each sink that
 /// [needs cleanup](crate::connect::Sink::needs_cleanup). The job can resume from the snapshot afterwards.
@@ -29,47 +31,80 @@ pub fn clean_up(
     attempt: u64,
     snapshot: Option<(&Store, &Manifest)>,
 ) -> Result<(), ConnectError> {
-    let mut errors = Vec::new();
-    for vertex in graph.vertices {
-        let Body::Sink { open } = vertex.body else { continue };
-        let context = SinkContext {
-            job: job_id::public(job).to_owned(),
-            attempt,
-            sink: vertex.name,
-            index: 0,
-            peers: 1,
-            restored: snapshot.map_or(0, |(_, manifest)| manifest.epoch),
-        };
-        errors.extend(clean_up_sink(open, &context, snapshot).err());
-    }
-    errors.sort_by_key(|error| !is_retriable(error));
+    let errors = clean_up_all(vec![graph], job, attempt, snapshot);
+    let errors =
+        errors.map_err(|error| ConnectError::retriable("failed to access the snapshot", with_causes(&error)))?;
     errors.into_iter().next().map_or(Ok(()), Err)
 }
 
-fn clean_up_sink(
-    open: OpenSink,
-    context: &SinkContext,
+/// Like [`clean_up`], for the sinks of several versions of the job. Returns their errors, the retriable ones first.
+pub(crate) fn clean_up_all(
+    graphs: Vec<Graph>,
+    job: &str,
+    attempt: u64,
     snapshot: Option<(&Store, &Manifest)>,
-) -> Result<(), ConnectError> {
+) -> Result<Vec<ConnectError>, StoreError> {
+    let epoch = snapshot.map_or(0, |(_, manifest)| manifest.epoch);
+    let recorded = snapshot.map_or(Ok(None), |(store, manifest)| store.read_publication(manifest))?;
+    let recorded = recorded.unwrap_or_else(|| Publication::unknown(epoch));
+    let mut publication = recorded.clone();
+    let mut errors = Vec::new();
+    for (name, open) in graphs.into_iter().flat_map(staging_sinks) {
+        let mut handles = snapshot.map_or(Ok(Vec::new()), |(store, manifest)| read_handles(store, manifest, &name))?;
+        handles.retain(|handle| !publication.is_committed(&name, handle));
+        let context = SinkContext {
+            job: job_id::public(job).to_owned(),
+            attempt,
+            sink: name,
+            index: 0,
+            peers: 1,
+            restored: epoch,
+        };
+        errors.extend(clean_up_sink(open, &context, &mut handles).err());
+        publication.set_uncommitted(&context.sink, &handles);
+    }
+
+    // The record of a later snapshot has handles that this one lacks.
+    if let Some((store, manifest)) = snapshot.filter(|_| publication != recorded && recorded.epoch == epoch) {
+        store.write_publication(&manifest.job, manifest.attempt, &publication)?;
+    }
+    errors.sort_by_key(|error| !is_retriable(error));
+    Ok(errors)
+}
+
+/// The sinks that may need cleanup. Without a plan, that shows only when a sink is opened.
+fn staging_sinks(graph: Graph) -> impl Iterator<Item = (String, OpenSink)> {
+    let nodes = graph.plan.unwrap_or_default().nodes.into_iter();
+    let others = nodes.filter(|node| matches!(&node.kind, Kind::Sink(sink) if !needs_cleanup(&sink.options)));
+    let others: BTreeSet<String> = others.map(|node| node.name).collect();
+    graph.vertices.into_iter().filter_map(move |vertex| match vertex.body {
+        Body::Sink { open } if !others.contains(&vertex.name) => Some((vertex.name, open)),
+        _ => None,
+    })
+}
+
+fn read_handles(store: &Store, manifest: &Manifest, sink: &str) -> Result<Vec<Vec<u8>>, StoreError> {
+    let mut manifest = manifest.clone();
+    manifest.parts.retain(|part| part.participant == sink);
+    restored_handles(sink, &store.restore(&manifest, 0, 1)?).map_err(|why| StoreError::Broken {
+        path: manifest.path(),
+        why,
+    })
+}
+
+/// Removes the handles that it has committed.
+fn clean_up_sink(open: OpenSink, context: &SinkContext, handles: &mut Vec<Vec<u8>>) -> Result<(), ConnectError> {
     let mut sink = open(context)?;
     if !sink.needs_cleanup() {
         return Ok(());
     }
-    let restore = match snapshot {
-        None => Restore::new(0, key::owned(0, 1)),
-        Some((store, manifest)) => {
-            let mut manifest = manifest.clone();
-            manifest.parts.retain(|part| part.participant == context.sink);
-            let restore = store.restore(&manifest, 0, 1);
-            restore.map_err(|error| ConnectError::retriable("failed to read the snapshot", with_causes(&error)))?
-        }
-    };
     let mut committed = Ok(());
-    for handle in restored_handles(&context.sink, &restore).map_err(ConnectError::permanent_msg)? {
+    for handle in handles.clone() {
         match sink.commit(&handle) {
+            Ok(()) => handles.retain(|other| *other != handle),
             // Return before `sweep`, which aborts all uncommitted transactions: a retry could still commit this one.
             Err(error) if is_retriable(&error) => return Err(error),
-            result => committed = committed.and(result),
+            Err(error) => committed = committed.and(Err(error)),
         }
     }
     sink.sweep().and(committed)

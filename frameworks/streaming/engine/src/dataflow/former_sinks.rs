@@ -40,7 +40,11 @@ impl FormerSinks {
     pub(super) fn new(settings: &Settings, shared: &WorkerContext) -> FormerSinks {
         let sinks = shared.migration.former_sinks.iter().filter(|_| shared.index == 0);
         let recovering = sinks.map(|former| {
-            let recovery = Recovery::new(&former.participant, &shared.restore.borrow());
+            let restore = shared.restore.borrow();
+            let mut recovery = Recovery::new(&former.participant, &restore);
+            if connect::needs_cleanup(&former.options) {
+                recovery.skip_committed(&former.name, &restore);
+            }
             Recovering {
                 // A spare index keeps its Kafka producer from fencing that of a current sink with the same name.
                 context: SinkContext {

@@ -65,6 +65,14 @@ impl Recovery {
         }
     }
 
+    /// Omits the handles that are known to be committed. This suits only sinks that stage output in another system.
+    /// The others need their handles again, to finish a file or to return rejected rows.
+    pub(super) fn skip_committed(&mut self, sink: &str, restore: &Restore) {
+        if let (Ok(handles), Some(publication)) = (&mut self.handles, &restore.publication) {
+            handles.retain(|handle| !publication.is_committed(sink, handle));
+        }
+    }
+
     pub(super) fn has_handles(&self) -> bool {
         !self.handles.as_ref().is_ok_and(VecDeque::is_empty)
     }
@@ -108,7 +116,15 @@ impl SinkOperator {
         if has_dead_letters {
             pending.borrow_mut().sink.enable_dead_letters();
         }
-        let recovery = (shared.index == 0).then(|| Recovery::new(&pending.borrow().name, &shared.restore.borrow()));
+        let recovery = (shared.index == 0).then(|| {
+            let PendingCommits { name, sink, .. } = &*pending.borrow();
+            let restore = shared.restore.borrow();
+            let mut recovery = Recovery::new(name, &restore);
+            if sink.needs_cleanup() && !sink.rejects_at_commit() {
+                recovery.skip_committed(name, &restore);
+            }
+            recovery
+        });
         SinkOperator {
             pending,
             shared,

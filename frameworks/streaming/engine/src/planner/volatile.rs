@@ -84,7 +84,7 @@ pub(super) fn is_random(expr: &Expr) -> bool {
 }
 
 /// Returns true if an expression may have another result when it is evaluated again for the same row.
-pub(super) fn is_volatile(expr: &Expr) -> bool {
+pub(crate) fn is_volatile(expr: &Expr) -> bool {
     !calls([expr]).is_empty() || calls_volatile_function(expr)
 }
 

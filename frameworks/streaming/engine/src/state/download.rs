@@ -23,7 +23,7 @@ const DEFERRED_BYTES_MIN: u64 = 64 << 10;
 /// A download in progress; [`Store::download`](super::store::Store::download) drives it.
 #[derive(Debug)]
 pub struct Download {
-    restore: Restore,
+    pub(crate) restore: Restore,
     pending_parts: VecDeque<PartLocation>,
     defers_large_parts: bool,
     /// The read of the first pending part, the bytes of its object that it still needs, and those that have arrived.

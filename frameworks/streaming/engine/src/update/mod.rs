@@ -9,6 +9,7 @@
 //! | `analysis`, `sinks` | decide what keeps its state, starts again, is reloaded or is rewritten |
 //! | `report` | explains these decisions |
 //! | `migration` | builds the graph whose first epoch carries them out |
+//! | `rewind` | finds the sinks that a return to an earlier snapshot may not correct |
 //! | `descriptor` | tells the next attempt which script wrote a snapshot |
 
 mod analysis;
@@ -16,6 +17,7 @@ pub(crate) mod descriptor;
 mod meaning;
 mod migration;
 mod report;
+pub(crate) mod rewind;
 mod sinks;
 
 use self::analysis::Analysis;

@@ -160,6 +160,21 @@ async fn state_is_lost_only_with_consent_for_that_change() {
 }
 
 #[tokio::test]
+async fn a_stream_job_returns_to_its_old_script_and_savepoint() {
+    let mut cluster = Cluster::with_job(&counts(2)).await;
+    cluster.accepted("/update?allow_state_loss=true", &counts(3)).await;
+    cluster.hand_over().await;
+    cluster.commit(2).await;
+
+    cluster.refused("/update", &counts(2)).await;
+    cluster.accepted("/update?allow_state_loss=true", &counts(2)).await;
+    cluster.accepted("/restart", &json!({ "savepoint": 1 })).await;
+    let launch = cluster.next_launch().await;
+    assert_eq!(launch.assignment.begin.epoch, 1);
+    assert!(!launch.resume.allow_state_loss && launch.follows(&counts(2)));
+}
+
+#[tokio::test]
 async fn an_uncommitted_update_is_taken_back_without_loss_and_can_no_longer_commit() {
     let mut cluster = Cluster::with_job(&counts(2)).await;
     cluster.accepted("/update?allow_state_loss=true", &counts(3)).await;
