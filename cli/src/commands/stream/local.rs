@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use proffer_errors::with_causes;
 use proffer_stream_engine::dataflow::STALL_PREFIX;
+use proffer_stream_engine::internal::sinks::preview;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::peek::{PeekError, peek_topic};
 use proffer_stream_engine::plan::Plan;
@@ -40,6 +41,9 @@ pub(crate) struct TryArgs {
     /// Number of threads.
     #[arg(long, short = 'w', default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     workers: u16,
+    /// Print the rows of each sink instead of writing them, and use no replication slot or consumer group.
+    #[arg(long, conflicts_with = "store")]
+    preview: bool,
     /// Directory for snapshots. The next run with it continues where this one ended.
     #[arg(long, value_name = "DIR")]
     store: Option<PathBuf>,
@@ -90,6 +94,9 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
         update::check_reload(&plan, table, args.allow_state_loss).map_err(Failure::rejected)?;
         resume.reloads.insert(table.clone(), request);
     }
+    if let Some(options) = proffer_stream_engine::internal::ignored_options(&plan) {
+        eprintln!("warning: {}", printable(options));
+    }
     for endless in plan.endless() {
         eprintln!("warning: {endless}; Ctrl-C ends the input");
     }
@@ -100,11 +107,18 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
         );
         return Ok(());
     }
+    if args.preview {
+        eprintln!("preview: the sinks write only to this terminal");
+        for table in update::captured_tables(&plan) {
+            eprintln!("preview: {table} is read once, without its later changes");
+        }
+    }
+    let build = if args.preview { preview } else { Plan::graph };
     let handle = Handle::default();
     let running = {
         let handle = handle.clone();
         let graph = move || {
-            let mut graph = plan.graph().expect("the same plan produced a graph above");
+            let mut graph = build(&plan).expect("the same plan produced a graph above");
             graph.resume_with(resume.clone());
             graph
         };

@@ -12,13 +12,28 @@ pub(super) struct Print {
     encoder: Box<dyn Encoder>,
     /// The header line, until it is printed with the first batch.
     header: Vec<u8>,
+    /// The text before each line.
+    label: Option<String>,
+}
+
+/// Opens a sink that prints the rows of the sink `name` as JSON, each after that name.
+pub(crate) fn open_preview(schema: &SchemaRef, name: &str) -> Result<Box<dyn Sink>, ConnectError> {
+    let mut options = Options::new([("timestamps".to_owned(), "iso".to_owned())]);
+    let print = Print::parse(schema, &mut options);
+    let mut print = print.map_err(|error| ConnectError::permanent("failed to print the rows of a preview", error))?;
+    print.label = Some(format!("{name} | "));
+    Ok(Box::new(print))
 }
 
 impl Print {
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Print, OptionError> {
         let encoding = Encoding::parse_lines(schema, options)?;
         let (encoder, header) = (encoding.encoder(), encoding.header_line());
-        Ok(Print { encoder, header })
+        Ok(Print {
+            encoder,
+            header,
+            label: None,
+        })
     }
 
     fn text(&mut self, batch: &RecordBatch) -> Vec<u8> {
@@ -52,7 +67,12 @@ fn with_signs(records: &Records, operations: &[i8]) -> Vec<u8> {
 
 impl Sink for Print {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
-        write_stdout(&self.text(batch))
+        let text = self.text(batch);
+        let Some(label) = &self.label else {
+            return write_stdout(&text);
+        };
+        let lines = text.split_inclusive(|byte| *byte == b'\n');
+        write_stdout(&Vec::from_iter(lines.flat_map(|line| [label.as_bytes(), line])).concat())
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
