@@ -28,6 +28,23 @@ fn sinks_equal_postgresql_through_seeded_histories() -> anyhow::Result<()> {
     python(&["-m", "differential.histories", "--histories=2", "--steps=25"])
 }
 
+#[test]
+#[ignore = "run by .ci/run kafka"]
+fn topics_equal_a_model_through_seeded_histories() -> anyhow::Result<()> {
+    proffer_tests::require_isolation!();
+    let Some(kafka) = proffer_test_kafka::Kafka::builder()
+        .property("auto.create.topics.enable", "false")
+        .start()
+    else {
+        return Ok(());
+    };
+    let brokers = format!("--kafka={}", kafka.bootstrap());
+    let options = std::env::var("PROFFER_HISTORIES").unwrap_or_default();
+    let mut arguments = vec!["-m", "differential.histories", &brokers, "--histories=2", "--steps=25"];
+    arguments.extend(options.split_whitespace());
+    python(&arguments)
+}
+
 /// Runs a program of `tests/sql` on the `proffer` command.
 fn python(arguments: &[&str]) -> anyhow::Result<()> {
     let Some(python) = std::env::var_os("PROFFER_PYTHON") else {

@@ -1,1 +1,1 @@
-"""Differential test of a running job against PostgreSQL, through histories of writes, updates and failures."""
+"""Differential test of a running job against PostgreSQL or a model, through histories of writes, updates and failures."""

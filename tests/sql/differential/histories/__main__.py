@@ -2,6 +2,8 @@
 
 Each history has its own server and cluster. The run fails if a sink has a wrong row, if the job stops or restarts
 without a cause, or if more than a quarter of the updates are refused. It needs root and Debian's `postgresql`.
+
+With --kafka, the job runs between topics of that broker instead, and is compared with a model.
 """
 
 import argparse
@@ -14,7 +16,9 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +29,7 @@ from .job import Job
 
 REFUSABLE = ["run", "update", "reload", "roll_back"]
 REPORTED = [*REFUSABLE, "force_roll_back", "rescale", "kill_worker", "kill_scheduler"]
+REPORTED += ["resize", "delete_topic", "set_option", "savepoint", "return_to_savepoint", "consents", "end"]
 
 
 def arguments() -> argparse.Namespace:
@@ -36,6 +41,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=2, help="histories that run at once")
     parser.add_argument("--timeout", type=float, default=90, help="seconds to wait for the result of a step")
     parser.add_argument("--replay", type=Path, metavar="FILE", help="repeat the actions of a failed history")
+    parser.add_argument("--kafka", metavar="HOST:PORT", help="a test broker, for histories between its topics")
     return parser.parse_args()
 
 
@@ -54,8 +60,7 @@ class Trial:
     def run(self) -> "Trial":
         self.directory.mkdir()
         self.directory.chmod(0o755)
-        with postgres.server(self.directory / "postgres") as database:
-            self.job = Job(self.cluster, database)
+        with self.with_kafka() if self.options.kafka else self.with_postgres() as (self.job, self.history):
             try:
                 self.cluster.start()
                 self.perform()
@@ -64,22 +69,37 @@ class Trial:
             finally:
                 self.cluster.stop()
         self.counts += self.job.counts
-        # The server's log stays, but not its data.
-        (self.directory / "postgres/log").rename(self.directory / "postgres.log")
-        shutil.rmtree(self.directory / "postgres" if self.counts["failures"] else self.directory)
         if not self.counts["failures"]:
+            shutil.rmtree(self.directory)
             print(f"seed {self.seed} passed", flush=True)
         return self
+
+    @contextmanager
+    def with_postgres(self) -> Iterator[tuple[Any, Any]]:
+        with postgres.server(self.directory / "postgres") as database:
+            yield Job(self.cluster, database), History(self.seed, self.act)
+        # The server's log stays, but not its data.
+        (self.directory / "postgres/log").rename(self.directory / "postgres.log")
+        shutil.rmtree(self.directory / "postgres")
+
+    @contextmanager
+    def with_kafka(self) -> Iterator[tuple[Any, Any]]:
+        # Only these histories need a package from PyPI.
+        from .kafka_history import KafkaHistory
+        from .kafka_job import KafkaJob
+        from .topics import Topics
+
+        with closing(Topics(self.options.kafka, self.cluster)) as topics:
+            yield KafkaJob(self.cluster, topics), KafkaHistory(self.seed, self.act)
 
     def perform(self) -> None:
         if self.options.replay:
             for line in self.options.replay.read_text().splitlines():
                 self.act(*json.loads(line))
             return
-        history = History(self.seed, self.act)
-        history.start()
+        self.history.start()
         for _ in range(self.options.steps):
-            history.step()
+            self.history.step()
             self.counts["steps"] += 1
         self.act("stop")
 
@@ -135,7 +155,7 @@ def main() -> int:
     counts = sum((trial.counts for trial in trials), Counter[str]())
     for reason, count in sum((trial.refusals for trial in trials), Counter[str]()).most_common():
         print(f"{count:5} refused {reason}")
-    for command in REPORTED:
+    for command in filter(counts.get, REPORTED):
         print(f"{counts[command]:5} {command}, {counts[f'refused {command}']} refused")
     print(f"{counts['remedies']:5} remedies for a stopped source")
     print(f"{counts['steps']} steps, {counts['failures']} failed histories, {time.monotonic() - started:.0f} s")
