@@ -1,8 +1,5 @@
 //! The hash table that maps grouping keys to slots. A slot is a dense number (0, 1, 2, …) by which an operator indexes
 //! its per-key state.
-//!
-//! A key group is one of the fixed ranges of key hashes by which state is stored in snapshots and divided among
-//! workers.
 
 use std::sync::Arc;
 
@@ -13,9 +10,8 @@ use arrow_row::{RowConverter, SortField};
 use hashbrown::HashTable;
 
 use crate::batch::{DataType, EVENT_TIME, SchemaRef};
-use crate::key::{self, KeyGroup};
+use crate::key;
 use crate::operators::distinct_texts::DistinctTexts;
-use crate::operators::snapshot::sort_by_group;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 
@@ -112,20 +108,6 @@ impl Groups {
         }
     }
 
-    /// Pairs each slot with the key group of its key, and sorts the pairs by key group.
-    pub(crate) fn by_key_group(&self, slots: impl IntoIterator<Item = u32>) -> Vec<(KeyGroup, u32)> {
-        let with_group = |slot: u32| (key::group(self.hash(slot as usize)), slot);
-        let mut slots = slots.into_iter().map(with_group).collect();
-        sort_by_group(&mut slots);
-        slots
-    }
-
-    /// The slots that a snapshot must write, sorted by key group: all slots for a full (base) snapshot, and only the
-    /// changed slots for an incremental one.
-    pub(crate) fn slots_to_write(&self, changed: &[bool], is_base: bool) -> Vec<(KeyGroup, u32)> {
-        self.by_key_group((0..changed.len() as u32).filter(|&slot| is_base || changed[slot as usize]))
-    }
-
     /// The key columns for `slots`.
     pub(crate) fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {
         match &self.0 {
@@ -189,13 +171,8 @@ impl Groups {
         }
     }
 
-    /// Removes the dead keys if they are the majority, and renumbers the others in order. The caller must apply the
-    /// result to everything that it indexes by slot. A key whose deletion is not in a snapshot yet must stay live.
-    pub(crate) fn compact(&mut self, is_live: impl Fn(usize) -> bool) -> Option<Compaction> {
-        let live = (0..self.len()).filter(|slot| is_live(*slot)).count();
-        if live * 2 >= self.len() {
-            return None;
-        }
+    /// Returns a table of the live keys, which keep their order.
+    pub(super) fn compacted(&self, is_live: impl Fn(usize) -> bool) -> (Groups, Compaction) {
         let mut compacted = Groups(match &self.0 {
             Table::NoKey { .. } => Table::NoKey { seen: false },
             Table::Integer(integers) => Table::Integer(IntegerKeys::new(integers.data_type.clone())),
@@ -206,8 +183,7 @@ impl Groups {
             false => NO_SLOT,
         };
         let slots = (0..self.len()).map(new_slot).collect();
-        *self = compacted;
-        Some(Compaction { slots })
+        (compacted, Compaction { slots })
     }
 
     /// The approximate memory size.
@@ -225,7 +201,7 @@ impl Groups {
     }
 }
 
-/// The renumbering of slots by [`Groups::compact`].
+/// The renumbering of slots by [`Groups::compacted`].
 #[derive(Debug)]
 pub(crate) struct Compaction {
     slots: Vec<u32>,
@@ -235,6 +211,12 @@ impl Compaction {
     /// The new slot of a key, or [`NO_SLOT`] if it was removed.
     pub(crate) fn slot(&self, old: u32) -> u32 {
         self.slots[old as usize]
+    }
+
+    /// Renumbers a list of slots, and removes those of dead keys.
+    pub(crate) fn renumber(&self, slots: &mut Vec<u32>) {
+        slots.iter_mut().for_each(|slot| *slot = self.slot(*slot));
+        slots.retain(|slot| *slot != NO_SLOT);
     }
 
     /// Removes the values of dead keys from a vector that is indexed by slot, and releases their memory.

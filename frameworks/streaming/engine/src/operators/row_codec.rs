@@ -9,7 +9,7 @@ use super::groups::RowFormat;
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::OperatorError;
-use crate::operators::snapshot::{sort_by_group, write_blocks};
+use crate::operators::snapshot::write_rows;
 use crate::state::Writer;
 use crate::state::codec::put_bytes;
 
@@ -37,12 +37,11 @@ impl RowCodec {
         writer: &mut Writer,
         write_prefix: impl Fn(usize, &mut Vec<u8>),
     ) {
-        let mut order: Vec<(u16, u32)> = hashes.iter().map(|&hash| key::group(hash)).zip(0..).collect();
-        sort_by_group(&mut order);
+        let group_of = |row: &u32| key::group(hashes[*row as usize]);
         let rows = self.format.rows(batch.columns());
-        write_blocks(writer, &order, &[tag], |row, bytes| {
-            write_prefix(row as usize, bytes);
-            put_bytes(bytes, rows.row(row as usize).as_ref());
+        write_rows(writer, hashes.len(), group_of, &[tag], |row, bytes| {
+            write_prefix(row, bytes);
+            put_bytes(bytes, rows.row(row).as_ref());
         });
     }
 

@@ -8,39 +8,47 @@ use crate::state::Writer;
 /// without this flag fail to restore such a snapshot, because no block can hold that many entries.
 pub(super) const PARTIAL: u32 = 1 << 31;
 
-/// Writes one block for each key group in `slots`, which must be sorted by key group. A block has `header`, followed by
-/// what `write` appends for each slot.
-pub(super) fn write_blocks(
+/// Writes the rows `0..count` in one block for each key group. A block has `prefix`, followed by what `write` appends for
+/// each row.
+pub(super) fn write_rows(
     writer: &mut Writer,
-    slots: &[(KeyGroup, u32)],
-    header: &[u8],
-    mut write: impl FnMut(u32, &mut Vec<u8>),
+    count: usize,
+    group_of: impl Fn(&u32) -> KeyGroup,
+    prefix: &[u8],
+    mut write: impl FnMut(usize, &mut Vec<u8>),
 ) {
-    for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-        writer.block(slots[0].0, |bytes| {
-            bytes.extend_from_slice(header);
-            slots.iter().for_each(|&(_, slot)| write(slot, bytes));
+    let rows = sorted_by_group(0..count as u32, &group_of);
+    for rows in rows.chunk_by(|one, other| group_of(one) == group_of(other)) {
+        writer.block(group_of(&rows[0]), |bytes| {
+            bytes.extend_from_slice(prefix);
+            rows.iter().for_each(|row| write(*row as usize, bytes));
         });
     }
 }
 
-/// Sorts (key group, slot) pairs by key group. The slots must be ascending, and stay so within each key group.
-pub(super) fn sort_by_group(slots: &mut Vec<(u16, u32)>) {
-    if slots.len() < KEY_GROUPS / 4 {
-        return slots.sort_unstable();
+/// Sorts slots or rows by key group. They keep their order within each.
+pub(super) fn sorted_by_group(
+    slots: impl Iterator<Item = u32> + Clone,
+    group_of: impl Fn(&u32) -> KeyGroup,
+) -> Vec<u32> {
+    if slots.size_hint().1.is_some_and(|count| count < KEY_GROUPS / 4) {
+        let mut sorted: Vec<u32> = slots.collect();
+        sorted.sort_by_cached_key(group_of);
+        return sorted;
     }
+
     let mut offsets = vec![0; KEY_GROUPS + 1];
-    slots
-        .iter()
-        .for_each(|(group, _)| offsets[usize::from(*group) + 1] += 1);
+    for slot in slots.clone() {
+        offsets[usize::from(group_of(&slot)) + 1] += 1;
+    }
     for group in 0..KEY_GROUPS {
         offsets[group + 1] += offsets[group];
     }
-    let mut sorted = vec![(0, 0); slots.len()];
-    for &(group, slot) in slots.iter() {
-        let offset = &mut offsets[usize::from(group)];
-        sorted[*offset] = (group, slot);
+    let mut sorted = vec![0; offsets[KEY_GROUPS]];
+    for slot in slots {
+        let offset = &mut offsets[usize::from(group_of(&slot))];
+        sorted[*offset] = slot;
         *offset += 1;
     }
-    *slots = sorted;
+    sorted
 }

@@ -37,21 +37,6 @@ impl Expiry {
         self.now
     }
 
-    /// If a scan is due, marks the expired `timestamps` as [`DELETED`], and returns their indices.
-    pub(crate) fn take_expired(&mut self, timestamps: &mut [u32]) -> Vec<u32> {
-        let mut expired = Vec::new();
-        let Some(cutoff) = self.cutoff() else { return expired };
-        for (index, timestamp) in (0..).zip(timestamps) {
-            if *timestamp == UNKNOWN {
-                *timestamp = self.now;
-            } else if *timestamp != DELETED && *timestamp <= cutoff {
-                *timestamp = DELETED;
-                expired.push(index);
-            }
-        }
-        expired
-    }
-
     /// Returns the cutoff if a scan is due: entries with this timestamp or an older one have expired.
     pub(crate) fn cutoff(&mut self) -> Option<u32> {
         if self.now < self.next_scan {

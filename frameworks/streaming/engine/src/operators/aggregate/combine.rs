@@ -176,9 +176,10 @@ impl Combine {
 
     fn emit(&mut self, slice: i64, partial: PartialSlice, output: &mut Output) {
         let PartialSlice { mut pane, rows } = partial;
-        let (slots, entries) = (pane.touched(), pane.touched_entries());
+        let entries = pane.touched_entries();
+        let slots = pane.groups.take_changed();
         for slots in slots.chunks(ROWS_MAX) {
-            let mut columns = pane.groups.columns(slots);
+            let mut columns = pane.groups.keys().columns(slots);
             let slices = TimestampMillisecondArray::from(vec![slice; slots.len()]);
             columns.extend([Arc::new(slices) as ArrayRef, Arc::new(pane.serialize_partials(slots))]);
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);

@@ -52,7 +52,6 @@ use crate::key;
 use crate::operators::batches::columns_of;
 use crate::operators::groups::NO_SLOT;
 use crate::operators::restore;
-use crate::operators::snapshot::write_blocks;
 use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Window};
 use crate::state::{Part, Writer};
@@ -283,9 +282,10 @@ impl WindowAggregate {
             let Some(pane) = merged.as_ref().or_else(|| self.panes.get(&window)) else {
                 continue;
             };
-            pane.groups.find(&keys, &self.hashes, &mut slots);
+            pane.groups.keys().find(&keys, &self.hashes, &mut slots);
             slots.retain(|&slot| {
-                slot != NO_SLOT && lateness_range.contains(&self.effective_watermark(pane.groups.hash(slot as usize)))
+                slot != NO_SLOT
+                    && lateness_range.contains(&self.effective_watermark(pane.groups.keys().hash(slot as usize)))
             });
             slots.sort_unstable();
             slots.dedup();
@@ -316,14 +316,14 @@ impl WindowAggregate {
         let mut slots: Vec<u32> = (0..pane.groups.len() as u32).collect();
         let restored = &self.restored_watermarks;
         if !restored.is_empty() {
-            slots.retain(|&slot| !restored.has_passed(pane.groups.hash(slot as usize), last));
+            slots.retain(|&slot| !restored.has_passed(pane.groups.keys().hash(slot as usize), last));
         }
         self.emit(INSERT, pane, &slots, Some((slices, window)), output);
     }
 
     fn emit(&self, operation: i8, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
         for slots in slots.chunks(ROWS_MAX) {
-            let mut columns = pane.groups.columns(slots);
+            let mut columns = pane.groups.keys().columns(slots);
             if let Some((slices, window)) = window {
                 let bound =
                     |bound: i64| Arc::new(TimestampMillisecondArray::from(vec![bound; slots.len()])) as ArrayRef;
@@ -432,7 +432,8 @@ impl Operator for WindowAggregate {
                 let empty_pane = (self.is_scalar && self.owns_scalar_group).then(|| Pane::with_empty_group(&self.spec));
                 let pane = self.panes.remove(&0).or(empty_pane);
                 if let Some(pane) = pane.filter(|_| !self.spec.aggregates.is_empty()) {
-                    let effective_watermark = |slot: &u32| self.effective_watermark(pane.groups.hash(*slot as usize));
+                    let effective_watermark =
+                        |slot: &u32| self.effective_watermark(pane.groups.keys().hash(*slot as usize));
                     let slots: Vec<u32> = (0..pane.groups.len() as u32)
                         .filter(|slot| effective_watermark(slot) < END)
                         .collect();
@@ -476,11 +477,7 @@ impl Operator for WindowAggregate {
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.restored_watermarks.snapshot(self.watermark, writer);
         for (slice, pane) in &mut self.panes {
-            let is_base = writer.is_base();
-            let slots = pane.take_changed(is_base);
-            write_blocks(writer, &slots, &slice.to_le_bytes(), |slot, bytes| {
-                pane.snapshot(slot, is_base, bytes)
-            });
+            pane.snapshot(&slice.to_le_bytes(), writer);
         }
         Ok(())
     }

@@ -10,8 +10,9 @@ use super::accumulator::{self, Accumulator, AccumulatorInput};
 use super::retract;
 use crate::batch::{DataType, SchemaRef};
 use crate::operators::batches::{columns_of, types_of};
-use crate::operators::groups::Groups;
+use crate::operators::keyed::Keyed;
 use crate::plan::Aggregate;
+use crate::state::Writer;
 use crate::state::codec::Reader;
 
 /// The key columns and aggregates of an aggregation.
@@ -55,11 +56,10 @@ pub(super) struct Input<'a> {
 /// The groups of one time slice.
 #[derive(Debug)]
 pub(super) struct Pane {
-    pub(super) groups: Groups,
+    pub(super) groups: Keyed,
     accumulators: Vec<Box<dyn Accumulator>>,
-    /// For each slot: true if the group changed since the last snapshot. `changed_count` counts these groups.
-    changed: Vec<bool>,
-    changed_count: usize,
+    /// The number of groups that the accumulators have.
+    accumulated_groups: usize,
     /// The slot of each row of the last batch.
     pub(super) slots: Vec<u32>,
 }
@@ -68,15 +68,14 @@ impl Pane {
     pub(super) fn new(spec: &AggregateSpec) -> Pane {
         let aggregates = spec.aggregates.iter();
         Pane {
-            groups: Groups::new(&spec.key_types),
+            groups: Keyed::new(&spec.key_types),
             accumulators: aggregates
                 .map(|(aggregate, argument)| match spec.has_retractions {
                     false => accumulator::new(aggregate, argument.as_ref()),
                     true => retract::new(aggregate, argument.as_ref()),
                 })
                 .collect(),
-            changed: Vec::new(),
-            changed_count: 0,
+            accumulated_groups: 0,
             slots: Vec::new(),
         }
     }
@@ -84,15 +83,14 @@ impl Pane {
     /// A pane with the single, empty group of an aggregate without keys.
     pub(super) fn with_empty_group(spec: &AggregateSpec) -> Pane {
         let mut pane = Pane::new(spec);
-        pane.groups.slots(&[], &[0], &mut pane.slots);
-        pane.grow();
+        pane.find(&[], &[0]);
         pane
     }
 
     /// An empty pane for the next slice, sized for as many groups as this one.
     pub(super) fn next_slice(&self, spec: &AggregateSpec) -> Pane {
         Pane {
-            groups: self.groups.with_same_capacity(&spec.key_types),
+            groups: Keyed::with_table(self.groups.keys().with_same_capacity(&spec.key_types)),
             ..Pane::new(spec)
         }
     }
@@ -100,13 +98,13 @@ impl Pane {
     /// Adds rows to their groups.
     pub(super) fn update(&mut self, spec: &AggregateSpec, input: &Input<'_>) {
         self.find(&columns_of(input.batch, &spec.keys), input.hashes);
-        self.mark_batch_changed();
+        self.groups.mark_all(&self.slots);
         self.accumulate(spec, input);
     }
 
     /// Looks up the group of each row, and creates missing groups.
     pub(super) fn find(&mut self, keys: &[ArrayRef], hashes: &[u64]) {
-        self.groups.slots(keys, hashes, &mut self.slots);
+        self.slots = self.groups.locate_hashed(keys, hashes);
         self.grow();
     }
 
@@ -124,25 +122,17 @@ impl Pane {
         }
     }
 
-    /// The groups that have received rows since [`Pane::clear_accumulators`].
-    pub(super) fn touched(&self) -> Vec<u32> {
-        let slots = 0..self.changed.len() as u32;
-        slots.filter(|&slot| self.changed[slot as usize]).collect()
-    }
-
     /// The size of the touched groups: one entry each, or one for each distinct value that they store.
     pub(super) fn touched_entries(&self) -> u64 {
         let values = self.accumulators.iter().map(|accumulator| accumulator.stored_values());
-        values.fold(self.changed_count as u64, u64::max)
+        values.fold(self.groups.changed().len() as u64, u64::max)
     }
 
     /// Resets all accumulators, but keeps the keys and slots for reuse.
     pub(super) fn clear_accumulators(&mut self) {
-        self.changed.fill(false);
-        self.changed_count = 0;
         for accumulator in &mut self.accumulators {
             accumulator.resize(0);
-            accumulator.resize(self.changed.len());
+            accumulator.resize(self.groups.len());
         }
     }
 
@@ -169,7 +159,7 @@ impl Pane {
         partials: &BinaryArray,
     ) -> Option<()> {
         self.find(keys, hashes);
-        self.mark_batch_changed();
+        self.groups.mark_all(&self.slots);
         self.merge_partials(spec, partials)
     }
 
@@ -185,38 +175,6 @@ impl Pane {
             }
         }
         Some(())
-    }
-
-    /// Marks the groups of the last batch as changed.
-    fn mark_batch_changed(&mut self) {
-        if self.changed_count < self.changed.len() {
-            for &slot in &self.slots {
-                let changed = std::mem::replace(&mut self.changed[slot as usize], true);
-                self.changed_count += usize::from(!changed);
-            }
-        }
-    }
-
-    /// Like [`Pane::mark_batch_changed`], and returns the slots that were not marked before.
-    pub(super) fn mark_newly_changed(&mut self) -> Vec<u32> {
-        if self.changed_count == self.changed.len() {
-            return Vec::new();
-        }
-        let is_new = |slot: &u32| !std::mem::replace(&mut self.changed[*slot as usize], true);
-        let new: Vec<u32> = self.slots.iter().copied().filter(is_new).collect();
-        self.changed_count += new.len();
-        new
-    }
-
-    pub(super) fn is_changed(&self, slot: u32) -> bool {
-        self.changed[slot as usize]
-    }
-
-    pub(super) fn mark_changed(&mut self, slots: &[u32]) {
-        for &slot in slots {
-            let changed = std::mem::replace(&mut self.changed[slot as usize], true);
-            self.changed_count += usize::from(!changed);
-        }
     }
 
     /// The serialized accumulators of an empty group, for [`Pane::reset`].
@@ -237,8 +195,8 @@ impl Pane {
 
     fn grow(&mut self) {
         let groups = self.groups.len();
-        if groups > self.changed.len() {
-            self.changed.resize(groups, false);
+        if groups > self.accumulated_groups {
+            self.accumulated_groups = groups;
             self.accumulators
                 .iter_mut()
                 .for_each(|accumulator| accumulator.resize(groups));
@@ -261,25 +219,29 @@ impl Pane {
         self.accumulators.iter().map(|accumulator| accumulator.finish(slots))
     }
 
-    /// Returns the slots to snapshot (all, or the changed ones), sorted by key group, and clears the marks.
-    pub(super) fn take_changed(&mut self, all: bool) -> Vec<(u16, u32)> {
-        let slots = self.groups.slots_to_write(&self.changed, all);
-        self.changed.fill(false);
-        self.changed_count = 0;
-        slots
+    /// Writes the groups, or the changed ones. Each block starts with `prefix`.
+    pub(super) fn snapshot(&mut self, prefix: &[u8], writer: &mut Writer) {
+        let is_base = writer.is_base();
+        let slots = self.groups.slots_to_write(is_base, |_, _| true);
+        self.groups.write(writer, &slots, prefix, |_, slot, bytes| {
+            for accumulator in &mut self.accumulators {
+                accumulator.snapshot(slot as usize, is_base, bytes);
+            }
+        });
     }
 
-    /// Writes a group to a base or delta snapshot.
-    pub(super) fn snapshot(&mut self, slot: u32, is_base: bool, bytes: &mut Vec<u8>) {
-        self.groups.serialize(slot as usize, bytes);
-        self.snapshot_accumulators(slot, is_base, bytes);
-    }
-
-    /// Like [`Pane::snapshot`], without the key.
-    pub(super) fn snapshot_accumulators(&mut self, slot: u32, is_base: bool, bytes: &mut Vec<u8>) {
-        for accumulator in &mut self.accumulators {
-            accumulator.snapshot(slot as usize, is_base, bytes);
-        }
+    /// Like [`Pane::snapshot`], with the timestamp of each group. A deleted group has no accumulators.
+    pub(super) fn snapshot_with_times(&mut self, writer: &mut Writer) {
+        let is_base = writer.is_base();
+        let slots = self.groups.slots_to_write(is_base, Keyed::has_time);
+        self.groups.write(writer, &slots, &[], |groups, slot, bytes| {
+            bytes.extend_from_slice(&groups.time(slot).to_le_bytes());
+            if groups.has_time(slot) {
+                for accumulator in &mut self.accumulators {
+                    accumulator.snapshot(slot as usize, is_base, bytes);
+                }
+            }
+        });
     }
 
     /// Restores a group from a snapshot.
@@ -290,7 +252,7 @@ impl Pane {
 
     /// Deserializes the key of a group, and returns its slot.
     pub(super) fn deserialize_key(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
-        let slot = self.groups.deserialize(reader)?;
+        let slot = self.groups.restore_key(reader)?;
         self.grow();
         Some(slot)
     }
@@ -317,6 +279,6 @@ impl Pane {
 
     pub(super) fn bytes(&self) -> usize {
         let accumulators = self.accumulators.iter().map(|accumulator| accumulator.bytes());
-        self.groups.bytes() + self.changed.capacity() + self.slots.capacity() * 4 + accumulators.sum::<usize>()
+        self.groups.bytes() + self.slots.capacity() * 4 + accumulators.sum::<usize>()
     }
 }

@@ -58,15 +58,13 @@ pub struct UpdatingAggregate {
     is_scalar: bool,
     /// True on the one worker that emits the row of such an aggregate.
     owns_scalar_group: bool,
-    /// The groups and their accumulators.
+    /// The groups and their accumulators. A group has a timestamp unless it is deleted.
     pane: Pane,
     empty_state: Vec<u8>,
     previous_results: Vec<ChangedGroups>,
     /// True if the restored groups were never emitted, because an older version emitted only at the end of the input.
     has_unemitted: bool,
     expiry: Option<Expiry>,
-    /// The last update time of each group, if the state has a TTL, or had one when a restored group expired.
-    updated_at: Vec<u32>,
     /// An upper bound on the number of deleted groups.
     deleted_count: usize,
     hashes: Vec<u64>,
@@ -107,28 +105,20 @@ impl UpdatingAggregate {
             previous_results: Vec::new(),
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
-            updated_at: Vec::new(),
             deleted_count: 0,
             hashes: Vec::new(),
         }
     }
 
     /// Saves the previous results of the groups that the current batch changes for the first time in this epoch.
-    /// `old_group_count` is the number of groups before the batch.
-    fn save_previous(&mut self, old_group_count: usize) {
-        let changed = self.pane.mark_newly_changed();
-        let existed = |slot: &u32| {
-            let is_deleted = self.updated_at.get(*slot as usize) == Some(&DELETED);
-            (*slot as usize) < old_group_count && !is_deleted
-        };
-        let (before, new): (Vec<u32>, Vec<u32>) = changed.iter().partition(|slot| existed(slot));
-        if self.has_update_times() {
-            self.updated_at.resize(self.pane.groups.len(), DELETED);
-            let now = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
-            self.pane
-                .slots
-                .iter()
-                .for_each(|&slot| self.updated_at[slot as usize] = now);
+    fn save_previous(&mut self) {
+        let Pane { groups, slots, .. } = &mut self.pane;
+        let changed = groups.mark_all(slots).to_vec();
+        let (before, new): (Vec<u32>, Vec<u32>) = changed.iter().partition(|slot| groups.has_time(**slot));
+        let now = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
+        let updated = if self.expiry.is_some() { &*slots } else { &changed };
+        for &slot in updated {
+            groups.set_time(slot, now);
         }
         self.save_results(before);
         if !new.is_empty() {
@@ -137,10 +127,6 @@ impl UpdatingAggregate {
                 before: None,
             });
         }
-    }
-
-    fn has_update_times(&self) -> bool {
-        self.expiry.is_some() || !self.updated_at.is_empty()
     }
 
     /// Saves the current results of `slots`, before they change.
@@ -153,22 +139,21 @@ impl UpdatingAggregate {
 
     /// Deletes the groups whose TTL has passed.
     fn expire(&mut self) {
-        let Some(expiry) = &mut self.expiry else { return };
+        let mut expired = self.pane.groups.expired(self.expiry.as_mut());
+        let now = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
         // In an epoch that is longer than the TTL, a group must first emit its result.
-        let (changed, expired): (Vec<u32>, Vec<u32>) = expiry
-            .take_expired(&mut self.updated_at)
-            .into_iter()
-            .partition(|slot| self.pane.is_changed(*slot));
-        changed
-            .iter()
-            .for_each(|&slot| self.updated_at[slot as usize] = expiry.now());
+        for slot in Vec::from_iter(expired.extract_if(.., |slot| self.pane.groups.is_changed(*slot))) {
+            self.pane.groups.set_time(slot, now);
+        }
         for slots in expired.chunks(ROWS_MAX) {
             self.save_results(slots.to_vec());
-            self.pane.mark_changed(slots);
-            for &slot in slots {
-                self.pane.reset(slot, &self.empty_state);
-            }
+            slots.iter().for_each(|slot| self.delete(*slot));
         }
+    }
+
+    fn delete(&mut self, slot: u32) {
+        self.pane.groups.touch(slot, DELETED);
+        self.pane.reset(slot, &self.empty_state);
     }
 
     /// Returns which groups are not empty, or `None` if groups cannot become empty.
@@ -188,7 +173,7 @@ impl UpdatingAggregate {
         let groups = slots.iter().zip(counts.as_primitive::<Int64Type>().values());
         let mut unmatched = groups.filter(|(slot, count)| **count < 0 || self.pane.has_unmatched(**slot));
         if let Some((first, _)) = unmatched.next() {
-            output.count_unmatched(1 + unmatched.count(), &self.pane.groups.columns(&[*first]));
+            output.count_unmatched(1 + unmatched.count(), &self.pane.groups.keys().columns(&[*first]));
         }
     }
 
@@ -198,10 +183,8 @@ impl UpdatingAggregate {
         let after: Vec<ArrayRef> = self.pane.results(slots).collect();
         self.report_unmatched(slots, &after, output);
         let exists = self.non_empty(&after, slots.len());
-        let exists = |row: usize| {
-            self.updated_at.get(slots[row] as usize) != Some(&DELETED)
-                && exists.as_ref().is_none_or(|mask| mask.value(row))
-        };
+        let exists =
+            |row: usize| self.pane.groups.has_time(slots[row]) && exists.as_ref().is_none_or(|mask| mask.value(row));
         let visible = self.schema.fields().len() - 1 - self.spec.keys.len();
         let (mut indices, mut rows, mut operations) = (Vec::new(), Vec::new(), Vec::new());
         let mut add = |source: usize, row: usize, operation: i8| {
@@ -236,7 +219,7 @@ impl UpdatingAggregate {
             }
         }
         if !rows.is_empty() {
-            let mut columns = self.pane.groups.columns(&rows);
+            let mut columns = self.pane.groups.keys().columns(&rows);
             for index in 0..visible {
                 let now = &after[index];
                 let column = match &previous_results.before {
@@ -249,12 +232,7 @@ impl UpdatingAggregate {
             output.emit(changes::batch(&self.schema, columns, operations)?);
         }
         self.deleted_count += deleted.len();
-        if self.operation.is_some() {
-            // Release their memory.
-            deleted
-                .iter()
-                .for_each(|&slot| self.pane.reset(slot, &self.empty_state));
-        }
+        deleted.into_iter().for_each(|slot| self.delete(slot));
         Ok(())
     }
 
@@ -264,34 +242,15 @@ impl UpdatingAggregate {
         if self.deleted_count * 2 <= self.pane.groups.len() || self.deleted_count * 4 <= self.pane.entries() {
             return;
         }
-        let all: Vec<u32> = (0..self.pane.groups.len() as u32).collect();
-        let mut live = Vec::new();
-        for slots in all.chunks(ROWS_MAX) {
-            let times = self.update_times(slots);
-            live.extend(slots.iter().zip(times).filter(|(_, updated_at)| *updated_at != DELETED));
-        }
+        let groups = &self.pane.groups;
+        let live = (0..groups.len()).filter(|slot| groups.has_time(*slot as u32));
         let mut pane = Pane::new(&self.spec);
-        pane.merge(&self.pane, live.iter().map(|(slot, _)| **slot as usize));
-        self.updated_at = match self.expiry {
-            Some(_) => live.iter().map(|(_, updated_at)| *updated_at).collect(),
-            None => Vec::new(),
-        };
+        pane.merge(&self.pane, live.clone());
+        for (new, old) in (0..).zip(live) {
+            pane.groups.set_time(new, groups.time(old as u32));
+        }
         self.pane = pane;
         self.deleted_count = 0;
-    }
-
-    /// The update times to store for `slots`; [`DELETED`] for deleted groups.
-    fn update_times(&self, slots: &[u32]) -> Vec<u32> {
-        let results: Vec<ArrayRef> = match self.operation {
-            Some(_) => self.pane.results(slots).next_back().into_iter().collect(),
-            None => Vec::new(),
-        };
-        let mask = self.non_empty(&results, slots.len());
-        let updated_at = |(row, slot): (usize, &u32)| match &mask {
-            Some(mask) if !mask.value(row) => DELETED,
-            _ => self.updated_at.get(*slot as usize).copied().unwrap_or(UNKNOWN),
-        };
-        slots.iter().enumerate().map(updated_at).collect()
     }
 
     fn deserialize(&mut self, block: &[u8], is_old_format: bool) -> Option<()> {
@@ -304,10 +263,7 @@ impl UpdatingAggregate {
             let slot = self.pane.deserialize_key(&mut reader)?;
             let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
             self.deleted_count += usize::from(updated_at == DELETED);
-            if self.has_update_times() || updated_at == DELETED && self.operation.is_none() {
-                self.updated_at.resize(self.pane.groups.len(), UNKNOWN);
-                self.updated_at[slot as usize] = updated_at;
-            }
+            self.pane.groups.set_time(slot, updated_at);
             match updated_at {
                 DELETED => self.pane.reset(slot, &self.empty_state),
                 _ => self.pane.deserialize_accumulators(slot as usize, &mut reader)?,
@@ -338,19 +294,18 @@ impl Operator for UpdatingAggregate {
         if batch.num_rows() == 0 {
             return Ok(());
         }
-        let old_group_count = self.pane.groups.len();
         if port == PARTIALS_PORT {
             let count = self.spec.keys.len();
             let keys: Vec<usize> = (0..count).collect();
             key::hashes(&batch, &keys, &mut self.hashes);
             self.pane.find(&batch.columns()[..count], &self.hashes);
-            self.save_previous(old_group_count);
+            self.save_previous();
             let partials = batch.column(count + 1).as_binary();
             return self.pane.merge_partials(&self.spec, partials).ok_or_else(corrupt_state);
         }
         key::hashes(&batch, &self.spec.keys, &mut self.hashes);
         self.pane.find(&columns_of(&batch, &self.spec.keys), &self.hashes);
-        self.save_previous(old_group_count);
+        self.save_previous();
         let operations = self
             .operation
             .map(|column| batch.column(column).as_primitive::<Int8Type>());
@@ -371,7 +326,7 @@ impl Operator for UpdatingAggregate {
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         if self.is_scalar && self.owns_scalar_group && self.pane.groups.len() == 0 {
             self.pane.find(&[], &[0]);
-            self.save_previous(0);
+            self.save_previous();
         }
         self.expire();
         if std::mem::take(&mut self.has_unemitted) {
@@ -408,30 +363,12 @@ impl Operator for UpdatingAggregate {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
-        let slots = self.pane.take_changed(writer.is_base());
-        if slots.is_empty() && !writer.is_base() {
-            return Ok(());
-        }
-        let is_base = writer.is_base();
         let version = self.operation.map_or(FORMAT_VERSION, |_| CHANGELOG_FORMAT_VERSION);
-        writer.header(|bytes| bytes.push(version));
-        for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-            let group_slots: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
-            let updated_at = self.update_times(&group_slots);
-            writer.block(slots[0].0, |bytes| {
-                for (slot, updated_at) in group_slots.into_iter().zip(updated_at) {
-                    if is_base && updated_at == DELETED {
-                        continue;
-                    }
-                    self.pane.groups.serialize(slot as usize, bytes);
-                    bytes.extend_from_slice(&updated_at.to_le_bytes());
-                    if updated_at != DELETED {
-                        self.pane.snapshot_accumulators(slot, is_base, bytes);
-                    }
-                }
-            });
+        if writer.is_base() || !self.pane.groups.changed().is_empty() {
+            writer.header(|bytes| bytes.push(version));
+            self.pane.snapshot_with_times(writer);
+            self.compact();
         }
-        self.compact();
         Ok(())
     }
 
@@ -446,11 +383,11 @@ impl Operator for UpdatingAggregate {
     }
 
     fn continue_snapshot(&mut self) -> bool {
-        !self.has_unemitted && (self.expiry.is_none() || !self.updated_at.contains(&UNKNOWN))
+        !self.has_unemitted
     }
 
     fn state_bytes(&self) -> usize {
-        self.pane.bytes() + self.updated_at.capacity() * 4
+        self.pane.bytes()
     }
 
     fn state_entries(&self) -> usize {

@@ -111,6 +111,6 @@ impl KeyVersions {
     /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         let rows: usize = self.0.iter().map(|version| version.row.len()).sum();
-        size_of::<KeyVersions>() + self.0.capacity() * size_of::<Version>() + rows
+        self.0.capacity() * size_of::<Version>() + rows
     }
 }

@@ -171,12 +171,9 @@ impl Operator for LookupJoin {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
+        let slots = self.table.slots_to_snapshot(writer.is_base());
         let table = &self.table;
-        let slots = table
-            .slots_to_snapshot(writer.is_base())
-            .into_iter()
-            .map(|(_, slot)| slot);
-        let (present, deleted): (Vec<u32>, Vec<u32>) = slots.partition(|slot| table.has_row(*slot));
+        let (present, deleted): (Vec<u32>, Vec<u32>) = slots.into_iter().partition(|slot| table.has_row(*slot));
         writer.allow_division();
         if !deleted.is_empty() {
             // A restore applies the deletions of a part last.

@@ -25,9 +25,9 @@ use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::batches::{columns_of, take_rows, types_of};
-use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
+use crate::operators::groups::{NO_SLOT, RowFormat};
+use crate::operators::keyed::Keyed;
 use crate::operators::restore;
-use crate::operators::snapshot::write_blocks;
 use crate::operators::upsert::{RowStore, Upserts};
 use crate::operators::{NULL_KEY, NULL_TIME, Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
@@ -51,16 +51,13 @@ pub struct TemporalJoin {
     /// The unit of the times in `versions`, which is that of the table's column.
     counts_per_ms: i64,
     outer: bool,
-    groups: Groups,
-    versions: Vec<KeyVersions>,
-    changed: Vec<bool>,
+    versions: Keyed<KeyVersions>,
     /// The stream rows that wait for the watermark, by event time. Each entry has the hash of the key, the row, and
     /// whether the row has been written to a snapshot.
     buffered_rows: BTreeMap<EventTime, Vec<(u64, Row, bool)>>,
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
-    slots: Vec<u32>,
 }
 
 /// The times of a column, in the unit with `counts_per_ms`.
@@ -85,28 +82,23 @@ impl TemporalJoin {
             times,
             counts_per_ms: timestamp::counts_per_ms(right.field(times[1]).data_type()),
             outer: spec.is_outer(LEFT),
-            groups: Groups::new(&types_of(right, &spec.keys[1])),
-            versions: Vec::new(),
-            changed: Vec::new(),
+            versions: Keyed::new(&types_of(right, &spec.keys[1])),
             buffered_rows: BTreeMap::new(),
             watermark: BEGINNING,
             restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
-            slots: Vec::new(),
         }
     }
 
     fn update(&mut self, mut records: Upserts, output: &mut Output) -> Result<(), OperatorError> {
         key::hashes(&records.rows, &self.keys[1], &mut self.hashes);
         let keys = columns_of(&records.rows, &self.keys[1]);
-        self.groups.slots(&keys, &self.hashes, &mut self.slots);
-        self.versions.resize_with(self.groups.len(), KeyVersions::default);
-        self.changed.resize(self.groups.len(), false);
-        records.resolve(&self.keys[1], &self.slots, self, output)?;
+        let slots = self.versions.locate_hashed(&keys, &self.hashes);
+        records.resolve(&self.keys[1], &slots, self, output)?;
         let rows = self.formats[1].rows(records.rows.columns());
         let times = times(&records.rows, self.times[1], self.counts_per_ms);
         let (mut keyless, mut timeless) = (Vec::new(), Vec::new());
-        for (row, (time, &slot)) in times.into_iter().zip(&self.slots).enumerate() {
+        for (row, (time, &slot)) in times.into_iter().zip(&slots).enumerate() {
             let horizon = self.horizon(self.hashes[row]);
             let versions = &mut self.versions[slot as usize];
             match (records.is_deletion(row), time, versions.newest_time()) {
@@ -117,7 +109,7 @@ impl TemporalJoin {
                 (true, _, None) => continue,
             }
             versions.drop_superseded(horizon);
-            self.changed[slot as usize] = true;
+            self.versions.mark(slot);
         }
         for (reason, dropped) in [(NULL_KEY, keyless), (NULL_TIME, timeless)] {
             output.count_dropped(reason, &take_rows(&records.rows, dropped));
@@ -160,11 +152,12 @@ impl TemporalJoin {
         let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns)?;
         key::hashes(&batch, &self.keys[LEFT], &mut self.hashes);
         let keys = columns_of(&batch, &self.keys[LEFT]);
-        self.groups.find(&keys, &self.hashes, &mut self.slots);
+        let mut slots = Vec::new();
+        self.versions.keys().find(&keys, &self.hashes, &mut slots);
         let (mut matched_rows, mut table_rows) = (Vec::new(), Vec::new());
         for (row, (time, slot)) in times(&batch, self.times[LEFT], self.counts_per_ms)
             .into_iter()
-            .zip(&self.slots)
+            .zip(&slots)
             .enumerate()
         {
             let time = time.filter(|_| *slot != NO_SLOT && keys.iter().all(|key| key.is_valid(row)));
@@ -186,9 +179,7 @@ impl TemporalJoin {
                 .push((hash, row.into(), true));
             return Some(());
         }
-        let slot = self.groups.deserialize(reader)? as usize;
-        self.versions.resize_with(self.groups.len(), KeyVersions::default);
-        self.changed.resize(self.groups.len(), false);
+        let slot = self.versions.restore_key(reader)? as usize;
         self.versions[slot].deserialize(reader)
     }
 }
@@ -218,12 +209,13 @@ impl Operator for TemporalJoin {
     /// Like a deletion without a time, for each key.
     fn truncate(&mut self, port: usize) {
         if port != LEFT {
-            for versions in &mut self.versions {
+            for slot in 0..self.versions.len() {
+                self.versions.mark(slot as u32);
+                let versions = &mut self.versions[slot];
                 if let Some(newest) = versions.newest_time() {
                     versions.insert(newest, &[]);
                 }
             }
-            self.changed.fill(true);
         }
     }
 
@@ -256,20 +248,16 @@ impl Operator for TemporalJoin {
         self.restored_watermarks.snapshot(self.watermark, writer);
         let all = writer.is_base();
         for slot in 0..self.versions.len() {
-            let horizon = self.horizon(self.groups.hash(slot));
+            let horizon = self.horizon(self.versions.keys().hash(slot));
             self.versions[slot].compact(horizon);
         }
-        let mut slots = self.groups.slots_to_write(&self.changed, all);
-        slots.retain(|(_, slot)| !all || !self.versions[*slot as usize].is_empty());
-        write_blocks(writer, &slots, &[VERSIONS_TAG], |slot, bytes| {
-            self.groups.serialize(slot as usize, bytes);
-            self.versions[slot as usize].serialize(all, bytes);
-        });
-        self.changed.fill(false);
-        if let Some(compaction) = self.groups.compact(|slot| !self.versions[slot].is_empty()) {
-            compaction.apply(&mut self.versions);
-            compaction.apply(&mut self.changed);
-        }
+        let is_live = |versions: &Keyed<KeyVersions>, slot: u32| !versions[slot as usize].is_empty();
+        let slots = self.versions.slots_to_write(all, is_live);
+        self.versions
+            .write(writer, &slots, &[VERSIONS_TAG], |versions, slot, bytes| {
+                versions[slot as usize].serialize(all, bytes);
+            });
+        self.versions.compact_unmarked(is_live);
         for (time, rows) in &mut self.buffered_rows {
             for (hash, row, _) in rows.iter().filter(|(.., written)| all || !written) {
                 writer.block(key::group(*hash), |bytes| {
@@ -303,11 +291,11 @@ impl Operator for TemporalJoin {
             let bytes: usize = rows.iter().map(|(_, row, _)| row.len()).sum();
             tree_entry + rows.capacity() * size_of::<(u64, Row, bool)>() + bytes
         });
-        self.groups.bytes() + versions.chain(buffered_rows).sum::<usize>()
+        self.versions.bytes() + versions.chain(buffered_rows).sum::<usize>()
     }
 
     fn state_entries(&self) -> usize {
         let versions = self.versions.iter().map(KeyVersions::len);
-        self.groups.len() + versions.chain(self.buffered_rows.values().map(Vec::len)).sum::<usize>()
+        self.versions.len() + versions.chain(self.buffered_rows.values().map(Vec::len)).sum::<usize>()
     }
 }

@@ -28,7 +28,8 @@ use crate::changes;
 use crate::key;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::batches::{columns_of, types_of};
-use crate::operators::groups::{Groups, RowFormat};
+use crate::operators::groups::RowFormat;
+use crate::operators::keyed::Keyed;
 use crate::operators::restore::{corrupt_state, newer_version};
 use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::operators::{Operator, OperatorError, Output};
@@ -64,14 +65,14 @@ pub struct UpdatingJoin {
     schema: SchemaRef,
     sides: [Side; 2],
     /// The keys of both sides.
-    groups: Groups,
+    groups: Keyed,
     /// The TTL cutoff of each key group in the restored snapshot. Cutoffs are stored like watermarks.
     restored_cutoffs: RestoredWatermarks,
     ttl_cutoff: i64,
     needs_finish_restore: bool,
     has_null_keys: bool,
-    hashes: Vec<u64>,
-    slots: Vec<u32>,
+    /// True if an input has become a changelog or append-only since the restored snapshot.
+    has_changed_input: bool,
 }
 
 /// A batch of insertions and retractions, with the operation column split off.
@@ -101,13 +102,12 @@ impl UpdatingJoin {
             matcher: Matcher::new(&inputs[LEFT], &changes::without(&spec.schema), spec.condition.as_ref()),
             schema: Arc::clone(&spec.schema),
             sides: [side(0), side(1)],
-            groups: Groups::new(&types_of(&inputs[LEFT], &spec.keys[LEFT])),
+            groups: Keyed::new(&types_of(&inputs[LEFT], &spec.keys[LEFT])),
             restored_cutoffs: RestoredWatermarks::default(),
             ttl_cutoff: BEGINNING,
             needs_finish_restore: false,
             has_null_keys: false,
-            hashes: Vec::new(),
-            slots: Vec::new(),
+            has_changed_input: false,
         }
     }
 
@@ -331,7 +331,7 @@ impl UpdatingJoin {
             let all: Vec<u32> = side.rows.all().collect();
             for number in all {
                 let row = side.rows.row(number);
-                let floor = restored_cutoffs.for_hash(self.groups.hash(row.slot as usize));
+                let floor = restored_cutoffs.for_hash(self.groups.keys().hash(row.slot as usize));
                 if row.arrived_at > UNKNOWN && i64::from(row.arrived_at) <= floor {
                     side.rows.remove(number);
                 }
@@ -375,32 +375,28 @@ impl UpdatingJoin {
         if self.groups.len() <= 2 * left.len().max(right.len()) {
             return;
         }
-        let has_rows = |slot: usize| {
-            left.in_slot(slot as u32)
-                .chain(right.in_slot(slot as u32))
-                .next()
-                .is_some()
-        };
-        if let Some(compaction) = self.groups.compact(has_rows) {
+        let has_rows = |_: &Keyed, slot: u32| left.in_slot(slot).chain(right.in_slot(slot)).next().is_some();
+        if let Some(compaction) = self.groups.compact_unmarked(has_rows) {
             left.compact(&compaction, self.groups.len());
             right.compact(&compaction, self.groups.len());
         }
     }
 
     /// Looks up the slots of rows.
-    fn find(&mut self, side: usize, batch: &RecordBatch) {
+    fn find(&mut self, side: usize, batch: &RecordBatch) -> Vec<u32> {
         let keys = &self.sides[side].keys;
-        key::hashes(batch, keys, &mut self.hashes);
-        let keys = columns_of(batch, keys);
-        self.has_null_keys |= keys.iter().any(|key| key.null_count() > 0);
-        self.groups.slots(&keys, &self.hashes, &mut self.slots);
-        let slots = self.groups.len();
-        self.sides.iter_mut().for_each(|side| side.rows.resize(slots));
+        self.has_null_keys |= keys.iter().any(|key| batch.column(*key).null_count() > 0);
+        let slots = self.groups.locate(batch, keys);
+        self.sides
+            .iter_mut()
+            .for_each(|side| side.rows.resize(self.groups.len()));
+        slots
     }
 
     fn read(&mut self, block: &[u8]) -> Result<(), OperatorError> {
         let (tag, block) = block.split_first().ok_or_else(corrupt_state)?;
         let (side, is_absolute) = (usize::from(tag & 1), tag & ABSOLUTE_COUNT != 0);
+        self.has_changed_input |= is_absolute != self.sides[side].rows.is_indexed();
         let mut reader = Reader(block);
         let mut read = Vec::new();
         while !reader.is_empty() {
@@ -411,9 +407,9 @@ impl UpdatingJoin {
         for read in read.chunks(ROWS_MAX) {
             let columns = self.sides[side].format.columns(read.iter().map(|(row, ..)| *row));
             let batch = RecordBatch::try_new(Arc::clone(&self.sides[side].schema), columns)?;
-            self.find(side, &batch);
+            let slots = self.find(side, &batch);
             let state = &mut self.sides[side];
-            for (&slot, &(row, count, arrived_at)) in self.slots.iter().zip(read) {
+            for (&slot, &(row, count, arrived_at)) in slots.iter().zip(read) {
                 let existing = match is_absolute {
                     true => state.rows.find(slot, row),
                     false => None,
@@ -469,11 +465,11 @@ impl Side {
     }
 
     /// Writes the changed rows, or all rows for a base snapshot.
-    fn write(&mut self, tag: u8, groups: &Groups, writer: &mut Writer) {
+    fn write(&mut self, tag: u8, groups: &Keyed, writer: &mut Writer) {
         let dirty_rows = std::mem::take(&mut self.dirty_rows);
         let is_absolute = self.rows.is_indexed();
         let mut rows: Vec<(u16, &[u8], i32, u32)> = Vec::new();
-        let group = |slot: u32| key::group(groups.hash(slot as usize));
+        let group = |slot: u32| key::group(groups.keys().hash(slot as usize));
         if writer.is_base() {
             let stored = self.rows.all().map(|number| self.rows.row(number));
             rows.extend(stored.map(|row| (group(row.slot), &*row.bytes, row.count, row.arrived_at)));
@@ -533,22 +529,19 @@ impl Operator for UpdatingJoin {
             return Ok(());
         }
         let (batch, operations) = changes::split(batch);
-        self.find(port, &batch);
-        let slots = std::mem::take(&mut self.slots);
+        let slots = self.find(port, &batch);
         let incoming = Incoming {
             side: port,
             batch: &batch,
             slots: &slots,
             signs: &signs(operations, batch.num_rows()),
         };
-        self.apply_changes(&incoming, None, output)?;
-        self.slots = slots;
-        Ok(())
+        self.apply_changes(&incoming, None, output)
     }
 
     fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
         match self.groups.len() {
-            1 if has_uniform_hash(batch, &self.sides[port].keys, self.groups.hash(0)) => {
+            1 if has_uniform_hash(batch, &self.sides[port].keys, self.groups.keys().hash(0)) => {
                 self.sides[1 - port].rows.len()
             }
             _ => 0,
@@ -615,6 +608,9 @@ impl Operator for UpdatingJoin {
 
     /// Rows that were stored without a TTL get their arrival time now, which only a base records.
     fn continue_snapshot(&mut self) -> bool {
+        if self.has_changed_input {
+            return false;
+        }
         let mut expiring = self.sides.iter().filter(|side| side.expiry.is_some());
         expiring.all(|side| {
             side.rows

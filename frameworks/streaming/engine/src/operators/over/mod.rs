@@ -30,7 +30,7 @@ use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::batches::{columns_of, split_by, take_rows, types_of};
+use crate::operators::batches::{split_by, take_rows, types_of};
 use crate::operators::restore;
 use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::operators::{Operator, OperatorError, Output};
@@ -58,7 +58,6 @@ pub struct Over {
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
-    slots: Vec<u32>,
 }
 
 impl Over {
@@ -88,7 +87,6 @@ impl Over {
             watermark: BEGINNING,
             restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
-            slots: Vec::new(),
         }
     }
 
@@ -112,16 +110,14 @@ impl Over {
     /// Buffers rows in the pane with the given `key`. `times` has, for each row, the watermark at which the row can be
     /// sorted.
     fn buffer_rows(&mut self, key: EventTime, batch: &RecordBatch, times: &[EventTime]) {
-        key::hashes(batch, &self.partition, &mut self.hashes);
-        let keys = columns_of(batch, &self.partition);
         let mut pane = self.panes.remove(&key).unwrap_or_else(|| self.pane());
-        pane.groups.slots(&keys, &self.hashes, &mut self.slots);
+        let slots = pane.partitions.locate(batch, &self.partition);
         pane.grow();
         let (rows, now) = (
             self.evaluator.encode(batch),
             self.expiry.as_ref().map_or(UNKNOWN, Expiry::now),
         );
-        for (index, (&slot, &time)) in self.slots.iter().zip(times).enumerate() {
+        for (index, (&slot, &time)) in slots.iter().zip(times).enumerate() {
             pane.buffer_row(slot, time, encoded_row(&rows, index).into(), now);
         }
         self.panes.insert(key, pane);
@@ -167,8 +163,10 @@ impl Over {
     ) -> Result<(), OperatorError> {
         let (mut partitions, mut count) = (Vec::new(), 0);
         for (position, &slot) in slots.iter().enumerate() {
-            let state = &mut pane.partition_states[slot as usize];
-            state.sort_due(until, self.due != OverTrigger::Arrival);
+            if pane.partitions[slot as usize].sort_due(until, self.due != OverTrigger::Arrival) {
+                pane.partitions.mark(slot);
+            }
+            let state = &pane.partitions[slot as usize];
             if state.unemitted_count > 0 {
                 let end = count + state.rows.len();
                 partitions.push(PartitionRows {
@@ -209,14 +207,14 @@ impl Over {
     ) -> Result<(), ArrowError> {
         let rows = partitions
             .iter()
-            .flat_map(|partition| &pane.partition_states[partition.slot as usize].rows);
+            .flat_map(|partition| &pane.partitions[partition.slot as usize].rows);
         let has_peers = self.due != OverTrigger::Arrival;
         let sorted = self.evaluator.decode(rows.map(AsRef::as_ref), &partitions, has_peers);
         let frames = self.evaluator.frames(&sorted);
         let offset_ms = self.time_offset_ms(&sorted);
         let watermark = watermark.map(|watermark| watermark.saturating_sub(offset_ms));
         for partition in &mut partitions {
-            let state = &mut pane.partition_states[partition.slot as usize];
+            let state = &mut pane.partitions[partition.slot as usize];
             let is_open = |position: &usize| {
                 watermark.is_some_and(|watermark| {
                     !frames
@@ -231,13 +229,12 @@ impl Over {
                 state.frames_complete_at = time.map(|time| time.saturating_add(offset_ms));
             }
             state.unemitted_count -= partition.to_emit.len();
-            state.changed |= !partition.to_emit.is_empty();
         }
         partitions.retain(|partition| !partition.to_emit.is_empty());
         if partitions.is_empty() {
             return Ok(());
         }
-        let (states, running) = (&mut pane.partition_states, &mut pane.running);
+        let (states, running) = (&mut pane.partitions, &mut pane.running);
         let columns = self.evaluator.results(&sorted, &frames, &partitions, states, running)?;
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
         for start in (0..batch.num_rows()).step_by(ROWS_MAX) {
@@ -250,8 +247,9 @@ impl Over {
                 .iter()
                 .zip(&frames)
                 .map(|(call, frames)| call.first_needed(frames, partition));
+            pane.partitions.mark(partition.slot);
             let first = needed.fold(partition.to_emit.end, usize::min);
-            pane.partition_states[partition.slot as usize].drop_first(first - partition.all.start);
+            pane.partitions[partition.slot as usize].drop_first(first - partition.all.start);
         }
         Ok(())
     }
@@ -268,9 +266,9 @@ impl Over {
                     let is_due = |slot: &u32| {
                         !self
                             .restored_watermarks
-                            .has_passed(pane.groups.hash(*slot as usize), last)
+                            .has_passed(pane.partitions.keys().hash(*slot as usize), last)
                     };
-                    let due: Vec<u32> = (0..pane.partition_states.len() as u32).filter(is_due).collect();
+                    let due: Vec<u32> = (0..pane.partitions.len() as u32).filter(is_due).collect();
                     self.release(&mut pane, &due, last, true, output)?;
                 }
             }
@@ -280,7 +278,7 @@ impl Over {
                 };
                 let ended = watermark == END;
                 let slots = if ended {
-                    (0..pane.partition_states.len() as u32).collect()
+                    (0..pane.partitions.len() as u32).collect()
                 } else {
                     pane.due(watermark)
                 };
@@ -333,11 +331,8 @@ impl Operator for Over {
 
     /// An expired partition has ended, so its rows that wait for following ones are emitted.
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
-        if let Some(expiry) = &mut self.expiry
-            && let Some(cutoff) = expiry.cutoff()
-            && let Some(mut pane) = self.panes.remove(&END)
-        {
-            let expired = pane.expired(cutoff, expiry.now());
+        if let Some(mut pane) = self.panes.remove(&END) {
+            let expired = pane.expired(self.expiry.as_mut());
             self.release(&mut pane, &expired, self.watermark, true, output)?;
             expired.iter().for_each(|slot| pane.remove(*slot as usize));
             self.panes.insert(END, pane);
@@ -387,6 +382,9 @@ impl Operator for Over {
     }
 
     fn continue_snapshot(&mut self) -> bool {
+        self.panes
+            .values_mut()
+            .for_each(|pane| drop(pane.partitions.take_changed()));
         true
     }
 

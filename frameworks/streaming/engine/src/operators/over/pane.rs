@@ -1,5 +1,5 @@
 //! The state of the partitions of an OVER operator. A partition is identified by its slot, the dense number that
-//! [`Groups`] assigns to its key. A row is due when the watermark has made its position in the sort order final.
+//! [`Keyed`] assigns to its key. A row is due when the watermark has made its position in the sort order final.
 //!
 //! A snapshot has these entries for the partitions of a pane:
 //!
@@ -20,9 +20,9 @@ use super::evaluator::Evaluator;
 use crate::batch::{BEGINNING, DataType, EventTime};
 use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::groups::{Groups, NO_SLOT};
-use crate::operators::snapshot::write_blocks;
-use crate::operators::ttl::UNKNOWN;
+use crate::operators::groups::NO_SLOT;
+use crate::operators::keyed::Keyed;
+use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::state::Writer;
 use crate::state::codec::{Reader, put_bytes};
 
@@ -33,8 +33,8 @@ const CHANGED: u8 = 2;
 /// The partitions of one time window (such as TUMBLE), or of the whole stream if the input is not windowed.
 #[derive(Debug)]
 pub(super) struct Pane {
-    pub(super) groups: Groups,
-    pub(super) partition_states: Vec<Partition>,
+    /// A partition has the processing time of its last row, unless it was removed.
+    pub(super) partitions: Keyed<Partition>,
     /// For each window function, its accumulator if it is a running aggregate.
     pub(super) running: Vec<Option<Box<dyn Accumulator>>>,
     /// The serialized state of `running` for a partition without rows.
@@ -45,8 +45,6 @@ pub(super) struct Pane {
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
-    /// False if the partition was removed, and has had no row since.
-    is_live: bool,
     /// The rows that are not sorted yet, in arrival order, each with the watermark at which it is due.
     unsorted_rows: Vec<(EventTime, Box<[u8]>)>,
     /// The earliest time in `unsorted_rows`.
@@ -57,8 +55,6 @@ pub(super) struct Partition {
     pub(super) unemitted_count: usize,
     /// No row that was sorted has a later time.
     last_time: EventTime,
-    /// The processing time of the last row, for the TTL.
-    updated_at: u32,
     /// The counters for ROW_NUMBER, RANK and DENSE_RANK.
     pub(super) row_number: i64,
     pub(super) rank: i64,
@@ -68,7 +64,6 @@ pub(super) struct Partition {
     /// The watermark at which the frames of the first unemitted row are complete. `None` if those frames also need a
     /// row that has not arrived.
     pub(super) frames_complete_at: Option<EventTime>,
-    pub(super) changed: bool,
     /// The numbers of leading sorted and unsorted rows that snapshots have, if they have the partition.
     stored: Option<(usize, usize)>,
 }
@@ -81,8 +76,7 @@ impl Pane {
             running.serialize(0, &mut empty_state);
         }
         Pane {
-            groups: Groups::new(key_types),
-            partition_states: Vec::new(),
+            partitions: Keyed::new(key_types),
             running: evaluator.running(),
             empty_state,
             due_queue: BinaryHeap::new(),
@@ -90,8 +84,7 @@ impl Pane {
     }
 
     pub(super) fn grow(&mut self) {
-        let count = self.groups.len();
-        self.partition_states.resize_with(count, Partition::default);
+        let count = self.partitions.len();
         self.running
             .iter_mut()
             .flatten()
@@ -100,11 +93,12 @@ impl Pane {
 
     /// `now` is the processing time for the TTL.
     pub(super) fn buffer_row(&mut self, slot: u32, time: EventTime, row: Box<[u8]>, now: u32) {
-        let partition = &mut self.partition_states[slot as usize];
-        if !std::mem::replace(&mut partition.is_live, true) {
-            partition.last_time = BEGINNING;
+        if !self.partitions.has_time(slot) {
+            self.partitions[slot as usize].last_time = BEGINNING;
         }
-        (partition.changed, partition.updated_at) = (true, now);
+        self.partitions.set_time(slot, now);
+        self.partitions.mark(slot);
+        let partition = &mut self.partitions[slot as usize];
         partition.unsorted_rows.push((time, row));
         if partition.due_at.is_none_or(|first| time < first) {
             partition.due_at = Some(time);
@@ -128,42 +122,37 @@ impl Pane {
 
     /// Schedules a partition for its earliest buffered row.
     pub(super) fn schedule(&mut self, slot: u32) {
-        let partition = &self.partition_states[slot as usize];
+        let partition = &self.partitions[slot as usize];
         let times = partition.frames_complete_at.into_iter().chain(partition.due_at);
         self.due_queue.extend(times.map(|time| Reverse((time, slot))));
     }
 
-    /// Returns the partitions that have had no row since `cutoff`, and in which no row waits for the watermark.
-    pub(super) fn expired(&mut self, cutoff: u32, now: u32) -> Vec<u32> {
-        let mut slots = Vec::new();
-        for (slot, partition) in (0..).zip(&mut self.partition_states) {
-            let waits = partition.due_at.is_some() || partition.frames_complete_at.is_some();
-            if partition.is_live && partition.updated_at == UNKNOWN {
-                (partition.changed, partition.updated_at) = (true, now);
-            } else if partition.is_live && partition.updated_at <= cutoff && !waits {
-                slots.push(slot);
-            }
-        }
+    /// Returns the partitions whose TTL has passed, and in which no row waits for the watermark.
+    pub(super) fn expired(&mut self, expiry: Option<&mut Expiry>) -> Vec<u32> {
+        let mut slots = self.partitions.expired(expiry);
+        slots.retain(|slot| {
+            let partition = &self.partitions[*slot as usize];
+            partition.due_at.is_none() && partition.frames_complete_at.is_none()
+        });
         slots
     }
 
     /// Removes the partitions whose rows are all emitted, and are too old for the frame of any later row. `horizon`
     /// returns the latest time that is too old for the key with a hash.
     pub(super) fn remove_passed(&mut self, horizon: impl Fn(u64) -> Option<EventTime>) {
-        for slot in 0..self.partition_states.len() {
-            let partition = &self.partition_states[slot];
-            let is_emitted = partition.is_live && partition.due_at.is_none() && partition.unemitted_count == 0;
-            if is_emitted && Some(partition.last_time) <= horizon(self.groups.hash(slot)) {
+        for slot in 0..self.partitions.len() {
+            let partition = &self.partitions[slot];
+            let is_emitted =
+                self.partitions.has_time(slot as u32) && partition.due_at.is_none() && partition.unemitted_count == 0;
+            if is_emitted && Some(partition.last_time) <= horizon(self.partitions.keys().hash(slot)) {
                 self.remove(slot);
             }
         }
     }
 
     pub(super) fn remove(&mut self, slot: usize) {
-        self.partition_states[slot] = Partition {
-            changed: true,
-            ..Partition::default()
-        };
+        self.partitions[slot] = Partition::default();
+        self.partitions.touch(slot as u32, DELETED);
         let mut empty_state = Reader(&self.empty_state);
         for running in self.running.iter_mut().flatten() {
             let read = running.deserialize(slot, &mut empty_state);
@@ -173,11 +162,10 @@ impl Pane {
 
     /// Releases the slots of removed partitions, if there are many. Their removal must be in a snapshot.
     pub(super) fn compact(&mut self, evaluator: &Evaluator) {
-        let count = self.partition_states.len() as u32;
-        let Some(compaction) = self.groups.compact(|slot| self.partition_states[slot].is_live) else {
+        let count = self.partitions.len() as u32;
+        let Some(compaction) = self.partitions.compact(Keyed::has_time) else {
             return;
         };
-        compaction.apply(&mut self.partition_states);
         let old = std::mem::replace(&mut self.running, evaluator.running());
         self.grow();
         let mut bytes = Vec::new();
@@ -190,61 +178,32 @@ impl Pane {
             }
         }
         self.due_queue = BinaryHeap::new();
-        (0..self.partition_states.len() as u32).for_each(|slot| self.schedule(slot));
+        (0..self.partitions.len() as u32).for_each(|slot| self.schedule(slot));
     }
 
     /// Writes the partitions, or their changes. Each block starts with `header`.
     pub(super) fn snapshot(&mut self, header: &[u8], writer: &mut Writer) {
         let is_base = writer.is_base();
-        let is_written = |(_, state): &(u32, &Partition)| if is_base { state.is_live } else { state.changed };
-        let slots = (0..).zip(&self.partition_states).filter(is_written);
-        let slots = self.groups.by_key_group(slots.map(|(slot, _)| slot));
-        write_blocks(writer, &slots, header, |slot, bytes| {
-            self.serialize(slot as usize, is_base, bytes);
-        });
-        self.partition_states.iter_mut().for_each(|state| state.changed = false);
-    }
-
-    fn serialize(&mut self, slot: usize, is_base: bool, bytes: &mut Vec<u8>) {
-        let partition = &mut self.partition_states[slot];
-        self.groups.serialize(slot, bytes);
-        if !partition.is_live {
-            return bytes.push(REMOVED);
-        }
-        let counts = (partition.rows.len(), partition.unsorted_rows.len());
-        let stored = partition.stored.replace(counts).filter(|_| !is_base);
-        bytes.push(if stored.is_some() { CHANGED } else { WHOLE });
-        bytes.extend_from_slice(&partition.last_time.to_le_bytes());
-        bytes.extend_from_slice(&partition.updated_at.to_le_bytes());
-        bytes.extend(stored.iter().flat_map(|(sorted, _)| (*sorted as u32).to_le_bytes()));
-        for number in [
-            partition.row_number,
-            partition.rank,
-            partition.dense_rank,
-            partition.unemitted_count as i64,
-        ] {
-            bytes.extend_from_slice(&number.to_le_bytes());
-        }
-        put_bytes(bytes, &partition.last_sort_key);
-        let (sorted, unsorted) = stored.unwrap_or_default();
-        bytes.extend_from_slice(&((counts.0 - sorted) as u32).to_le_bytes());
-        partition.rows.range(sorted..).for_each(|row| put_bytes(bytes, row));
-        bytes.extend_from_slice(&((counts.1 - unsorted) as u32).to_le_bytes());
-        for (time, row) in &partition.unsorted_rows[unsorted..] {
-            bytes.extend_from_slice(&time.to_le_bytes());
-            put_bytes(bytes, row);
-        }
-        for running in self.running.iter_mut().flatten() {
-            running.snapshot(slot, stored.is_none(), bytes);
-        }
+        let slots = self.partitions.slots_to_write(is_base, Keyed::has_time);
+        self.partitions
+            .write(writer, &slots, header, |partitions, slot, bytes| {
+                let updated_at = partitions.time(slot);
+                if updated_at == DELETED {
+                    return bytes.push(REMOVED);
+                }
+                let is_whole = partitions[slot as usize].serialize(updated_at, is_base, bytes);
+                for running in self.running.iter_mut().flatten() {
+                    running.snapshot(slot as usize, is_whole, bytes);
+                }
+            });
     }
 
     /// Applies an entry of a snapshot. `legacy` is set for the legacy format, whose watermarks replace the last times.
     pub(super) fn deserialize(&mut self, reader: &mut Reader<'_>, legacy: Option<&RestoredWatermarks>) -> Option<()> {
-        let slot = self.groups.deserialize(reader)? as usize;
+        let slot = self.partitions.restore_key(reader)? as usize;
         self.grow();
         let (kind, last_time, updated_at) = match legacy {
-            Some(watermarks) => (WHOLE, watermarks.for_hash(self.groups.hash(slot)), UNKNOWN),
+            Some(watermarks) => (WHOLE, watermarks.for_hash(self.partitions.keys().hash(slot)), UNKNOWN),
             None => match reader.u8()? {
                 REMOVED => {
                     self.remove(slot);
@@ -253,7 +212,8 @@ impl Pane {
                 kind => (kind, reader.i64()?, reader.u32()?),
             },
         };
-        let old = std::mem::take(&mut self.partition_states[slot]);
+        self.partitions.set_time(slot as u32, updated_at);
+        let old = std::mem::take(&mut self.partitions[slot]);
         let (mut rows, mut unsorted_rows) = (VecDeque::new(), Vec::new());
         if kind == CHANGED {
             (rows, unsorted_rows) = (old.rows, old.unsorted_rows);
@@ -261,11 +221,9 @@ impl Pane {
             unsorted_rows.retain(|(time, _)| *time > last_time);
         }
         let mut partition = Partition {
-            is_live: true,
             rows,
             unsorted_rows,
             last_time,
-            updated_at,
             row_number: reader.i64()?,
             rank: reader.i64()?,
             dense_rank: reader.i64()?,
@@ -285,7 +243,7 @@ impl Pane {
         partition.due_at = partition.unsorted_rows.iter().map(|(time, _)| *time).min();
         // The next watermark recomputes when the unemitted rows are due.
         partition.frames_complete_at = (partition.unemitted_count > 0).then_some(BEGINNING);
-        self.partition_states[slot] = partition;
+        self.partitions[slot] = partition;
         self.schedule(slot as u32);
         Some(())
     }
@@ -298,22 +256,21 @@ impl Pane {
             rows + partition.rows.capacity() * 16 + partition.unsorted_rows.capacity() * 24
         };
         let running = self.running.iter().flatten().map(|running| running.bytes());
-        let tables = self.partition_states.capacity() * size_of::<Partition>() + self.due_queue.capacity() * 16;
-        let partitions = self.partition_states.iter().map(partition_bytes);
-        self.groups.bytes() + tables + running.chain(partitions).sum::<usize>()
+        let partitions = self.partitions.iter().map(partition_bytes);
+        self.partitions.bytes() + self.due_queue.capacity() * 16 + running.chain(partitions).sum::<usize>()
     }
 
     pub(super) fn entries(&self) -> usize {
         let entries = |partition: &Partition| 1 + partition.rows.len() + partition.unsorted_rows.len();
         let running = self.running.iter().flatten();
         let values = running.map(|running| running.stored_values() as usize);
-        self.partition_states.iter().map(entries).chain(values).sum::<usize>() + self.due_queue.len()
+        self.partitions.iter().map(entries).chain(values).sum::<usize>() + self.due_queue.len()
     }
 }
 
 impl Partition {
-    /// Appends the rows that are due by `until` to the sorted rows.
-    pub(super) fn sort_due(&mut self, until: EventTime, sorts: bool) {
+    /// Appends the rows that are due by `until` to the sorted rows. Returns true if there were any.
+    pub(super) fn sort_due(&mut self, until: EventTime, sorts: bool) -> bool {
         if let Some((_, stored)) = &mut self.stored {
             let stored_rows = self.unsorted_rows[..*stored].iter();
             *stored = stored_rows.filter(|(time, _)| *time > until).count();
@@ -328,8 +285,32 @@ impl Partition {
             due.sort_unstable();
         }
         self.unemitted_count += due.len();
-        self.changed |= !due.is_empty();
+        let has_due = !due.is_empty();
         self.rows.extend(due);
+        has_due
+    }
+
+    /// Writes an entry up to its accumulators. Returns true if it is whole.
+    fn serialize(&mut self, updated_at: u32, is_base: bool, bytes: &mut Vec<u8>) -> bool {
+        let counts = (self.rows.len(), self.unsorted_rows.len());
+        let stored = self.stored.replace(counts).filter(|_| !is_base);
+        bytes.push(if stored.is_some() { CHANGED } else { WHOLE });
+        bytes.extend_from_slice(&self.last_time.to_le_bytes());
+        bytes.extend_from_slice(&updated_at.to_le_bytes());
+        bytes.extend(stored.iter().flat_map(|(sorted, _)| (*sorted as u32).to_le_bytes()));
+        for number in [self.row_number, self.rank, self.dense_rank, self.unemitted_count as i64] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        put_bytes(bytes, &self.last_sort_key);
+        let (sorted, unsorted) = stored.unwrap_or_default();
+        bytes.extend_from_slice(&((counts.0 - sorted) as u32).to_le_bytes());
+        self.rows.range(sorted..).for_each(|row| put_bytes(bytes, row));
+        bytes.extend_from_slice(&((counts.1 - unsorted) as u32).to_le_bytes());
+        for (time, row) in &self.unsorted_rows[unsorted..] {
+            bytes.extend_from_slice(&time.to_le_bytes());
+            put_bytes(bytes, row);
+        }
+        stored.is_none()
     }
 
     /// Drops the first `count` sorted rows.

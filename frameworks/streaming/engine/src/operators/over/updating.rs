@@ -20,11 +20,10 @@ use super::evaluator::{Evaluator, encoded_row};
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::expr::overflow;
-use crate::key;
 use crate::operators::batches::{columns_of, take_columns, types_of};
-use crate::operators::groups::{Groups, RowFormat};
+use crate::operators::groups::RowFormat;
+use crate::operators::keyed::Keyed;
 use crate::operators::restore;
-use crate::operators::snapshot::write_blocks;
 use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Descending, OverCall, OverFunction, OverSettings, RankLimit};
@@ -66,8 +65,7 @@ pub(crate) struct UpdatingOver {
     /// Without a TTL it is only a clock: a TTL that is set later applies to the stored rows too.
     expiry: Expiry,
     has_ttl: bool,
-    groups: Groups,
-    partitions: Vec<Partition>,
+    partitions: Keyed<Partition>,
     /// The partitions that have pending changes.
     pending: Vec<u32>,
     is_ending: bool,
@@ -93,8 +91,6 @@ struct Partition {
     dirty: Vec<Row>,
     /// True if any row that sorts after the last one is known to be beyond the limit.
     is_full: bool,
-    updated_at: u32,
-    changed: bool,
 }
 
 impl Row {
@@ -174,7 +170,6 @@ impl Partition {
             self.trim(stored_limit);
             pending.retain(|(row, delta)| *delta < 0 || self.rows.contains_key(row));
         }
-        self.changed |= !pending.is_empty();
         self.dirty.extend(pending.into_iter().map(|(row, _)| row));
         unmatched
     }
@@ -184,7 +179,6 @@ impl Partition {
             true => self.rows.iter().map(|(row, count)| (row, *count)).collect(),
             false => self.dirty.iter().map(|row| (row, self.multiplicity(row))).collect(),
         };
-        bytes.extend_from_slice(&self.updated_at.to_le_bytes());
         bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
         for (row, multiplicity) in rows {
             put_bytes(bytes, &row.bytes);
@@ -195,7 +189,6 @@ impl Partition {
     }
 
     fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        self.updated_at = reader.u32()?;
         for _ in 0..reader.u32()? {
             let bytes = reader.bytes()?;
             let row = Row {
@@ -236,8 +229,7 @@ impl UpdatingOver {
             },
             expiry: Expiry::new(ttl_ms.unwrap_or(i64::MAX)),
             has_ttl: ttl_ms.is_some(),
-            groups: Groups::new(&types_of(input, partition)),
-            partitions: Vec::new(),
+            partitions: Keyed::new(&types_of(input, partition)),
             pending: Vec::new(),
             is_ending: false,
         }
@@ -250,14 +242,16 @@ impl UpdatingOver {
     /// Retracts the expired rows.
     fn expire(&mut self) {
         let Some(cutoff) = self.expiry.cutoff() else { return };
-        for (slot, partition) in (0..).zip(&mut self.partitions) {
-            if self.retention == Retention::WithinLimit && partition.updated_at <= UNKNOWN {
-                (partition.updated_at, partition.changed) = (self.expiry.now(), true);
+        for slot in 0..self.partitions.len() as u32 {
+            if self.retention == Retention::WithinLimit && self.partitions.time(slot) <= UNKNOWN {
+                self.partitions.touch(slot, self.expiry.now());
             }
+            let updated_at = self.partitions.time(slot);
+            let partition = &mut self.partitions[slot as usize];
             let is_expired = |(row, _): &(&Row, &i64)| match self.retention {
                 Retention::UntilRetracted => false,
                 Retention::All => row.arrived_at <= cutoff,
-                Retention::WithinLimit => partition.updated_at <= cutoff,
+                Retention::WithinLimit => updated_at <= cutoff,
             };
             let expired = partition.rows.iter().filter(is_expired);
             let expired: Vec<(Row, i64)> = expired.map(|(row, count)| (row.clone(), -count)).collect();
@@ -283,8 +277,11 @@ impl UpdatingOver {
         let stored_limit = self.stored_limit();
         for slot in slots {
             let unmatched = self.partitions[*slot as usize].apply(stored_limit);
+            if !self.partitions[*slot as usize].dirty.is_empty() {
+                self.partitions.mark(*slot);
+            }
             if unmatched > 0 {
-                output.count_unmatched(unmatched, &self.groups.columns(&[*slot]));
+                output.count_unmatched(unmatched, &self.partitions.keys().columns(&[*slot]));
             }
         }
         let after = self.evaluate(slots)?;
@@ -317,11 +314,7 @@ impl Operator for UpdatingOver {
         if batch.num_rows() == 0 {
             return Ok(());
         }
-        let (mut hashes, mut slots) = (Vec::new(), Vec::new());
-        key::hashes(&batch, &self.partition, &mut hashes);
-        let partition_keys = columns_of(&batch, &self.partition);
-        self.groups.slots(&partition_keys, &hashes, &mut slots);
-        self.partitions.resize_with(self.groups.len(), Partition::default);
+        let slots = self.partitions.locate(&batch, &self.partition);
         let keys = self.key_format.rows(&columns_of(&batch, &self.key_columns));
         let rows = self.evaluator.encode(&batch);
         let (_, operations) = changes::split(batch);
@@ -331,8 +324,9 @@ impl Operator for UpdatingOver {
             _ => (UNKNOWN, UNKNOWN),
         };
         for (index, slot) in slots.into_iter().enumerate() {
-            let (partition, key) = (&mut self.partitions[slot as usize], encoded_row(&keys, index));
-            partition.changed |= std::mem::replace(&mut partition.updated_at, updated_at) != updated_at;
+            self.partitions.touch(slot, updated_at);
+            let partition = &mut self.partitions[slot as usize];
+            let key = encoded_row(&keys, index);
             if partition.rejects(key) {
                 continue;
             }
@@ -383,26 +377,21 @@ impl Operator for UpdatingOver {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let is_base = writer.is_base();
-        let is_written = |(_, partition): &(u32, &Partition)| match is_base {
-            true => !partition.rows.is_empty(),
-            false => partition.changed,
-        };
-        let slots = (0..).zip(&self.partitions).filter(is_written);
-        let slots = self.groups.by_key_group(slots.map(|(slot, _)| slot));
-        if is_base || !slots.is_empty() {
-            writer.header(|bytes| bytes.push(FORMAT_VERSION));
+        let is_live = |partitions: &Keyed<Partition>, slot: u32| !partitions[slot as usize].rows.is_empty();
+        if is_base {
+            self.partitions
+                .iter_mut()
+                .for_each(|partition| partition.dirty = Vec::new());
         }
-        write_blocks(writer, &slots, &[], |slot, bytes| {
-            self.groups.serialize(slot as usize, bytes);
-            self.partitions[slot as usize].serialize(is_base, bytes);
+        self.partitions.write_version(writer, FORMAT_VERSION);
+        let slots = self.partitions.slots_to_write(is_base, is_live);
+        self.partitions.write(writer, &slots, &[], |partitions, slot, bytes| {
+            bytes.extend_from_slice(&partitions.time(slot).to_le_bytes());
+            partitions[slot as usize].serialize(is_base, bytes);
+            partitions[slot as usize].dirty = Vec::new();
         });
-        for partition in &mut self.partitions {
-            (partition.dirty, partition.changed) = (Vec::new(), false);
-        }
-        if self.pending.is_empty()
-            && let Some(compaction) = self.groups.compact(|slot| !self.partitions[slot].rows.is_empty())
-        {
-            compaction.apply(&mut self.partitions);
+        if self.pending.is_empty() {
+            self.partitions.compact(is_live);
         }
         Ok(())
     }
@@ -412,8 +401,8 @@ impl Operator for UpdatingOver {
         let stored_limit = self.stored_limit();
         restore::blocks(part, |reader| {
             restore::entries(reader, |reader| {
-                let slot = self.groups.deserialize(reader)? as usize;
-                self.partitions.resize_with(self.groups.len(), Partition::default);
+                let slot = self.partitions.restore_key(reader)? as usize;
+                self.partitions.set_time(slot as u32, reader.u32()?);
                 self.partitions[slot].deserialize(reader)?;
                 if stored_limit.is_some() {
                     self.partitions[slot].trim(stored_limit);
@@ -430,7 +419,7 @@ impl Operator for UpdatingOver {
     fn state_bytes(&self) -> usize {
         let stored = self.partitions.iter().filter(|partition| !partition.rows.is_empty());
         let rows = stored.map(|partition| ROOT_BYTES + partition.rows.len() * ROW_OVERHEAD_BYTES + partition.row_bytes);
-        self.groups.bytes() + self.partitions.capacity() * size_of::<Partition>() + rows.sum::<usize>()
+        self.partitions.bytes() + rows.sum::<usize>()
     }
 
     fn state_entries(&self) -> usize {

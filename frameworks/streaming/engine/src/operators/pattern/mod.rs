@@ -44,8 +44,7 @@ use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::batches::{columns_of, take_rows, types_of};
-use crate::operators::groups::{Groups, NO_SLOT};
-use crate::operators::snapshot::write_blocks;
+use crate::operators::keyed::Keyed;
 use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::operators::{Operator, OperatorError, Output, restore};
 use crate::plan::{Progress, Rules};
@@ -104,9 +103,7 @@ pub(crate) struct PatternMatcher<E> {
     time: Option<usize>,
     rules: Rules,
     evaluator: E,
-    groups: Groups,
-    /// Indexed by the key's number in `groups`, its slot.
-    partitions: Vec<Partition>,
+    partitions: Keyed<Partition>,
     records: Records,
     /// The number of rows in all partitions.
     row_count: usize,
@@ -121,7 +118,6 @@ pub(crate) struct PatternMatcher<E> {
     expiry: Option<Expiry>,
     buffers: Buffers,
     hashes: Vec<u64>,
-    slots: Vec<u32>,
 }
 
 impl<E: Evaluator> PatternMatcher<E> {
@@ -141,8 +137,7 @@ impl<E: Evaluator> PatternMatcher<E> {
             buffers: Buffers::new(&rules.automaton),
             rules,
             evaluator,
-            groups: Groups::new(&types_of(input, keys)),
-            partitions: Vec::new(),
+            partitions: Keyed::new(&types_of(input, keys)),
             records: Records::default(),
             row_count: 0,
             timers: BTreeMap::new(),
@@ -152,7 +147,6 @@ impl<E: Evaluator> PatternMatcher<E> {
             is_restoring: false,
             expiry: ttl_ms.map(Expiry::new),
             hashes: Vec::new(),
-            slots: Vec::new(),
         }
     }
 
@@ -179,21 +173,15 @@ impl<E: Evaluator> PatternMatcher<E> {
 
     /// Ends the partitions whose TTL has expired, unless they wait for the watermark.
     fn expire(&mut self, output: &mut Output) -> Result<(), OperatorError> {
-        let Some(expiry) = &mut self.expiry else { return Ok(()) };
-        let Some(cutoff) = expiry.cutoff() else { return Ok(()) };
-        let mut slots = Vec::new();
-        for (slot, partition) in (0..).zip(&mut self.partitions) {
-            if partition.touched == UNKNOWN {
-                partition.touched = expiry.now();
-            }
-            let is_idle = partition.pending().is_empty() && partition.timer <= self.watermark;
-            if partition.touched <= cutoff && is_idle && partition.has_state() {
-                slots.push(slot);
-            }
-        }
+        let mut slots = self.partitions.expired(self.expiry.as_mut());
+        slots.retain(|slot| {
+            let partition = &self.partitions[*slot as usize];
+            partition.pending().is_empty() && partition.timer <= self.watermark && partition.has_state()
+        });
         self.search(&slots, END, output)?;
         for slot in slots {
             self.row_count -= self.partitions[slot as usize].clear(&self.records);
+            self.partitions.mark(slot);
         }
         self.compact_records();
         Ok(())
@@ -220,15 +208,13 @@ impl<E: Evaluator> PatternMatcher<E> {
 
     /// Drops the keys without state once they are the majority. Call only if all changes are in a snapshot.
     fn compact_keys(&mut self) {
-        let Some(compaction) = self.groups.compact(|slot| self.partitions[slot].has_state()) else {
-            return;
-        };
-        compaction.apply(&mut self.partitions);
-        for slots in self.timers.values_mut() {
-            slots.iter_mut().for_each(|slot| *slot = compaction.slot(*slot));
-            slots.retain(|slot| *slot != NO_SLOT);
+        if let Some(compaction) = self
+            .partitions
+            .compact(|partitions, slot| partitions[slot as usize].has_state())
+        {
+            self.timers.values_mut().for_each(|slots| compaction.renumber(slots));
+            self.compact_records();
         }
-        self.compact_records();
     }
 
     /// Returns the format version.
@@ -246,14 +232,14 @@ impl<E: Evaluator> PatternMatcher<E> {
     }
 
     fn restore_partition(&mut self, version: u8, reader: &mut Reader<'_>) -> Option<()> {
-        let slot = self.groups.deserialize(reader)?;
-        self.partitions.resize_with(self.groups.len(), Partition::new);
+        let slot = self.partitions.restore_key(reader)?;
         let partition = &mut self.partitions[slot as usize];
         self.row_count -= partition.rows.len();
         let ties = |one: &[u8], other: &[u8]| self.evaluator.compare_ties(one, other);
-        let restored = partition.deserialize(version, reader, &mut self.records, ties);
+        let touched = partition.deserialize(version, reader, &mut self.records, ties);
         self.row_count += partition.rows.len();
-        restored
+        self.partitions.set_time(slot, touched?);
+        Some(())
     }
 
     /// Prepares the partitions for the search, if they were just restored.
@@ -262,7 +248,7 @@ impl<E: Evaluator> PatternMatcher<E> {
             return;
         }
         let ties = |one: &[u8], other: &[u8]| self.evaluator.compare_ties(one, other);
-        for (slot, partition) in (0..).zip(&mut self.partitions) {
+        for (slot, partition) in (0..).zip(self.partitions.iter_mut()) {
             partition.resume(&self.records, ties);
             for row in partition.pending().iter().filter(|row| row.time < END) {
                 self.timers.entry(row.time).or_default().push(slot);
@@ -279,13 +265,12 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
         self.resume();
         key::hashes(&batch, &self.keys, &mut self.hashes);
         let keys = columns_of(&batch, &self.keys);
-        self.groups.slots(&keys, &self.hashes, &mut self.slots);
-        self.partitions.resize_with(self.groups.len(), Partition::new);
+        let slots = self.partitions.locate_hashed(&keys, &self.hashes);
         let times = self.time.map(|column| timestamp::event_times(batch.column(column)));
         let touched = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
         let mut encode = self.evaluator.encoder(&batch);
         let mut late = Vec::new();
-        for (row, &slot) in self.slots.iter().enumerate() {
+        for (row, &slot) in slots.iter().enumerate() {
             let partition = &mut self.partitions[slot as usize];
             let time = times.as_ref().filter(|times| times.is_valid(row));
             let time = match (self.rules.progress, time.map(|times| times.value(row))) {
@@ -306,7 +291,8 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
                 (Progress::EndOfInput, time) => time.unwrap_or(END),
             };
             partition.push(time, self.records.push(|bytes| encode(row, bytes)));
-            partition.touched = touched;
+            self.partitions.set_time(slot, touched);
+            self.partitions.mark(slot);
             self.row_count += 1;
             if self.rules.progress != Progress::EndOfInput {
                 self.timers.entry(time).or_default().push(slot);
@@ -363,11 +349,11 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
             let watermark = if is_event_time { self.watermark } else { BEGINNING };
             self.restored_watermarks.serialize(owned, watermark, bytes);
         });
-        let partitions = (0..).zip(&mut self.partitions);
-        let written = partitions.filter_map(|(slot, partition)| partition.prepare_snapshot(is_base).then_some(slot));
-        write_blocks(writer, &self.groups.by_key_group(written), &[], |slot, bytes| {
-            self.groups.serialize(slot as usize, bytes);
-            self.partitions[slot as usize].serialize(is_base, &self.records, bytes);
+        let mut slots = self.partitions.slots_to_write(is_base, |_, _| true);
+        slots.retain(|slot| self.partitions[*slot as usize].prepare_snapshot(is_base));
+        self.partitions.write(writer, &slots, &[], |partitions, slot, bytes| {
+            let touched = partitions.time(slot);
+            partitions[slot as usize].serialize(touched, is_base, &self.records, bytes);
         });
         self.records.saved = self.records.bytes.len();
         self.compact_keys();
@@ -392,8 +378,7 @@ impl<E: Evaluator> Operator for PatternMatcher<E> {
     fn state_bytes(&self) -> usize {
         let rows: usize = self.partitions.iter().map(Partition::bytes).sum();
         let timers: usize = self.timers.values().map(|slots| 64 + slots.capacity() * 4).sum();
-        let partitions = self.partitions.capacity() * size_of::<Partition>();
-        self.groups.bytes() + partitions + rows + timers + self.holds.len() * 32 + self.records.bytes.capacity()
+        self.partitions.bytes() + rows + timers + self.holds.len() * 32 + self.records.bytes.capacity()
     }
 
     fn state_entries(&self) -> usize {

@@ -41,11 +41,9 @@ pub(super) struct Partition {
     pub(super) timer: EventTime,
     /// The time before which the partition holds the output watermark, or [`END`].
     pub(super) hold: EventTime,
-    /// The TTL timestamp of the latest row.
-    pub(super) touched: u32,
     /// The number of rows of earlier snapshots that were dropped since the last one.
     dropped: u32,
-    /// True if the rows or the start have changed since the last snapshot.
+    /// True if the search has dropped rows or moved the start since [`Partition::take_change`].
     changed: bool,
     /// True if the partition had state at the last snapshot.
     is_saved: bool,
@@ -75,8 +73,8 @@ pub(super) struct Found {
     pub(super) number: u64,
 }
 
-impl Partition {
-    pub(super) fn new() -> Partition {
+impl Default for Partition {
+    fn default() -> Partition {
         Partition {
             rows: Vec::new(),
             start: 0,
@@ -90,20 +88,20 @@ impl Partition {
             is_sorted: true,
             timer: BEGINNING,
             hold: END,
-            touched: UNKNOWN,
             dropped: 0,
             changed: false,
             is_saved: false,
         }
     }
+}
 
+impl Partition {
     pub(super) fn has_state(&self) -> bool {
         !self.rows.is_empty() || self.matches > 0
     }
 
     pub(super) fn push(&mut self, time: EventTime, record: usize) {
         self.is_sorted &= self.rows.last().is_none_or(|last| last.time < time);
-        self.changed = true;
         self.rows.push(Row {
             time,
             variables: 0,
@@ -295,31 +293,33 @@ impl Partition {
         let count = self.trim(0, records);
         *self = Partition {
             dropped: self.dropped,
-            changed: true,
             is_saved: self.is_saved,
-            ..Partition::new()
+            ..Partition::default()
         };
         count
     }
 
-    /// Returns true if a snapshot must include the partition. [`Partition::serialize`] must then follow.
+    pub(super) fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Returns true if a snapshot must include a changed partition. [`Partition::serialize`] must then follow.
     pub(super) fn prepare_snapshot(&mut self, is_base: bool) -> bool {
         let has_state = self.has_state();
         let was_saved = std::mem::replace(&mut self.is_saved, has_state);
-        let changed = std::mem::take(&mut self.changed);
         if is_base {
             self.dropped = 0;
             return has_state;
         }
-        changed && (has_state || was_saved)
+        has_state || was_saved
     }
 
     /// Writes the counters, and the rows that no earlier part of the snapshot has.
-    pub(super) fn serialize(&mut self, is_base: bool, records: &Records, bytes: &mut Vec<u8>) {
+    pub(super) fn serialize(&mut self, touched: u32, is_base: bool, records: &Records, bytes: &mut Vec<u8>) {
         let rows = self.rows.iter().filter(|row| is_base || !records.is_saved(row));
         let (dropped, count) = (std::mem::take(&mut self.dropped), rows.clone().count() as u32);
         bytes.extend_from_slice(&self.matches.to_le_bytes());
-        for number in [dropped, self.covered, self.touched, self.start as u32, count] {
+        for number in [dropped, self.covered, touched, self.start as u32, count] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
         for row in rows {
@@ -329,18 +329,19 @@ impl Partition {
     }
 
     /// Applies an entry of a snapshot. In format version 1, an entry replaces all rows. [`Partition::resume`] must
-    /// follow the last entry.
+    /// follow the last entry. Returns the TTL timestamp.
     pub(super) fn deserialize(
         &mut self,
         version: u8,
         reader: &mut Reader<'_>,
         records: &mut Records,
         ties: impl TieOrder,
-    ) -> Option<()> {
+    ) -> Option<u32> {
+        let mut touched = UNKNOWN;
         let mut dropped = self.rows.len();
         if version > 1 {
             self.matches = reader.u64()?;
-            (dropped, self.covered, self.touched) = (reader.u32()? as usize, reader.u32()?, reader.u32()?);
+            (dropped, self.covered, touched) = (reader.u32()? as usize, reader.u32()?, reader.u32()?);
         }
         self.start = reader.u32()? as usize;
         if (1..self.rows.len()).contains(&dropped) {
@@ -352,8 +353,8 @@ impl Partition {
             let (time, record) = (reader.i64()?, reader.bytes()?);
             self.push(time, records.push(|bytes| bytes.extend_from_slice(record)));
         }
-        (self.changed, self.is_saved) = (false, self.has_state());
-        (self.start <= self.rows.len()).then_some(())
+        self.is_saved = self.has_state();
+        (self.start <= self.rows.len()).then_some(touched)
     }
 
     /// Prepares a restored partition for the search. Its rows from the start on are released and searched again.

@@ -75,8 +75,11 @@ impl<E: Evaluator> PatternMatcher<E> {
 
     /// Drops the rows that a searched partition no longer needs, and updates its timer and its watermark hold.
     fn suspend(&mut self, slot: u32) {
+        self.row_count -= self.partitions[slot as usize].trim(self.rules.lookback, &self.records);
+        if self.partitions[slot as usize].take_change() {
+            self.partitions.mark(slot);
+        }
         let partition = &mut self.partitions[slot as usize];
-        self.row_count -= partition.trim(self.rules.lookback, &self.records);
         // Deadlines only increase, so a partition gets a new timer only after its current timer has fired.
         let deadline = partition.deadline(&self.rules);
         if deadline < END && deadline > self.watermark && partition.timer <= self.watermark {
@@ -179,7 +182,7 @@ impl<E: Evaluator> PatternMatcher<E> {
             return Ok(());
         }
         let time = partition.abandon();
-        let mut columns = self.groups.columns(&[slot]);
+        let mut columns = self.partitions.keys().columns(&[slot]);
         let mut fields: Vec<Field> = self.keys.iter().map(|key| self.input.field(*key).clone()).collect();
         if let Some(column) = self.time {
             columns.push(Arc::new(TimestampMillisecondArray::from(vec![time])));
@@ -235,14 +238,16 @@ impl<E: Evaluator> PatternMatcher<E> {
                     ..first
                 });
                 if views.len() == ROWS_MAX {
-                    self.evaluator.emit(self.groups.columns(&slots), &views, output)?;
+                    self.evaluator
+                        .emit(self.partitions.keys().columns(&slots), &views, output)?;
                     slots.clear();
                     views.clear();
                 }
             }
         }
         if !views.is_empty() {
-            self.evaluator.emit(self.groups.columns(&slots), &views, output)?;
+            self.evaluator
+                .emit(self.partitions.keys().columns(&slots), &views, output)?;
         }
         found.clear();
         runs.clear();

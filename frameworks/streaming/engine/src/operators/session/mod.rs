@@ -30,9 +30,9 @@ use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::accumulator::{self, Accumulator, AccumulatorInput};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::batches::{columns_of, take_rows, types_of};
-use crate::operators::groups::Groups;
+use crate::operators::keyed::Keyed;
 use crate::operators::restore;
-use crate::operators::snapshot::{PARTIAL, write_blocks};
+use crate::operators::snapshot::PARTIAL;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
@@ -47,7 +47,7 @@ pub struct SessionAggregate {
     aggregates: Vec<Aggregate>,
     time: usize,
     open: OpenSessions,
-    groups: Groups,
+    groups: Keyed,
     /// One accumulator for each aggregate. Each is indexed by slot, the dense number that [`OpenSessions`] assigns to a
     /// session.
     accumulators: Vec<Box<dyn Accumulator>>,
@@ -59,7 +59,6 @@ pub struct SessionAggregate {
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
-    key_slots: Vec<u32>,
 }
 
 impl SessionAggregate {
@@ -88,7 +87,7 @@ impl SessionAggregate {
         SessionAggregate {
             schema,
             keys: keys.to_vec(),
-            groups: Groups::new(&types_of(input, keys)),
+            groups: Keyed::new(&types_of(input, keys)),
             aggregates: aggregates.to_vec(),
             time,
             open: OpenSessions::new(gap_ms),
@@ -98,7 +97,6 @@ impl SessionAggregate {
             watermark: BEGINNING,
             restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
-            key_slots: Vec::new(),
         }
     }
 
@@ -106,11 +104,16 @@ impl SessionAggregate {
     fn assign(&mut self, batch: &RecordBatch, slots: &mut Vec<u32>) -> Vec<u32> {
         let times = timestamp::event_times(batch.column(self.time));
         let mut late = Vec::new();
-        for (row, &key) in self.key_slots.iter().enumerate() {
+        key::hashes(batch, &self.keys, &mut self.hashes);
+        let keys = self.groups.locate_hashed(&columns_of(batch, &self.keys), &self.hashes);
+        for (row, key) in keys.into_iter().enumerate() {
             let effective_watermark = self.restored_watermarks.effective(self.watermark, self.hashes[row]);
             let time = times.is_valid(row).then(|| times.value(row));
             match time.and_then(|time| self.open.add_row(key, time, effective_watermark)) {
-                Some(slot) => slots.push(slot),
+                Some(slot) => {
+                    self.groups.mark(key);
+                    slots.push(slot);
+                }
                 None => late.push(row as u32),
             }
         }
@@ -158,7 +161,7 @@ impl SessionAggregate {
     fn emit(&self, slots: &[u32], output: &mut Output) {
         for slots in slots.chunks(ROWS_MAX) {
             let keys: Vec<u32> = slots.iter().map(|&slot| self.open.key_of(slot)).collect();
-            let mut columns = self.groups.columns(&keys);
+            let mut columns = self.groups.keys().columns(&keys);
             let bounds = slots.iter().map(|&slot| self.open.bounds(slot));
             let (starts, ends): (Vec<i64>, Vec<i64>) = bounds.unzip();
             columns.extend([starts, ends].map(|bound| Arc::new(TimestampMillisecondArray::from(bound)) as ArrayRef));
@@ -173,33 +176,17 @@ impl SessionAggregate {
         if self.groups.len() > 2 * self.open.keys_in_use() + slack
             && let Some(compaction) = self
                 .groups
-                .compact(|key| self.open.sessions(key as u32).next().is_some())
+                .compact_unmarked(|_, key| self.open.sessions(key).next().is_some())
         {
             self.open.renumber_keys(&compaction);
         }
     }
 
-    fn serialize(&mut self, key: u32, is_base: bool, bytes: &mut Vec<u8>) {
-        self.groups.serialize(key as usize, bytes);
-        let all: Vec<u32> = self.open.sessions(key).collect();
-        let changes = all.iter().map(|&slot| (slot, self.open.take_change(slot)));
-        let sessions: Vec<_> = changes
-            .filter(|(_, change)| is_base || *change != Change::Unchanged)
-            .collect();
-        let flag = if sessions.len() < all.len() { PARTIAL } else { 0 };
-        bytes.extend_from_slice(&(sessions.len() as u32 | flag).to_le_bytes());
-        for (slot, change) in sessions {
-            self.open.serialize(slot, bytes);
-            for accumulator in &mut self.accumulators {
-                accumulator.snapshot(slot as usize, is_base || change == Change::Created, bytes);
-            }
-        }
-    }
-
     fn deserialize(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let key = self.groups.deserialize(reader)?;
+        let key = self.groups.restore_key(reader)?;
         for _ in 0..reader.u32()? & !PARTIAL {
             let slot = self.open.restore(key, reader.i64()?, reader.i64()?);
+            self.open.take_change(slot);
             for (_, merged) in self.open.take_merges() {
                 self.clear(merged);
             }
@@ -210,6 +197,29 @@ impl SessionAggregate {
             }
         }
         Some(())
+    }
+}
+
+/// Writes the sessions of a key, or the changed ones.
+fn serialize(
+    open: &mut OpenSessions,
+    accumulators: &mut [Box<dyn Accumulator>],
+    key: u32,
+    is_base: bool,
+    bytes: &mut Vec<u8>,
+) {
+    let all: Vec<u32> = open.sessions(key).collect();
+    let changes = all.iter().map(|&slot| (slot, open.take_change(slot)));
+    let sessions: Vec<_> = changes
+        .filter(|(_, change)| is_base || *change != Change::Unchanged)
+        .collect();
+    let flag = if sessions.len() < all.len() { PARTIAL } else { 0 };
+    bytes.extend_from_slice(&(sessions.len() as u32 | flag).to_le_bytes());
+    for (slot, change) in sessions {
+        open.serialize(slot, bytes);
+        for accumulator in accumulators.iter_mut() {
+            accumulator.snapshot(slot as usize, is_base || change == Change::Created, bytes);
+        }
     }
 }
 
@@ -226,9 +236,6 @@ impl Operator for SessionAggregate {
         if batch.num_rows() == 0 {
             return Ok(());
         }
-        key::hashes(&batch, &self.keys, &mut self.hashes);
-        let keys = columns_of(&batch, &self.keys);
-        self.groups.slots(&keys, &self.hashes, &mut self.key_slots);
         let mut slots = Vec::with_capacity(batch.num_rows());
         let late = self.assign(&batch, &mut slots);
         if late.is_empty() {
@@ -249,7 +256,7 @@ impl Operator for SessionAggregate {
         if !due.is_empty() {
             let mut to_emit = due.clone();
             to_emit.retain(|&slot| {
-                let hash = self.groups.hash(self.open.key_of(slot) as usize);
+                let hash = self.groups.keys().hash(self.open.key_of(slot) as usize);
                 !self
                     .restored_watermarks
                     .has_passed(hash, self.open.last_millisecond(slot))
@@ -275,10 +282,12 @@ impl Operator for SessionAggregate {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.restored_watermarks.snapshot(self.watermark, writer);
-        let keys = self.open.keys_to_write(writer.is_base());
-        let keys = self.groups.by_key_group(keys);
         let is_base = writer.is_base();
-        write_blocks(writer, &keys, &[], |key, bytes| self.serialize(key, is_base, bytes));
+        let mut keys = self.groups.slots_to_write(is_base, |_, _| true);
+        keys.retain(|key| self.open.sessions(*key).next().is_some());
+        self.groups.write(writer, &keys, &[], |_, key, bytes| {
+            serialize(&mut self.open, &mut self.accumulators, key, is_base, bytes);
+        });
         self.compact(0);
         Ok(())
     }
@@ -288,6 +297,10 @@ impl Operator for SessionAggregate {
         restore::blocks(part, |reader| {
             restore::entries(reader, |reader| self.deserialize(reader))
         })
+    }
+
+    fn continue_snapshot(&mut self) -> bool {
+        true
     }
 
     fn state_bytes(&self) -> usize {

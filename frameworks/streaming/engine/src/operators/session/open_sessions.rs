@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::batch::EventTime;
-use crate::operators::groups::{Compaction, NO_SLOT};
+use crate::operators::groups::Compaction;
 
 const NONE: u32 = u32::MAX;
 
@@ -44,8 +44,6 @@ pub(super) struct OpenSessions {
     keys_in_use: usize,
     /// A min-heap of (firing time, slot, generation).
     timers: BinaryHeap<Reverse<(EventTime, u32, u32)>>,
-    changed: Vec<bool>,
-    changed_keys: Vec<u32>,
     merges: Vec<(u32, u32)>,
 }
 
@@ -106,7 +104,6 @@ impl OpenSessions {
             session.first = session.first.min(time);
             session.last = session.last.max(time);
             session.since_snapshot = session.since_snapshot.max(Change::Extended);
-            self.mark_changed(key);
             return Some(slot);
         }
         (time.saturating_add(self.gap) - 1 > effective_watermark).then(|| self.open_session(key, time, time))
@@ -126,7 +123,6 @@ impl OpenSessions {
         let keys = key as usize + 1;
         if self.heads.len() < keys {
             self.heads.resize(keys, NONE);
-            self.changed.resize(keys, false);
         }
         let next = self.heads[key as usize];
         self.keys_in_use += usize::from(next == NONE);
@@ -151,7 +147,6 @@ impl OpenSessions {
         };
         self.heads[key as usize] = slot;
         self.set_timer(slot);
-        self.mark_changed(key);
         slot
     }
 
@@ -159,12 +154,6 @@ impl OpenSessions {
         let generation = self.sessions[slot as usize].generation;
         self.timers
             .push(Reverse((self.last_millisecond(slot), slot, generation)));
-    }
-
-    fn mark_changed(&mut self, key: u32) {
-        if !std::mem::replace(&mut self.changed[key as usize], true) {
-            self.changed_keys.push(key);
-        }
     }
 
     /// Returns the merges since the last call, in order, as (into, from). The caller frees the `from` slots.
@@ -214,17 +203,6 @@ impl OpenSessions {
         fired
     }
 
-    /// Returns the keys to snapshot (all with sessions, or the changed ones), and clears the marks.
-    pub(super) fn keys_to_write(&mut self, all: bool) -> Vec<u32> {
-        let mut changed = std::mem::take(&mut self.changed_keys);
-        changed.iter().for_each(|&key| self.changed[key as usize] = false);
-        if all {
-            changed = (0..self.heads.len() as u32).collect();
-        }
-        changed.retain(|&key| self.heads[key as usize] != NONE);
-        changed
-    }
-
     /// Returns how a session has changed, and marks it as written.
     pub(super) fn take_change(&mut self, slot: u32) -> Change {
         std::mem::replace(&mut self.sessions[slot as usize].since_snapshot, Change::Unchanged)
@@ -238,11 +216,6 @@ impl OpenSessions {
             }
         }
         compaction.apply(&mut self.heads);
-        compaction.apply(&mut self.changed);
-        self.changed_keys.retain_mut(|key| {
-            *key = compaction.slot(*key);
-            *key != NO_SLOT
-        });
     }
 
     /// Serializes the bounds of a session.
@@ -272,7 +245,7 @@ impl OpenSessions {
     pub(super) fn bytes(&self) -> usize {
         self.sessions.capacity() * size_of::<Session>()
             + self.timers.capacity() * 16
-            + self.heads.capacity() * 5
+            + self.heads.capacity() * 4
             + self.free.capacity() * 4
     }
 }

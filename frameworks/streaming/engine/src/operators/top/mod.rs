@@ -23,9 +23,9 @@ use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::batches::{columns_of, split_by, take_rows, types_of};
-use crate::operators::groups::{Groups, RowFormat, in_schema_order};
+use crate::operators::groups::{RowFormat, in_schema_order};
+use crate::operators::keyed::Keyed;
 use crate::operators::restore;
-use crate::operators::snapshot::write_blocks;
 use crate::operators::upsert::UpsertMaterializer;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Descending;
@@ -64,17 +64,13 @@ pub struct TopN {
     watermark: EventTime,
     restored_watermarks: RestoredWatermarks,
     hashes: Vec<u64>,
-    slots: Vec<u32>,
 }
 
-/// The state of one window: its partitions, indexed by the dense numbers (slots) that `groups` assigns to their keys.
+/// The state of one window.
 #[derive(Debug)]
 struct Pane {
-    groups: Groups,
     /// The first rows of each partition, in order.
-    rows: Vec<Vec<Vec<u8>>>,
-    /// The partitions that changed since the last snapshot.
-    changed: Vec<bool>,
+    rows: Keyed<Vec<Vec<u8>>>,
     /// The rows that were added since the last snapshot, with their partitions. Used only if N is large.
     added: Vec<(u32, Vec<u8>)>,
     bytes: usize,
@@ -83,17 +79,10 @@ struct Pane {
 impl Pane {
     fn new(key_types: &[DataType]) -> Pane {
         Pane {
-            groups: Groups::new(key_types),
-            rows: Vec::new(),
-            changed: Vec::new(),
+            rows: Keyed::new(key_types),
             added: Vec::new(),
             bytes: 0,
         }
-    }
-
-    fn grow(&mut self) {
-        self.rows.resize_with(self.groups.len(), Vec::new);
-        self.changed.resize(self.groups.len(), false);
     }
 
     /// Stores a row if it is among the first `n`. Without a limit, rows are sorted only when they are emitted.
@@ -103,7 +92,6 @@ impl Pane {
         if n == usize::MAX {
             self.bytes += row.len();
             rows.push(row.to_vec());
-            self.changed[slot] = true;
             return true;
         }
         let mut buffer = Vec::new();
@@ -119,7 +107,6 @@ impl Pane {
         self.bytes += buffer.len();
         let index = rows.partition_point(|other| &**other <= row);
         rows.insert(index, buffer);
-        self.changed[slot] = true;
         true
     }
 
@@ -128,17 +115,15 @@ impl Pane {
         let mut added = std::mem::take(&mut self.added);
         added.retain(|(slot, row)| only_added && (n == usize::MAX || Some(row) <= self.rows[*slot as usize].last()));
         added.sort_by_key(|(slot, _)| *slot);
-        let slots = self.groups.slots_to_write(&self.changed, writer.is_base());
-        write_blocks(writer, &slots, header, |slot, bytes| {
+        let slots = self.rows.slots_to_write(writer.is_base(), |_, _| true);
+        self.rows.write(writer, &slots, header, |rows, slot, bytes| {
             let rows: Vec<&[u8]> = match only_added {
                 true => rows_of_slot(&added, slot).collect(),
-                false => self.rows[slot as usize].iter().map(Vec::as_slice).collect(),
+                false => rows[slot as usize].iter().map(Vec::as_slice).collect(),
             };
-            self.groups.serialize(slot as usize, bytes);
             bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
             rows.iter().for_each(|row| put_bytes(bytes, row));
         });
-        self.changed.fill(false);
     }
 }
 
@@ -182,7 +167,6 @@ impl TopN {
             watermark: BEGINNING,
             restored_watermarks: RestoredWatermarks::default(),
             hashes: Vec::new(),
-            slots: Vec::new(),
         }
     }
 
@@ -217,11 +201,14 @@ impl TopN {
         }
         let (keys, columns) = (columns_of(batch, &self.partition), columns_of(batch, &self.columns));
         let pane = self.panes.entry(window).or_insert_with(|| Pane::new(&self.key_types));
-        pane.groups.slots(&keys, &self.hashes, &mut self.slots);
-        pane.grow();
+        let slots = pane.rows.locate_hashed(&keys, &self.hashes);
         let rows = self.format.rows(&columns);
-        for (row, slot) in rows.iter().zip(&self.slots) {
-            if pane.add_row(*slot as usize, row.as_ref(), self.n) && self.n > REWRITTEN_ROWS_MAX {
+        for (row, slot) in rows.iter().zip(&slots) {
+            if !pane.add_row(*slot as usize, row.as_ref(), self.n) {
+                continue;
+            }
+            pane.rows.mark(*slot);
+            if self.n > REWRITTEN_ROWS_MAX {
                 pane.added.push((*slot, row.as_ref().to_vec()));
             }
         }
@@ -239,7 +226,11 @@ impl TopN {
 
     /// Emits a window, except for the partitions that were emitted before a restore.
     fn emit(&self, window: Window, pane: &Pane, output: &mut Output) -> Result<(), OperatorError> {
-        let is_due = |slot: usize| !self.restored_watermarks.has_passed(pane.groups.hash(slot), window.0);
+        let is_due = |slot: usize| {
+            !self
+                .restored_watermarks
+                .has_passed(pane.rows.keys().hash(slot), window.0)
+        };
         let slots = (0..pane.rows.len()).filter(|&slot| is_due(slot));
         let rows: Vec<(i64, &[u8])> = slots
             .flat_map(|slot| (1..).zip(pane.rows[slot].iter().map(Vec::as_slice)))
@@ -258,8 +249,7 @@ impl TopN {
     /// Deserializes a partition. Its rows replace the current ones, unless they are `only_added`.
     fn deserialize(&mut self, window: Window, only_added: bool, reader: &mut Reader<'_>) -> Option<()> {
         let pane = self.panes.entry(window).or_insert_with(|| Pane::new(&self.key_types));
-        let slot = pane.groups.deserialize(reader)? as usize;
-        pane.grow();
+        let slot = pane.rows.restore_key(reader)? as usize;
         if !only_added {
             pane.bytes -= pane.rows[slot].drain(..).map(|row| row.len()).sum::<usize>();
         }
@@ -339,21 +329,20 @@ impl Operator for TopN {
     }
 
     fn continue_snapshot(&mut self) -> bool {
-        self.panes.values_mut().for_each(|pane| pane.changed.fill(false));
         self.latest.as_mut().is_none_or(|latest| latest.continue_snapshot())
     }
 
     fn state_bytes(&self) -> usize {
         let pane = |pane: &Pane| {
             let rows: usize = pane.rows.iter().map(Vec::capacity).sum();
-            pane.groups.bytes() + pane.bytes + rows * size_of::<Vec<u8>>() + pane.rows.capacity() * 25
+            pane.rows.bytes() + pane.bytes + rows * size_of::<Vec<u8>>()
         };
         let latest = self.latest.iter().map(|latest| latest.state_bytes());
         self.panes.values().map(pane).chain(latest).sum()
     }
 
     fn state_entries(&self) -> usize {
-        let partitions = self.panes.values().flat_map(|pane| &pane.rows);
+        let partitions = self.panes.values().flat_map(|pane| pane.rows.iter());
         let latest = self.latest.iter().map(|latest| latest.state_entries());
         partitions.map(|rows| 1 + rows.len()).chain(latest).sum()
     }

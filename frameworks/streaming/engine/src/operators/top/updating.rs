@@ -25,9 +25,10 @@ use crate::changes::{self, DELETE, INSERT};
 pub use crate::deprecated::Which;
 use crate::key;
 use crate::operators::batches::{columns_of, types_of};
-use crate::operators::groups::{Groups, RowFormat, in_schema_order};
+use crate::operators::groups::{RowFormat, in_schema_order};
+use crate::operators::keyed::Keyed;
 use crate::operators::restore::{check_version, corrupt_state};
-use crate::operators::snapshot::{sort_by_group, write_blocks};
+use crate::operators::snapshot::write_rows;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::upsert::UpsertMaterializer;
 use crate::operators::{Operator, OperatorError, Output};
@@ -63,10 +64,8 @@ pub struct UpdatingTop {
     format: RowFormat,
     /// The column order of `format`.
     columns: Vec<usize>,
-    groups: Groups,
+    groups: Keyed,
     sorted: SortedPartitions,
-    /// The partitions that changed since the last snapshot.
-    changed: Vec<bool>,
     /// The changed partitions, with their previously emitted rows.
     previous_results: Vec<(u32, Vec<Box<[u8]>>)>,
     /// The rows whose count changed since the last snapshot. Used only for changelog input, and if N is large.
@@ -77,11 +76,8 @@ pub struct UpdatingTop {
     /// The slots and rows of this epoch's retractions that came before their insertions.
     early_retractions: Vec<(u32, Box<[u8]>)>,
     expiry: Option<Expiry>,
-    updated_at: Vec<u32>,
     /// The partitions whose update time changed since the last snapshot.
     refreshed: Vec<u32>,
-    hashes: Vec<u64>,
-    slots: Vec<u32>,
 }
 
 // `UpdatingTop` had these auto traits in earlier releases. Its field `upserts` lacks them, so they are implemented
@@ -114,7 +110,7 @@ impl UpdatingTop {
         UpdatingTop {
             schema,
             partition: partition.to_vec(),
-            groups: Groups::new(&types_of(input, partition)),
+            groups: Keyed::new(&types_of(input, partition)),
             limit,
             upserts,
             with_row_number,
@@ -125,16 +121,12 @@ impl UpdatingTop {
             operation,
             format,
             columns,
-            changed: Vec::new(),
             previous_results: Vec::new(),
             dirty_rows: Vec::new(),
             early_retractions: Vec::new(),
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
-            updated_at: Vec::new(),
             refreshed: Vec::new(),
-            hashes: Vec::new(),
-            slots: Vec::new(),
         }
     }
 
@@ -150,28 +142,15 @@ impl UpdatingTop {
     /// Releases the slots of empty partitions, if there are many. Their deletion must be in a snapshot.
     fn compact(&mut self) {
         if self.previous_results.is_empty()
-            && let Some(compaction) = self.groups.compact(|slot| self.sorted.len(slot) > 0)
+            && let Some(compaction) = self.groups.compact(|_, slot| self.sorted.len(slot as usize) > 0)
         {
             self.sorted.compact(&compaction);
-            compaction.apply(&mut self.changed);
-            compaction.apply(&mut self.updated_at);
-        }
-    }
-
-    fn grow(&mut self) {
-        let partitions = self.groups.len();
-        if partitions > self.changed.len() {
-            self.changed.resize(partitions, false);
-            self.sorted.resize(partitions);
-            if self.expiry.is_some() {
-                self.updated_at.resize(partitions, DELETED);
-            }
         }
     }
 
     /// Saves the previously emitted rows of a partition, at its first change in this epoch.
     fn save_previous(&mut self, slot: u32) {
-        if !std::mem::replace(&mut self.changed[slot as usize], true) {
+        if self.groups.mark(slot) {
             let before = self.sorted.first_rows(slot as usize, self.limit);
             let before = before.into_iter().map(Into::into).collect();
             self.previous_results.push((slot, before));
@@ -202,8 +181,8 @@ impl UpdatingTop {
     }
 
     fn expire(&mut self) {
-        let Some(expiry) = &mut self.expiry else { return };
-        for slot in expiry.take_expired(&mut self.updated_at) {
+        for slot in self.groups.expired(self.expiry.as_mut()) {
+            self.groups.set_time(slot, DELETED);
             self.save_previous(slot);
             self.sorted.clear(slot as usize);
         }
@@ -232,21 +211,19 @@ impl UpdatingTop {
             .filter_map(index)
             .map(|index| Arc::clone(&columns[index]))
             .collect();
-        key::hashes_of(&keys, rows.len(), &mut self.hashes);
-        let mut slots = Vec::new();
-        self.groups.slots(&keys, &self.hashes, &mut slots);
-        self.grow();
+        let mut hashes = Vec::new();
+        key::hashes_of(&keys, rows.len(), &mut hashes);
+        let slots = self.groups.locate_hashed(&keys, &hashes);
+        self.sorted.resize(self.groups.len());
         Ok(slots)
     }
 
     /// Deserializes a partition, whose rows replace the current ones unless they are `only_added`.
     fn deserialize(&mut self, reader: &mut Reader<'_>, is_old_format: bool, only_added: bool) -> Option<()> {
-        let slot = self.groups.deserialize(reader)? as usize;
-        self.grow();
+        let slot = self.groups.restore_key(reader)? as usize;
+        self.sorted.resize(self.groups.len());
         let updated_at = if is_old_format { UNKNOWN } else { reader.u32()? };
-        if let Some(stored) = self.updated_at.get_mut(slot) {
-            *stored = updated_at;
-        }
+        self.groups.set_time(slot as u32, updated_at);
         if !only_added || updated_at == DELETED {
             self.sorted.clear(slot);
         }
@@ -259,23 +236,25 @@ impl UpdatingTop {
         Some(())
     }
 
-    fn write_partitions(&mut self, slots: &[(u16, u32)], only_added: bool, writer: &mut Writer) {
+    fn write_partitions(&mut self, only_added: bool, writer: &mut Writer) {
         let mut added = std::mem::take(&mut self.dirty_rows);
         added.sort_by_key(|(slot, _)| *slot);
-        write_blocks(writer, slots, &[], |slot, bytes| {
+        let slots = self
+            .groups
+            .slots_to_write(writer.is_base(), |_, slot| self.sorted.len(slot as usize) > 0);
+        self.groups.write(writer, &slots, &[], |groups, slot, bytes| {
             let rows = match only_added {
                 true => rows_of_slot(&added, slot).collect(),
                 false => self.sorted.first_rows(slot as usize, usize::MAX),
             };
-            self.groups.serialize(slot as usize, bytes);
-            let updated_at = self.updated_at.get(slot as usize).copied().unwrap_or(UNKNOWN);
-            bytes.extend_from_slice(&updated_at.to_le_bytes());
+            bytes.extend_from_slice(&groups.time(slot).to_le_bytes());
             bytes.extend_from_slice(&(rows.len() as u32).to_le_bytes());
             rows.into_iter().for_each(|row| put_bytes(bytes, row));
         });
     }
 
     fn write_all_rows(&mut self, writer: &mut Writer) {
+        self.groups.take_changed();
         let dirty_rows = std::mem::take(&mut self.dirty_rows);
         let mut rows: Vec<(u32, &[u8], i32)> = match writer.is_base() {
             true => self.sorted.rows(),
@@ -289,14 +268,9 @@ impl UpdatingTop {
         };
         rows.sort_unstable();
         rows.dedup();
-        let group = |slot: u32| key::group(self.groups.hash(slot as usize));
-        let mut order: Vec<(u16, u32)> = (0..)
-            .zip(&rows)
-            .map(|(index, (slot, ..))| (group(*slot), index))
-            .collect();
-        sort_by_group(&mut order);
-        write_blocks(writer, &order, &[], |index, bytes| {
-            let (_, row, multiplicity) = rows[index as usize];
+        let group_of = |index: &u32| key::group(self.groups.keys().hash(rows[*index as usize].0 as usize));
+        write_rows(writer, rows.len(), group_of, &[], |index, bytes| {
+            let (_, row, multiplicity) = rows[index];
             put_bytes(bytes, row);
             bytes.extend_from_slice(&multiplicity.to_le_bytes());
         });
@@ -369,14 +343,12 @@ impl Operator for UpdatingTop {
         if batch.num_rows() == 0 || self.limit == 0 {
             return Ok(());
         }
-        key::hashes(&batch, &self.partition, &mut self.hashes);
-        let (keys, columns) = (columns_of(&batch, &self.partition), columns_of(&batch, &self.columns));
+        let columns = columns_of(&batch, &self.columns);
         let operations = self
             .operation
             .map(|column| batch.column(column).as_primitive::<Int8Type>());
-        let mut slots = std::mem::take(&mut self.slots);
-        self.groups.slots(&keys, &self.hashes, &mut slots);
-        self.grow();
+        let slots = self.groups.locate(&batch, &self.partition);
+        self.sorted.resize(self.groups.len());
         let rows = self.format.rows(&columns);
         let legacy_rows = operations.and_then(|_| self.format.legacy_rows(&columns));
         for (index, (row, &slot)) in rows.iter().zip(&slots).enumerate() {
@@ -386,12 +358,9 @@ impl Operator for UpdatingTop {
             let legacy = legacy.filter(|old| *old != row && self.sorted.multiplicity(slot as usize, old.data()) != 0);
             self.add_row(slot, legacy.unwrap_or(row).data(), sign);
         }
-        if let Some(expiry) = &self.expiry {
-            let now = expiry.now();
-            let is_refreshed = |slot: &&u32| std::mem::replace(&mut self.updated_at[**slot as usize], now) != now;
-            self.refreshed.extend(slots.iter().filter(is_refreshed));
-        }
-        self.slots = slots;
+        let now = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
+        self.refreshed
+            .extend(slots.into_iter().filter(|slot| self.groups.set_time(*slot, now)));
         Ok(())
     }
 
@@ -443,21 +412,14 @@ impl Operator for UpdatingTop {
         if let Some(upserts) = &mut self.upserts {
             return upserts.snapshot(writer);
         }
-        for slot in std::mem::take(&mut self.refreshed) {
-            self.changed[slot as usize] = true;
-        }
-        let is_base = writer.is_base();
-        let mut slots = self.groups.slots_to_write(&self.changed, is_base);
-        slots.retain(|(_, slot)| !is_base || self.sorted.len(*slot as usize) > 0);
-        self.changed.fill(false);
-        if is_base || !slots.is_empty() {
-            let only_added = self.writes_added_rows() && !is_base;
-            let version = if only_added { ADDED_ROWS_VERSION } else { FORMAT_VERSION };
-            writer.header(|bytes| bytes.push(version));
-            match self.keeps_all() {
-                true => self.write_all_rows(writer),
-                false => self.write_partitions(&slots, only_added, writer),
-            }
+        self.groups.mark_all(&std::mem::take(&mut self.refreshed));
+        let only_added = self.writes_added_rows() && !writer.is_base();
+        let version = if only_added { ADDED_ROWS_VERSION } else { FORMAT_VERSION };
+        self.groups.write_version(writer, version);
+        if self.keeps_all() {
+            self.write_all_rows(writer);
+        } else {
+            self.write_partitions(only_added, writer);
         }
         self.compact();
         Ok(())
@@ -494,7 +456,7 @@ impl Operator for UpdatingTop {
 
     fn state_bytes(&self) -> usize {
         let upserts = self.upserts.as_ref().map_or(0, |upserts| upserts.state_bytes());
-        upserts + self.groups.bytes() + self.sorted.bytes() + self.changed.capacity() + self.updated_at.capacity() * 4
+        upserts + self.groups.bytes() + self.sorted.bytes()
     }
 
     fn state_entries(&self) -> usize {

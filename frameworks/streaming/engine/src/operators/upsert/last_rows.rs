@@ -7,11 +7,12 @@ use arrow_array::{ArrayRef, RecordBatch};
 
 use super::{RowStore, StoredColumns, Upserts};
 use crate::batch::{ROWS_MAX, SchemaRef};
-use crate::key::{self, KeyGroup};
-use crate::operators::batches::{columns_of, types_of};
+use crate::operators::batches::types_of;
 use crate::operators::groups::{Groups, NO_SLOT};
+use crate::operators::keyed::Keyed;
 use crate::operators::row_buffer::RowBuffer;
 use crate::operators::{OperatorError, Output};
+use crate::state::Writer;
 use crate::state::codec::Reader;
 
 /// The last row of each key. Slots and record numbers are valid until the next [`LastRows::compact`].
@@ -19,36 +20,20 @@ use crate::state::codec::Reader;
 pub(crate) struct LastRows {
     schema: SchemaRef,
     key_columns: Vec<usize>,
-    keys: Groups,
     /// The last record of each key.
-    entries: Vec<Entry>,
+    entries: Keyed<Entry>,
     /// All records, including replaced ones.
     records: RowBuffer,
-    deleted: usize,
-    /// The number of deleted keys that compaction may drop, because no deletion remains to be written to a snapshot.
-    evictable: usize,
-    hashes: Vec<u64>,
-    slots: Vec<u32>,
+    row_count: usize,
+    /// The number of deleted keys that compaction must keep until a snapshot has their deletion.
+    unwritten_deletions: usize,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Entry {
     record: u32,
-    is_deleted: bool,
-    /// True if the record has not been written to a snapshot.
-    is_dirty: bool,
-}
-
-impl Entry {
-    const NONE: Entry = Entry {
-        record: 0,
-        is_deleted: true,
-        is_dirty: false,
-    };
-
-    fn is_evictable(self) -> bool {
-        self.is_deleted && !self.is_dirty
-    }
+    /// False if the record is a deletion, or the key has none.
+    is_row: bool,
 }
 
 impl LastRows {
@@ -56,13 +41,10 @@ impl LastRows {
         LastRows {
             schema: Arc::clone(schema),
             key_columns: key_columns.to_vec(),
-            keys: Groups::new(&types_of(schema, key_columns)),
-            entries: Vec::new(),
+            entries: Keyed::new(&types_of(schema, key_columns)),
             records: RowBuffer::new(0),
-            deleted: 0,
-            evictable: 0,
-            hashes: Vec::new(),
-            slots: Vec::new(),
+            row_count: 0,
+            unwritten_deletions: 0,
         }
     }
 
@@ -77,10 +59,11 @@ impl LastRows {
         if records.rows.num_rows() == 0 {
             return Ok(());
         }
-        self.locate(&records.rows);
-        records.resolve(&self.key_columns, &self.slots, self, output)?;
-        self.slots.iter().for_each(|&slot| on_previous(slot, self.row_of(slot)));
-        self.store(records.rows.clone(), |row| records.is_deletion(row));
+        let slots = self.entries.locate(&records.rows, &self.key_columns);
+        records.resolve(&self.key_columns, &slots, self, output)?;
+        slots.iter().for_each(|&slot| on_previous(slot, self.row_of(slot)));
+        slots.iter().for_each(|&slot| self.mark(slot));
+        self.store(records.rows.clone(), &slots, |row| !records.is_deletion(row));
         Ok(())
     }
 
@@ -92,71 +75,60 @@ impl LastRows {
         are_deletions: bool,
     ) -> Result<(), OperatorError> {
         let rows = stored.select(columns, &self.schema)?;
-        self.locate(&rows);
-        self.store(rows, |_| are_deletions);
+        let slots = self.entries.locate(&rows, &self.key_columns);
+        self.store(rows, &slots, |_| !are_deletions);
         Ok(())
     }
 
     /// Deletes all rows.
     pub(crate) fn truncate(&mut self) {
-        for entry in self.entries.iter_mut().filter(|entry| !entry.is_deleted) {
-            (entry.is_deleted, entry.is_dirty) = (true, true);
+        for slot in self.all_slots() {
+            if let Some(record) = self.row_of(slot) {
+                self.mark(slot);
+                self.set(slot, Entry { record, is_row: false });
+            }
         }
-        self.deleted = self.entries.len();
     }
 
     /// The number of rows.
     pub(super) fn count(&self) -> usize {
-        self.entries.len() - self.deleted
+        self.row_count
     }
 
     /// Reads a key that [`Groups::serialize`] wrote, and removes its row.
     pub(super) fn restore_key(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let slot = self.keys.deserialize(reader)?;
-        self.grow();
+        let slot = self.entries.restore_key(reader)?;
         self.evict(slot);
         Some(())
     }
 
     /// Removes the row of a key without recording a deletion in the next snapshot.
     pub(super) fn evict(&mut self, slot: u32) {
-        self.set(slot, Entry::NONE);
+        self.set(slot, Entry::default());
     }
 
     pub(super) fn clear(&mut self) {
         *self = LastRows::new(&self.schema, &self.key_columns);
     }
 
-    fn locate(&mut self, rows: &RecordBatch) {
-        key::hashes(rows, &self.key_columns, &mut self.hashes);
-        let keys = columns_of(rows, &self.key_columns);
-        self.keys.slots(&keys, &self.hashes, &mut self.slots);
-        self.grow();
+    fn mark(&mut self, slot: u32) {
+        self.unwritten_deletions += usize::from(self.entries.mark(slot) && !self.has_row(slot));
     }
 
-    fn grow(&mut self) {
-        let added = self.keys.len() - self.entries.len();
-        self.entries.resize(self.keys.len(), Entry::NONE);
-        self.deleted += added;
-        self.evictable += added;
-    }
-
-    fn store(&mut self, rows: RecordBatch, is_deletion: impl Fn(usize) -> bool) {
+    fn store(&mut self, rows: RecordBatch, slots: &[u32], is_row: impl Fn(usize) -> bool) {
         for (row, record) in (0..rows.num_rows()).zip(self.records.end()..) {
-            let entry = Entry {
-                record,
-                is_deleted: is_deletion(row),
-                is_dirty: true,
-            };
-            self.set(self.slots[row], entry);
+            let is_row = is_row(row);
+            self.set(slots[row], Entry { record, is_row });
         }
         self.records.push(rows);
     }
 
     fn set(&mut self, slot: u32, entry: Entry) {
         let old = std::mem::replace(&mut self.entries[slot as usize], entry);
-        self.deleted = self.deleted + usize::from(entry.is_deleted) - usize::from(old.is_deleted);
-        self.evictable = self.evictable + usize::from(entry.is_evictable()) - usize::from(old.is_evictable());
+        self.row_count = self.row_count + usize::from(entry.is_row) - usize::from(old.is_row);
+        if self.entries.is_changed(slot) {
+            self.unwritten_deletions = self.unwritten_deletions + usize::from(old.is_row) - usize::from(entry.is_row);
+        }
     }
 
     /// Frees replaced records and deleted keys, once they outnumber the rest.
@@ -167,27 +139,28 @@ impl LastRows {
     /// Compacts if the garbage exceeds the rest by more than `slack` records or keys.
     fn compact_beyond(&mut self, slack: usize) -> Result<(), OperatorError> {
         let stored = self.entries.len().max(self.records.end() as usize);
-        if stored <= 2 * (self.entries.len() - self.evictable) + slack {
+        if stored <= 2 * (self.row_count + self.unwritten_deletions) + slack {
             return Ok(());
         }
         let mut slots: Vec<u32> = self.all_slots().collect();
-        slots.retain(|slot| !self.entries[*slot as usize].is_evictable());
+        slots.retain(|slot| self.has_row(*slot) || self.entries.is_changed(*slot));
         let mut compacted = LastRows::new(&self.schema, &self.key_columns);
         for slots in slots.chunks(ROWS_MAX) {
             let rows = self.batch(slots)?;
-            compacted.locate(&rows);
-            for (row, record) in (0..slots.len()).zip(compacted.records.end()..) {
-                let entry = self.entries[slots[row] as usize];
-                compacted.set(compacted.slots[row], Entry { record, ..entry });
-            }
-            compacted.records.push(rows);
+            let new_slots = compacted.entries.locate(&rows, &self.key_columns);
+            compacted.store(rows, &new_slots, |row| self.has_row(slots[row]));
+            let changed = slots
+                .iter()
+                .zip(new_slots)
+                .filter(|(old, _)| self.entries.is_changed(**old));
+            changed.for_each(|(_, new)| compacted.mark(new));
         }
         *self = compacted;
         Ok(())
     }
 
     pub(crate) fn keys(&self) -> &Groups {
-        &self.keys
+        self.entries.keys()
     }
 
     pub(super) fn all_slots(&self) -> std::ops::Range<u32> {
@@ -196,8 +169,8 @@ impl LastRows {
 
     /// The slots of these keys, or [`NO_SLOT`] for those without a row.
     pub(crate) fn find(&self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
-        self.keys.find(keys, hashes, slots);
-        if self.deleted > 0 {
+        self.keys().find(keys, hashes, slots);
+        if self.row_count < self.entries.len() {
             let is_deleted = |slot: &&mut u32| **slot != NO_SLOT && !self.has_row(**slot);
             slots.iter_mut().filter(is_deleted).for_each(|slot| *slot = NO_SLOT);
         }
@@ -206,7 +179,7 @@ impl LastRows {
     /// The current record number of a key.
     pub(super) fn row_of(&self, slot: u32) -> Option<u32> {
         let entry = self.entries[slot as usize];
-        (!entry.is_deleted).then_some(entry.record)
+        entry.is_row.then_some(entry.record)
     }
 
     /// Gathers the columns of `records`, which must not be empty.
@@ -220,17 +193,22 @@ impl LastRows {
         Ok(RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots))?)
     }
 
-    /// The keys that a snapshot must write, ordered by key group.
-    pub(crate) fn slots_to_snapshot(&self, is_base: bool) -> Vec<(KeyGroup, u32)> {
-        let entries = self.all_slots().zip(&self.entries);
-        let wanted = entries.filter(|(_, entry)| if is_base { !entry.is_deleted } else { entry.is_dirty });
-        self.keys.by_key_group(wanted.map(|(slot, _)| slot))
+    /// The keys that a snapshot must write, ordered by key group. They count as written.
+    pub(crate) fn slots_to_snapshot(&mut self, is_base: bool) -> Vec<u32> {
+        self.unwritten_deletions = 0;
+        self.entries
+            .slots_to_write(is_base, |entries, slot| entries[slot as usize].is_row)
     }
 
-    /// Marks all records as written, and compacts.
+    /// Writes keys, each followed by what `encode` appends. It is told if the key has a row.
+    pub(super) fn write(&mut self, writer: &mut Writer, slots: &[u32], mut encode: impl FnMut(bool, &mut Vec<u8>)) {
+        self.entries.write(writer, slots, &[], |entries, slot, bytes| {
+            encode(entries[slot as usize].is_row, bytes)
+        });
+    }
+
+    /// Compacts, now that the deletions are written.
     pub(crate) fn finish_snapshot(&mut self) -> Result<(), OperatorError> {
-        self.entries.iter_mut().for_each(|entry| entry.is_dirty = false);
-        self.evictable = self.deleted;
         self.compact_beyond(0)
     }
 
@@ -241,13 +219,13 @@ impl LastRows {
 
     /// The approximate memory size.
     pub(crate) fn bytes(&self) -> usize {
-        self.keys.bytes() + self.records.bytes() + self.entries.capacity() * size_of::<Entry>()
+        self.entries.bytes() + self.records.bytes()
     }
 }
 
 impl RowStore for LastRows {
     fn has_row(&self, slot: u32) -> bool {
-        !self.entries[slot as usize].is_deleted
+        self.entries[slot as usize].is_row
     }
 
     fn newest(&self, slots: &[u32]) -> Vec<ArrayRef> {

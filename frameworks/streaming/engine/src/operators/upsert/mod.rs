@@ -259,24 +259,21 @@ impl Operator for UpsertMaterializer {
         }
         writer.header(|bytes| bytes.push(FORMAT_VERSION));
         for slots in slots.chunks(ROWS_MAX) {
-            let numbers: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
-            let rows = self.format.rows(&self.rows.newest(&numbers));
+            let rows = self.format.rows(&self.rows.newest(slots));
             let mut rows = rows.iter();
-            for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
-                writer.block(slots[0].0, |bytes| {
-                    for (&(_, slot), row) in slots.iter().zip(&mut rows) {
-                        self.rows.keys().serialize(slot as usize, bytes);
-                        bytes.extend_from_slice(&UNKNOWN.to_le_bytes());
-                        bytes.extend_from_slice(&u32::from(self.rows.has_row(slot)).to_le_bytes());
-                        if self.rows.has_row(slot) {
-                            put_bytes(bytes, row.as_ref());
-                        }
-                    }
-                });
-            }
+            self.rows.write(writer, slots, |has_row, bytes| {
+                bytes.extend_from_slice(&UNKNOWN.to_le_bytes());
+                bytes.extend_from_slice(&u32::from(has_row).to_le_bytes());
+                if let Some(row) = rows.next().filter(|_| has_row) {
+                    put_bytes(bytes, row.as_ref());
+                }
+            });
         }
-        self.is_pending = Vec::new();
-        self.rows.finish_snapshot()
+        self.rows.finish_snapshot()?;
+        if self.is_pending.len() > self.rows.keys().len() {
+            self.is_pending = Vec::new();
+        }
+        Ok(())
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
