@@ -54,7 +54,7 @@ pub(crate) struct DroppedCount {
 #[serde(default)]
 pub(crate) struct MemoryNeed {
     pub(crate) worker: usize,
-    /// The expected peak, at its next full snapshot.
+    /// The expected peak, when its state next grows or is compacted.
     pub(crate) bytes: u64,
     /// The largest step that grows or, if none does, the largest. `None` if the state is a small part of the memory.
     pub(crate) vertex: Option<String>,

@@ -33,7 +33,7 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
     // With planner version 2, the OVER emits at the end of its input.
     let script = format!(
         "SET planner_version = 2;
-         CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 6000, rows = 18000);
+         CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 6000, rows = 36000);
          CREATE SOURCE lines (n BIGINT) WITH (connector = 'files', path = '{}');
          CREATE SINK seen WITH (connector = 'blackhole') AS
          SELECT DISTINCT CAST(n AS VARCHAR) || REPEAT('x', 2000) AS k FROM (SELECT n FROM keys UNION ALL SELECT n FROM lines);
@@ -42,7 +42,7 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
     );
     std::fs::write(&file, &script)?;
     let file = file.to_str().context("a path in UTF-8")?;
-    let run = ["run", file, "--mem", "224MiB", "--cpus", "0.9", "--detach"];
+    let run = ["run", file, "--mem", "192MiB", "--cpus", "0.9", "--detach"];
     let error = String::from_utf8(jobs.command(&run).await?.stderr)?;
     ensure!(error.contains("would never emit"), "{error}");
     std::fs::write(file, format!("SET {}{script}", quoted(&error, "add `SET ")?))?;

@@ -9,10 +9,10 @@ use super::worker_options::WorkerOptions;
 
 /// The memory of a worker without state.
 const BASE_BYTES: u64 = 16 << 20;
-/// A worker that restores its state also holds the snapshot.
-const RESTORE_FACTOR: u64 = 2;
-/// A worker's peak memory relative to its state, which grows by doubling, and is copied for a snapshot.
-pub(super) const PEAK_FACTOR: u64 = 3;
+/// The memory for the pieces of a snapshot that are being read or written. A smaller state needs only its own size.
+const PIECES_BYTES: u64 = 16 << 20;
+/// A worker's peak memory relative to its state, which grows by doubling, and is copied by a compaction.
+pub(super) const PEAK_FACTOR: u64 = 2;
 
 /// The memory at which a worker is killed.
 pub(super) fn limit_bytes(record: &Record, options: &WorkerOptions) -> u64 {
@@ -20,15 +20,16 @@ pub(super) fn limit_bytes(record: &Record, options: &WorkerOptions) -> u64 {
     (resources.limits.mem.unwrap_or(resources.mem) * f64::from(1 << 20)) as u64
 }
 
-/// The fewest workers that can restore the state.
-fn workers_to_restore(state_bytes: u64, limit_bytes: u64) -> usize {
-    let room = limit_bytes.saturating_sub(BASE_BYTES).max(1);
-    state_bytes.saturating_mul(RESTORE_FACTOR).div_ceil(room) as usize
+/// The fewest workers that can hold the state.
+fn workers_to_hold(state_bytes: u64, limit_bytes: u64) -> usize {
+    let free = limit_bytes.saturating_sub(BASE_BYTES);
+    let room = free - PIECES_BYTES.min(free / 2);
+    state_bytes.div_ceil(room.max(1)) as usize
 }
 
 /// The fewest workers with which a job starts when resources are scarce.
 pub(super) fn least_workers(record: &Record, options: &WorkerOptions, state_bytes: u64) -> usize {
-    let needed = workers_to_restore(state_bytes, limit_bytes(record, options));
+    let needed = workers_to_hold(state_bytes.saturating_mul(PEAK_FACTOR), limit_bytes(record, options));
     needed.max(record.spec().min_workers()).min(record.workers)
 }
 
@@ -38,7 +39,7 @@ pub(super) fn check(before: &StoredJob, after: &StoredJob) -> Result<(), Rejecti
     let state_bytes = before.rollout.state_bytes;
     let limit = limit_bytes(&after.record, &after.options);
     let workers = after.record.workers;
-    let needed = workers_to_restore(state_bytes, limit);
+    let needed = workers_to_hold(state_bytes, limit);
     if workers >= needed || total(after) >= total(before) {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::diagnostics::MemoryNeed;
 use crate::report::Vertex;
 
-/// A peak counts for this long, so that a warning does not come and go with full snapshots.
+/// A peak counts for this long, so that a warning does not come and go with compactions.
 const PEAK_LIFETIME: Duration = Duration::from_secs(60);
 /// A step is named only if its state is at least this fraction of the need.
 const SHARE_DIVISOR: u64 = 50;
@@ -31,9 +31,9 @@ impl MemoryMeter {
 
     /// `heap_bytes` is the memory that the kernel cannot reclaim.
     pub(super) fn sample(&mut self, now: Instant, heap_bytes: u64, vertices: &[Vertex]) -> MemoryNeed {
-        // State grows by doubling its capacity, and a full snapshot is a copy of it.
+        // State grows by doubling its capacity, and a compaction copies it.
         let state_bytes: u64 = vertices.iter().map(|vertex| vertex.state_bytes).sum();
-        let bytes = heap_bytes.max(2 * state_bytes) + state_bytes;
+        let bytes = heap_bytes.max(state_bytes) + state_bytes;
         // The first sample has the restored state, which is no growth.
         let first_samples = vertices.iter().skip(self.highs.len());
         let first_samples = first_samples.map(|vertex| (vertex.state_bytes, self.started_at));
@@ -91,9 +91,9 @@ mod tests {
             (need.bytes, need.vertex.unwrap_or_default(), need.is_growing)
         };
         assert_eq!(sample(1, 900, [0, 0]), (900, String::new(), false));
-        assert_eq!(sample(2, 900, [800, 0]), (2_400, "table".to_owned(), true));
+        assert_eq!(sample(2, 900, [800, 0]), (1_700, "table".to_owned(), true));
         assert_eq!(sample(10, 3_000, [800, 200]), (4_000, "counts".to_owned(), true));
         assert_eq!(sample(30, 1_100, [800, 200]), (4_000, "counts".to_owned(), true));
-        assert_eq!(sample(70, 1_100, [800, 200]), (3_000, "table".to_owned(), false));
+        assert_eq!(sample(70, 1_100, [800, 200]), (2_100, "table".to_owned(), false));
     }
 }

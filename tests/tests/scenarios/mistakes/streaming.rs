@@ -78,7 +78,7 @@ impl Workload for Pipeline {
         let sql = format!(
             "CREATE SOURCE s (n BIGINT) WITH (connector = 'files', path = '{input}');
              CREATE SINK o WITH (POSTGRES, password_env = 'KEY', table = 'orders') AS SELECT n FROM s;
-             CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rows = 15000);
+             CREATE SOURCE keys (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rows = 20000);
              CREATE SINK seen WITH (connector = 'blackhole') AS
              SELECT DISTINCT CAST(n AS VARCHAR) || REPEAT('x', 2000) AS k FROM (SELECT n FROM keys UNION ALL SELECT n FROM s);
              /*more*/"
@@ -97,7 +97,7 @@ impl Workload for Pipeline {
         site.run(&format!("stream run {file} --wait 60")).await?;
         until("the state", async || {
             pipeline.original = site.get(Self::STATUS).await?;
-            Ok(pipeline.original["report"]["snapshot"]["bytes"].as_u64() > Some(30_000_000))
+            Ok(pipeline.original["report"]["snapshot"]["bytes"].as_u64() > Some(40_000_000))
         })
         .await?;
         Ok(pipeline)

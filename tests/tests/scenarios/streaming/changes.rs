@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use anyhow::{Context as _, ensure};
-use proffer_tests::{Cluster, require_isolation};
+use proffer_tests::{Cluster, bench, require_isolation};
 use serde_json::Value;
 
 use super::{Jobs, column};
@@ -142,7 +142,7 @@ async fn a_job_keeps_the_memory_that_its_state_needs() -> anyhow::Result<()> {
     })
     .await?;
 
-    let refusal = stream(&jobs, 5, &format!("update {file} --mem 100")).await?;
+    let refusal = stream(&jobs, 5, &format!("update {file} --mem 80")).await?;
     ensure!(
         refusal.contains("resets workers") && refusal.contains("cannot hold"),
         "{refusal}"
@@ -153,6 +153,45 @@ async fn a_job_keeps_the_memory_that_its_state_needs() -> anyhow::Result<()> {
         &format!("update {file} {} --wait 90", remedy(&refusal, "--mem")?),
     )
     .await?;
+    jobs.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run measure"]
+async fn a_worker_builds_restores_and_rewrites_a_snapshot_of_half_its_memory() -> anyhow::Result<()> {
+    const MEMORY_BYTES: u64 = 256 << 20;
+    /// A key takes 61 bytes in a snapshot.
+    const KEYS: u64 = 2_250_000;
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_large_state").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let sql = format!(
+        "CREATE SOURCE keys (k VARCHAR) WITH (connector = 'generator', 'fields.k.length' = 32, rate = 100000, rows = {KEYS});
+         CREATE SOURCE live (k VARCHAR) WITH (connector = 'generator', rate = 1);
+         CREATE SINK counts WITH (connector = 'blackhole') AS
+         SELECT k, COUNT(*) AS n FROM (SELECT k FROM keys UNION ALL SELECT k FROM live) GROUP BY k;"
+    );
+    let file = script(&jobs, "numbers", &sql)?;
+    stream(&jobs, 0, &format!("run {file} --mem 256 --wait 60")).await?;
+    let snapshot_bytes = async |attempt: u64| {
+        let job = jobs.show().await?;
+        ensure!(job["attempt"]["number"] == attempt, "a worker has failed: {job:#}");
+        Ok(job["report"]["snapshot"]["bytes"].as_u64().unwrap_or(0))
+    };
+    for twentieths in 1..=20 {
+        until("more keys", async || {
+            Ok(snapshot_bytes(1).await? >= KEYS * 61 / 20 * twentieths)
+        })
+        .await?;
+    }
+
+    for workers in [2, 1] {
+        stream(&jobs, 0, &format!("rescale numbers {workers} --wait 60")).await?;
+    }
+    let ratio = snapshot_bytes(3).await? as f64 / MEMORY_BYTES as f64;
+    bench::print("streaming-state", "snapshot.of_memory", ratio, "ratio", 1);
+    ensure!(ratio >= 0.5, "{ratio}");
     jobs.stop().await?;
     cluster.stop().await
 }

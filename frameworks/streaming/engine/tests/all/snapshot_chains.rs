@@ -1,5 +1,7 @@
 //! Tests of the bytes that snapshots write, and of the memory that a restored one keeps.
 
+mod large_state;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;

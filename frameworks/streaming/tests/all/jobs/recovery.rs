@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use proffer_stream_engine::state::store::Store;
 use proffer_streaming::assignment::Ended;
 use proffer_streaming::report::{Exit, Phase};
 use rustix::process::Signal;
@@ -240,5 +241,36 @@ fn a_worker_that_restores_for_long_takes_the_rows_of_its_peers() {
             .any(|trouble| (trouble.worker, &*trouble.place) == (1, "restore"))
     });
     job.show_store(1);
+    job.wait("a commit", |job| job.current().epoch > restored);
+}
+
+#[test]
+#[ignore = "run by .ci/run streaming"]
+fn a_missing_piece_fails_the_job_with_a_remedy_that_works() {
+    let mut job = Job::new(None, None);
+    let script = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 1000);
+        CREATE SINK o WITH (connector = 'blackhole') AS SELECT DISTINCT REPEAT('x', 4000) || CAST(n % 1500 AS VARCHAR) AS x FROM s;";
+    job.sql = Some(script.to_owned());
+    job.begin(1);
+    let committed_piece = |job: &Job| {
+        let store = Store::open(job.store_directory().to_str()?).ok()?;
+        let parts = store.read_manifest(&job.current().manifest?).ok()?.parts;
+        let first_piece = parts.into_iter().find(|part| part.base && part.length > 2 << 20)?;
+        Some(job.store_directory().join(first_piece.path))
+    };
+    job.wait("a piece", |job| committed_piece(job).is_some());
+    kill(&mut job);
+    let restored = job.current().epoch;
+
+    let piece = committed_piece(&job).unwrap();
+    let moved = piece.with_extension("moved");
+    std::fs::rename(&piece, &moved).unwrap();
+    job.begin(1);
+    assert_eq!(job.exits(), [Some(Exit::Usage)], "{}", job.logs());
+    let error = job.worker_error().unwrap().text;
+    assert!(error.contains("bring it back"), "{error}");
+
+    std::fs::rename(moved, piece).unwrap();
+    job.begin(3);
     job.wait("a commit", |job| job.current().epoch > restored);
 }

@@ -21,7 +21,7 @@ impl Script {
     }
 
     pub(super) fn publishes(&mut self, now: Millis, state_bytes: u64) {
-        let need = 3 * state_bytes / self.job.placements().len() as u64;
+        let need = 2 * state_bytes / self.job.placements().len() as u64;
         let diagnostics =
             json!({"readiness": {"has_published": true, "is_working": true}, "memory_need": {"bytes": need}});
         self.job
@@ -131,7 +131,7 @@ fn decision(script: &mut Script, start: Millis, state_bytes: u64) -> Option<usiz
 
 #[test]
 fn the_state_sets_the_fewest_workers_of_a_quiet_job() {
-    for (mebibytes, expected) in [(0, Some(1)), (64, Some(3)), (100, None), (140, Some(6)), (900, Some(8))] {
+    for (mebibytes, expected) in [(0, Some(1)), (96, Some(3)), (150, None), (210, Some(6)), (900, Some(8))] {
         let mut script = Script::working("mem: 128, workers: 4, workers_min: 1, workers_max: 8");
         assert_eq!(decision(&mut script, 0, mebibytes * MIB), expected, "{mebibytes} MiB");
     }
