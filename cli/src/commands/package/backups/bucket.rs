@@ -45,7 +45,7 @@ impl Bucket {
             retry_timeout: RETRY_TIMEOUT,
             ..RetryConfig::default()
         };
-        let bucket = s3_client::builder(&name).with_retry(retry).build();
+        let bucket = s3_client::build(s3_client::builder(&name).with_retry(retry));
         let bucket = bucket.map_err(|error| Failure::usage(format!("failed to open {location}: {error}")))?;
         Ok(Self(Arc::new(PrefixStore::new(bucket, prefix))))
     }

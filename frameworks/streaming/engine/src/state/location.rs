@@ -59,7 +59,7 @@ impl StoreLocation {
 
 #[cfg(feature = "s3")]
 fn bucket(name: &str, prefix: &Path) -> Result<Arc<dyn ObjectStore>, object_store::Error> {
-    let bucket = super::s3_client::builder(name).build()?;
+    let bucket = super::s3_client::build(super::s3_client::builder(name))?;
     Ok(Arc::new(object_store::prefix::PrefixStore::new(bucket, prefix.clone())))
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
@@ -30,6 +30,19 @@ const UPLOAD_FACTOR_MAX: usize = 10;
 /// request.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The settings that go into a request or its signature, and their variables.
+const REQUEST_SETTINGS: [(AmazonS3ConfigKey, &str); 6] = [
+    (AmazonS3ConfigKey::AccessKeyId, "AWS_ACCESS_KEY_ID"),
+    (AmazonS3ConfigKey::SecretAccessKey, "AWS_SECRET_ACCESS_KEY"),
+    (AmazonS3ConfigKey::Token, "AWS_SESSION_TOKEN"),
+    (AmazonS3ConfigKey::Region, "AWS_REGION"),
+    (AmazonS3ConfigKey::Endpoint, "AWS_ENDPOINT"),
+    (AmazonS3ConfigKey::S3Endpoint, "AWS_ENDPOINT_URL_S3"),
+];
+
+const NO_CREDENTIALS: &str = "found no AWS credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, because \
+                              ~/.aws is not read, and the instance metadata service gave no role";
+
 /// Configures the client of a bucket from the usual `AWS_*` environment variables.
 pub fn builder(bucket: &str) -> AmazonS3Builder {
     // The program that uses this library may already have installed a crypto provider.
@@ -39,7 +52,14 @@ pub fn builder(bucket: &str) -> AmazonS3Builder {
         ..RetryConfig::default()
     };
     let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
-    AmazonS3Builder::from_env()
+    let mut builder = AmazonS3Builder::from_env();
+    // A secret that was stored with `echo` ends with a line break.
+    for (key, _) in REQUEST_SETTINGS {
+        if let Some(value) = builder.get_config_value(&key) {
+            builder = builder.with_config(key, value.trim_end_matches(['\r', '\n']));
+        }
+    }
+    builder
         .with_bucket_name(bucket)
         .with_retry(retry)
         // Not every S3-compatible store supports bulk deletes.
@@ -47,6 +67,32 @@ pub fn builder(bucket: &str) -> AmazonS3Builder {
         .with_http_connector(S3Connector {
             ca_bundle: ca_bundle.map(PathBuf::from),
         })
+}
+
+/// Builds a client. It sends no request.
+///
+/// # Errors
+/// A setting is invalid. That includes those on which `object_store` would panic in the first request.
+pub fn build(builder: AmazonS3Builder) -> object_store::Result<AmazonS3> {
+    for (key, variable) in REQUEST_SETTINGS {
+        let Some(value) = builder.get_config_value(&key) else {
+            continue;
+        };
+        let is_valid = match key {
+            AmazonS3ConfigKey::Endpoint | AmazonS3ConfigKey::S3Endpoint => {
+                value.is_empty()
+                    || value.parse::<hyper::Uri>().is_ok_and(|url| url.scheme().is_some())
+                        && value.parse::<reqwest::Url>().is_ok()
+            }
+            AmazonS3ConfigKey::Region => value.bytes().all(|byte| byte.is_ascii_graphic()),
+            _ => !value.contains(char::is_control),
+        };
+        if !is_valid {
+            let source = format!("{variable} is malformed, or has a control character").into();
+            return Err(object_store::Error::Generic { store: "S3", source });
+        }
+    }
+    builder.build()
 }
 
 #[derive(Debug)]
@@ -106,7 +152,17 @@ impl HttpService for Client {
         Self: 'b,
     {
         Box::pin(async move {
-            let response = self.send(request).await?;
+            // The instance metadata service is the last source of credentials that `object_store` tries.
+            let is_metadata = request
+                .headers()
+                .keys()
+                .any(|name| name.as_str().starts_with("x-aws-ec2-metadata-token"));
+            let response = self.send(request).await;
+            let response = if is_metadata {
+                check_metadata(response)?
+            } else {
+                check_region(response?)?
+            };
             Ok(response.map(|body| with_idle_timeout(body, self.idle_timeout)))
         })
     }
@@ -155,6 +211,34 @@ impl Client {
     }
 }
 
+/// Explains a failure of the instance metadata service. Its status and kind stay, because they decide about retries.
+fn check_metadata(response: Result<HttpResponse, HttpError>) -> Result<HttpResponse, HttpError> {
+    let explain = |kind, cause: String| HttpError::new(kind, io::Error::other(format!("{NO_CREDENTIALS}: {cause}")));
+    match response {
+        Ok(response) if response.status().is_success() => Ok(response),
+        Ok(response) => {
+            let body = HttpResponseBody::from(NO_CREDENTIALS.to_owned());
+            Ok(response.map(|_| body))
+        }
+        Err(error) => Err(explain(error.kind(), error.to_string())),
+    }
+}
+
+/// Explains the redirect with which S3 answers a request to the wrong region.
+fn check_region(response: HttpResponse) -> Result<HttpResponse, HttpError> {
+    let region = response
+        .headers()
+        .get("x-amz-bucket-region")
+        .and_then(|region| region.to_str().ok());
+    if let Some(region) = region
+        && response.status() == hyper::StatusCode::MOVED_PERMANENTLY
+    {
+        let text = format!("the bucket is in the region {region}; set AWS_REGION, or a connector's s3.region");
+        return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other(text)));
+    }
+    Ok(response)
+}
+
 /// The failure of an upload. `object_store` retries this kind where the request is idempotent.
 fn interrupted(error: reqwest::Error) -> HttpError {
     HttpError::new(HttpErrorKind::Interrupted, error.without_url())
@@ -182,6 +266,52 @@ mod tests {
     use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
     use super::*;
+
+    #[test]
+    fn a_malformed_setting_is_named_but_not_shown() {
+        for (key, variable) in REQUEST_SETTINGS {
+            let builder = AmazonS3Builder::new().with_config(key, "hunter\n2");
+            let error = build(builder).unwrap_err().to_string();
+            assert!(error.contains(variable) && !error.contains("hunter"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn missing_credentials_and_a_wrong_region_are_explained() {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        for (has_keys, response, expected) in [
+            (false, "", NO_CREDENTIALS),
+            (false, "HTTP/1.1 404 Not Found\r\n\r\n", NO_CREDENTIALS),
+            (
+                true,
+                "HTTP/1.1 301 Moved\r\nx-amz-bucket-region: eu-west-3\r\n\r\n",
+                "in the region eu-west-3",
+            ),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let endpoint = format!("http://{}", listener.local_addr().unwrap());
+            tokio::spawn(async move {
+                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+                while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+                lines.into_inner().write_all(response.as_bytes()).await.unwrap();
+            });
+            let mut builder = AmazonS3Builder::new()
+                .with_endpoint(&endpoint)
+                .with_metadata_endpoint(&endpoint)
+                .with_allow_http(true)
+                .with_bucket_name("data")
+                .with_retry(RetryConfig {
+                    max_retries: 0,
+                    ..RetryConfig::default()
+                })
+                .with_http_connector(S3Connector { ca_bundle: None });
+            if has_keys {
+                builder = builder.with_access_key_id("id").with_secret_access_key("secret");
+            }
+            let error = build(builder).unwrap().get(&"a".into()).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 
     /// The upload is larger than the socket buffers, and takes longer than its timeout of 1 s.
     #[tokio::test]
