@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::batch::SchemaRef;
-use crate::options::OptionError;
+use crate::options::{OptionError, table};
 
 /// The sink option that names the column for the change operation.
-pub(crate) const OPERATION_OPTION: &str = "operation";
+pub(crate) const OPERATION_OPTION: &str = table::all::OPERATION.name;
 /// The value of the option `format` that makes the `print` sink write a table.
 pub(crate) const TABLE_FORMAT: &str = "table";
 /// The option that limits the number of rows in a printed table.
-pub(crate) const ROWS_OPTION: &str = "rows";
+pub(crate) const ROWS_OPTION: &str = table::print::ROWS.name;
 /// The option that makes a PostgreSQL sink with a `key` write from all workers, instead of from one.
-pub(crate) const PARALLEL_OPTION: &str = "parallel";
+pub(crate) const PARALLEL_OPTION: &str = table::postgres_sink::PARALLEL.name;
 /// The option that selects how a PostgreSQL table's values are converted, and its value for jobs of release 0.1.2.
-pub(crate) const CONVERSION_OPTION: &str = "conversion";
+pub(crate) const CONVERSION_OPTION: &str = table::postgres_source::CONVERSION.name;
 pub(crate) const LEGACY_CONVERSION: &str = "legacy";
 /// The prefix of a `path` in object storage.
 pub(crate) const S3_SCHEME: &str = "s3://";

@@ -9,6 +9,7 @@ use crate::connect::lookup::{LookupColumns, LookupConfig};
 use crate::connect::{self, ConnectError};
 use crate::dataflow::Graph;
 pub use crate::dataflow::readiness::Readiness;
+pub use crate::dataflow::split_status::{LISTED_SPLITS_MAX, SplitState, SplitStatus};
 pub use crate::options::declared_options;
 use crate::plan::{Kind, Node, Plan};
 pub use crate::planner::ignored_options;
@@ -16,6 +17,7 @@ use crate::state::manifest::Manifest;
 pub use crate::state::pieces::PieceStore;
 use crate::state::{Download, Restore};
 pub use crate::update::descriptor::StateRules;
+pub use crate::update::reset::review_reset;
 use crate::{lower, update};
 
 /// The time within which a working connector passes its probe.

@@ -6,6 +6,8 @@ mod deletions;
 mod lookup;
 pub(crate) mod merge;
 mod migration;
+pub(crate) mod partition_order;
+pub(crate) mod preview;
 mod triggers;
 
 use std::collections::HashMap;
@@ -14,7 +16,7 @@ use std::time::Duration;
 
 pub(crate) use self::migration::{Role, Roles};
 use crate::batch::SchemaRef;
-use crate::connect::{self, OptionError};
+use crate::connect;
 use crate::dataflow::{Body, Edge, EventTimes, Graph, Route, Vertex, rejected_schema};
 use crate::expr::Expr;
 use crate::format::Columns;
@@ -32,15 +34,13 @@ use crate::operators::stateless::{Assign, Compute, Filter, Project, Union};
 use crate::operators::top::TopN;
 use crate::operators::unnest::Unnest;
 use crate::operators::upsert::UpsertMaterializer;
+use crate::options::table::all::IDLE_MS;
 use crate::plan::{
     JoinKind, Kind, LowerError, Node, OverSettings, OverTrigger, Plan, SinkSpec, SourceSpec, Window, any_join,
 };
 
 /// The output port of a source or sink for its dead letters.
 const REJECTED_PORT: usize = 1;
-
-/// The source option for the idle timeout. The dataflow handles it, not the connector.
-const IDLE_OPTION: &str = "idle_ms";
 
 impl Plan {
     /// Builds the dataflow graph, which is the same on every worker. Does no I/O.
@@ -192,10 +192,12 @@ impl Lowering<'_> {
             }
             Kind::Rejected => {
                 let input = node.inputs[0];
-                let vertex = match self.tables.get(&input) {
-                    Some((vertex, _)) => *vertex,
-                    None => self.outputs_by_node[&input].vertex,
-                };
+                // The rows of a table may leave through a later vertex than its dead letters.
+                let named = self
+                    .vertices
+                    .iter()
+                    .position(|vertex| vertex.name == plan.nodes[input].name);
+                let vertex = named.unwrap_or_else(|| self.outputs_by_node[&input].vertex);
                 let port = REJECTED_PORT;
                 self.outputs_by_node.insert(index, OutputPort { vertex, port });
             }
@@ -362,22 +364,34 @@ impl Lowering<'_> {
             source,
         };
         let mut options = spec.options.clone();
-        let idle = options.remove(IDLE_OPTION).map(|text| {
-            let expected = || OptionError::new(IDLE_OPTION, "a number of milliseconds");
-            text.parse().map(Duration::from_millis).map_err(|_| expected())
-        });
+        let idle = options
+            .remove(IDLE_MS.name)
+            .map(|text| IDLE_MS.parse(&text).map(Duration::from_millis));
         let idle = idle.transpose().map_err(options_error)?;
         let columns = Columns::new(&spec.schema, &spec.used);
         connect::check_source(&columns, &options).map_err(options_error)?;
         let deletes = spec.may_delete(&node.schema).then_some(spec.used.len());
-        let shift = |column: usize| column + usize::from(deletes.is_some_and(|deletes| column >= deletes));
         let (columns, schema, mut head) = match deletes {
             Some(_) => deletions::records(spec, &node.schema),
             None => (columns, Arc::clone(&node.schema), Vec::new()),
         };
+        let origin_column = partition_order::applies_to(spec).then(|| columns.wanted().fields().len());
+        let (columns, read_schema) = match origin_column {
+            Some(_) => partition_order::with_origin(&columns, &schema),
+            None => (columns, Arc::clone(&schema)),
+        };
+        // Internal columns come before the computed ones.
+        let internal = read_schema.fields().len() - node.schema.fields().len();
+        let shift = |column: usize| {
+            if column < spec.used.len() {
+                column
+            } else {
+                column + internal
+            }
+        };
         let exprs: Vec<_> = spec.computed.iter().map(|(_, expr)| expr.remap(&shift)).collect();
         if !exprs.is_empty() {
-            head.push(Box::new(Compute::new(exprs, &schema)));
+            head.push(Box::new(Compute::new(exprs, &read_schema)));
         }
         let event_times = spec.watermark.map(|watermark| EventTimes {
             column: shift(watermark.column),
@@ -387,7 +401,7 @@ impl Lowering<'_> {
         let vertex = Vertex {
             name: node.name.clone(),
             inputs: Vec::new(),
-            outputs: vec![Arc::clone(&schema), rejected_schema()],
+            outputs: vec![read_schema, rejected_schema()],
             body: Body::Source {
                 open: Box::new(move |context| connect::open_source(&columns, &options, context)),
                 head,
@@ -396,6 +410,10 @@ impl Lowering<'_> {
             },
         };
         self.add(index, vertex);
+        if let Some(origin_column) = origin_column {
+            let keys = spec.primary_key.iter().copied().map(shift).collect();
+            self.order_partitions(index, keys, origin_column, &schema);
+        }
         if let Some(deletes) = deletes {
             self.tables.insert(index, (self.vertices.len() - 1, deletes));
             if self.consumer_count(index) > self.deletion_consumer_count(index) {
@@ -459,7 +477,7 @@ fn assign(window: &Window, schema: SchemaRef) -> Option<Assign> {
 /// Probes a source with the columns and options that its vertex would have.
 pub(crate) fn probe_source(node: &Node, spec: &SourceSpec) -> Result<Option<String>, connect::ConnectError> {
     let mut options = spec.options.clone();
-    options.remove(IDLE_OPTION);
+    options.remove(IDLE_MS.name);
     if spec.may_delete(&node.schema) {
         return connect::probe_source(&deletions::records(spec, &node.schema).0, &options);
     }

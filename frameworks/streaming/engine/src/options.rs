@@ -1,10 +1,17 @@
 //! Connector options from a `WITH` clause. All are validated at planning time, and unknown ones are rejected.
 
-use std::collections::BTreeMap;
-use std::ops::RangeBounds;
+#[cfg(test)]
+mod reference;
+mod spec;
+pub(crate) mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use arrow_schema::Schema;
+
+pub(crate) use self::spec::{Impact, OptionSpec, Role};
+use self::table::GROUPS;
 
 /// An invalid option of a connector or a format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +37,7 @@ impl OptionError {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
     remaining: BTreeMap<String, String>,
-    known_keys: Vec<&'static str>,
+    known_keys: Vec<String>,
 }
 
 impl Options {
@@ -44,8 +51,31 @@ impl Options {
 
     /// Takes an optional string.
     pub fn text(&mut self, key: &'static str) -> Option<String> {
-        self.known_keys.push(key);
+        self.take(key)
+    }
+
+    pub(crate) fn take(&mut self, key: &str) -> Option<String> {
+        self.known_keys.push(key.to_owned());
         self.remaining.remove(key)
+    }
+
+    /// Takes a declared option, or else its default if it has one.
+    pub(crate) fn optional<T: FromStr>(&mut self, option: &OptionSpec) -> Result<Option<T>, OptionError> {
+        let text = self.take(option.name);
+        text.as_deref()
+            .or(option.default)
+            .map(|text| option.parse(text))
+            .transpose()
+    }
+
+    /// Takes a declared option that has a default or is required.
+    pub(crate) fn value<T: FromStr>(&mut self, option: &OptionSpec) -> Result<T, OptionError> {
+        self.optional(option)?.ok_or_else(|| option.invalid())
+    }
+
+    /// Like [`Options::value`], for a text or a keyword.
+    pub(crate) fn string(&mut self, option: &OptionSpec) -> Result<String, OptionError> {
+        self.value(option)
     }
 
     /// Takes an option if it has this value.
@@ -69,19 +99,6 @@ impl Options {
         self.text(key).map(parse).transpose()
     }
 
-    /// Takes and parses an optional number, which must be in `range`.
-    pub(crate) fn in_range<T: FromStr + PartialOrd>(
-        &mut self,
-        key: &'static str,
-        range: impl RangeBounds<T>,
-        expected: &str,
-    ) -> Result<Option<T>, OptionError> {
-        match self.parsed(key, expected)? {
-            Some(number) if !range.contains(&number) => Err(OptionError::new(key, expected)),
-            number => Ok(number),
-        }
-    }
-
     /// Takes an option that is `'true'` or `'false'`.
     pub fn flag(&mut self, key: &'static str, default: bool) -> Result<bool, OptionError> {
         Ok(self.parsed(key, "true or false")?.unwrap_or(default))
@@ -100,7 +117,8 @@ impl Options {
     }
 
     /// Takes an optional, comma-separated list of column names, and returns their indices in `schema`.
-    pub(crate) fn columns(&mut self, key: &'static str, schema: &Schema) -> Result<Option<Vec<usize>>, OptionError> {
+    pub(crate) fn columns(&mut self, option: &OptionSpec, schema: &Schema) -> Result<Option<Vec<usize>>, OptionError> {
+        let key = option.name;
         let index = |name: &str| {
             schema.index_of(name.trim()).map_err(|_| {
                 let names: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
@@ -113,7 +131,7 @@ impl Options {
 
     /// Takes all options whose names start with `prefix`, keyed by the rest of their names.
     pub fn prefixed(&mut self, prefix: &'static str) -> BTreeMap<String, String> {
-        self.known_keys.push(prefix);
+        self.known_keys.push(prefix.to_owned());
         let taken = self.remaining.extract_if(.., |key, _| key.starts_with(prefix));
         taken
             .map(|(key, value)| (key[prefix.len()..].to_owned(), value))
@@ -127,4 +145,47 @@ impl Options {
             Some(key) => Err(OptionError::new(key, format!("one of {}", self.known_keys.join(", ")))),
         }
     }
+}
+
+/// Returns the options whose values differ, with their impact. An omitted option equals its default.
+pub(crate) fn differences<'a>(
+    role: Role,
+    old: &'a BTreeMap<String, String>,
+    new: &'a BTreeMap<String, String>,
+) -> impl Iterator<Item = (&'a str, Impact)> {
+    let connector = new.get(table::all::CONNECTOR.name).map_or("", String::as_str);
+    let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    keys.into_iter().filter_map(move |key| {
+        let option = find(connector, role, key);
+        let default = option.and_then(|option| option.default);
+        let [before, after] = [old, new].map(|options| options.get(key).map(String::as_str).or(default));
+        (before != after).then(|| (key.as_str(), option.map_or(Impact::Rows, |option| option.impact)))
+    })
+}
+
+fn find(connector: &str, role: Role, key: &str) -> Option<&'static OptionSpec> {
+    GROUPS
+        .iter()
+        .filter(|group| group.connectors.is_empty() || group.connectors.contains(&connector))
+        .filter(|group| group.roles.contains(&role))
+        .flat_map(|group| group.options.iter().copied())
+        .find(|option| option.declares(key))
+}
+
+/// Returns the name of the option that another engine spells in this way.
+pub(crate) fn native_name(spelling: &str) -> Option<&'static str> {
+    let mut options = GROUPS.iter().flat_map(|group| group.options);
+    options
+        .find(|option| option.spellings.contains(&spelling))
+        .map(|option| option.name)
+}
+
+/// Lists all options of connectors and formats, as `GROUP/NAME`.
+pub fn declared_options() -> impl Iterator<Item = String> {
+    GROUPS.iter().flat_map(|group| {
+        group
+            .options
+            .iter()
+            .map(move |option| format!("{}/{}", group.name, option.name))
+    })
 }

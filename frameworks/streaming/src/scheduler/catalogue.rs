@@ -126,6 +126,8 @@ pub(super) const MEMORY_FINDING: &str = "job-memory";
 pub(super) const NO_OUTPUT_FINDING: &str = "job-no-output";
 /// The finding for a store that other hosts may lack.
 pub(super) const LOCAL_STATE_FINDING: &str = "job-local-state";
+/// The warning for Flink's options in a stored script. It does not affect the job's health.
+pub(super) const IGNORED_OPTIONS_WARNING: &str = "job-ignored-options";
 
 impl JobDetails {
     pub(super) fn of(job: &Job) -> Self {
@@ -147,6 +149,7 @@ impl JobDetails {
         let warnings = [
             (MEMORY_FINDING, job.memory_warning()),
             (NO_OUTPUT_FINDING, no_output),
+            (IGNORED_OPTIONS_WARNING, job.facts().ignored_options.clone()),
             (LOCAL_STATE_FINDING, local_state),
         ]
         .into_iter();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::connect;
+use proffer_stream_engine::internal::ignored_options;
 use proffer_stream_engine::plan::{Kind, Plan};
 use proffer_stream_engine::sql::{self, PlanVersion};
 use serde::{Deserialize, Serialize};
@@ -93,6 +94,7 @@ impl Plans {
         let Ok(Some(plan)) = self.plan(&program(versions)) else {
             return facts;
         };
+        facts.ignored_options = ignored_options(&plan).map(str::to_owned);
         if !plan.emits_on_drain() {
             facts.blocking_step = plan.endless().first().map(ToString::to_string);
         }
@@ -115,6 +117,8 @@ impl Plans {
 pub(super) struct ScriptFacts {
     /// The first step that emits nothing until the job is drained, unless the script declares that as intended.
     pub(super) blocking_step: Option<String>,
+    /// The options of a stored script that would change its results in Flink.
+    pub(super) ignored_options: Option<String>,
     /// True if a sink's staged output needs a cleanup.
     pub(super) needs_cleanup: bool,
     /// The names of the sinks, by their [`targets`].
@@ -122,8 +126,11 @@ pub(super) struct ScriptFacts {
 }
 
 impl ScriptFacts {
-    /// Rejects a script with a blocking step.
-    pub(super) fn check_emits(&self) -> Result<(), Rejection> {
+    /// Rejects a script that only a stored job may keep: one with ignored options or a blocking step.
+    pub(super) fn check_new(&self) -> Result<(), Rejection> {
+        if let Some(options) = &self.ignored_options {
+            return Err(rejected(options));
+        }
         let Some(step) = &self.blocking_step else { return Ok(()) };
         let problem = format!("would never emit: {step}. {DRAIN_REMEDY}");
         Err(Rejection::new("sql", problem, "queries that emit while the job runs"))

@@ -18,7 +18,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::history::{JobHistory, Sample};
-use super::catalogue::{JobDetails, JobStatus, LOCAL_STATE_FINDING, MEMORY_FINDING, Published, PublishedJob};
+use super::catalogue::{
+    IGNORED_OPTIONS_WARNING, JobDetails, JobStatus, LOCAL_STATE_FINDING, MEMORY_FINDING, Published, PublishedJob,
+};
 use super::job::{JobPhase, MigrationStatus};
 use super::monitors::WorkerSummaries;
 use super::record::Outcome;
@@ -258,6 +260,7 @@ fn with_warning(mut health: Subject, job: &JobStatus, details: &JobDetails) -> S
     let (text, finding, reason) = match details
         .warnings
         .iter()
+        .filter(|(name, _)| *name != IGNORED_OPTIONS_WARNING)
         .min_by_key(|(finding, _)| *finding == LOCAL_STATE_FINDING)
         .map(|(finding, reason)| (finding.as_str(), reason))
     {

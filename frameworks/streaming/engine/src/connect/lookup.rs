@@ -15,6 +15,7 @@ use super::retry::Failure;
 use super::{ConnectError, OptionError, Options, Rejected, Waker, http};
 use crate::batch::{ROWS_MAX, RecordBatch, SchemaRef, row_text};
 use crate::format::Columns;
+use crate::options::table;
 use crate::read_result::DecodeError;
 
 /// The validated options of a lookup table, for one join.
@@ -53,8 +54,8 @@ impl LookupConfig {
     /// Validates the options, without I/O.
     pub(crate) fn parse(columns: LookupColumns, options: &BTreeMap<String, String>) -> Result<Self, OptionError> {
         let mut options = Options::new(options.clone());
-        options.flag("lookup", true)?;
-        let backend: Box<dyn BackendConfig> = match options.text("connector").as_deref() {
+        options.optional::<bool>(table::lookup::LOOKUP)?;
+        let backend: Box<dyn BackendConfig> = match options.text(table::all::CONNECTOR.name).as_deref() {
             Some("http") => Box::new(http::LookupConfig::parse(&columns, &mut options)?),
             #[cfg(feature = "postgres")]
             Some("postgres") => Box::new(super::postgres::lookup::LookupConfig::parse(&columns, &mut options)?),
@@ -65,13 +66,13 @@ impl LookupConfig {
             }
             _ => return Err(OptionError::new("connector", "http or postgres for a lookup table")),
         };
-        let cache_ttl_ms = options.parsed("cache_ttl_ms", "a number of milliseconds")?;
-        let cache_rows = options.parsed("cache_rows", "a number of rows")?;
+        let cache_ttl_ms = options.value(table::lookup::CACHE_TTL_MS)?;
+        let cache_rows = options.value(table::lookup::CACHE_ROWS)?;
         options.finish()?;
         Ok(LookupConfig {
             columns,
-            cache_ttl: Duration::from_millis(cache_ttl_ms.unwrap_or(10_000)),
-            cache_rows: cache_rows.unwrap_or(100_000),
+            cache_ttl: Duration::from_millis(cache_ttl_ms),
+            cache_rows,
             backend,
         })
     }

@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 
 use super::{ConnectError, OptionError, Options};
+use crate::options::{OptionSpec, table};
 use crate::platform::{UnixListener, connect_unix};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,8 +32,8 @@ pub(super) enum Listener {
 
 impl Address {
     /// Takes the option `address`.
-    pub(super) fn from_options(options: &mut Options) -> Result<Address, OptionError> {
-        Address::parse("address", &options.text("address").unwrap_or_default())
+    pub(super) fn from_options(options: &mut Options, option: &OptionSpec) -> Result<Address, OptionError> {
+        Address::parse(option.name, &options.string(option)?)
     }
 
     /// Parses `tcp://HOST:PORT` or `unix:///PATH`.
@@ -131,9 +132,7 @@ impl LastError {
 
 /// Takes the option `timeout_ms`, the timeout of one request.
 pub(super) fn parse_timeout(options: &mut Options) -> Result<Duration, OptionError> {
-    let expected = "a number of milliseconds from 1 to 3600000";
-    let timeout_ms = options.in_range("timeout_ms", 1..=3_600_000, expected)?;
-    Ok(Duration::from_millis(timeout_ms.unwrap_or(30_000)))
+    options.value(table::http::TIMEOUT_MS).map(Duration::from_millis)
 }
 
 /// A background runtime with one thread, which stops when this is dropped.

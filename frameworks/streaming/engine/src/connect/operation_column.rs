@@ -9,6 +9,7 @@ use super::{ConnectError, OptionError, Options, Rejected, Sink};
 use crate::batch::{DataType, Field, Schema, SchemaRef};
 use crate::capabilities::OPERATION_OPTION;
 use crate::changes::{self, DELETE, UPDATE_AFTER, UPDATE_BEFORE};
+use crate::options::table;
 
 /// Returns the schema with the operation column, if the options ask for one.
 pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Option<SchemaRef>, OptionError> {
@@ -16,10 +17,7 @@ pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Option<
         return Ok(None);
     };
     if name.is_empty() || schema.column_with_name(&name).is_some() {
-        return Err(OptionError::new(
-            OPERATION_OPTION,
-            "a name that differs from all other columns",
-        ));
+        return Err(table::all::OPERATION.invalid());
     }
     let mut fields = schema.fields().to_vec();
     fields.push(Arc::new(Field::new(name, DataType::Utf8, false)));

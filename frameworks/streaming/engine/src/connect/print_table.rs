@@ -5,8 +5,8 @@ use arrow_cast::display::{ArrayFormatter, FormatOptions};
 use super::print::write_stdout;
 use super::{ConnectError, OptionError, Options, Sink};
 use crate::batch::{RecordBatch, SchemaRef};
-use crate::capabilities::ROWS_OPTION;
 use crate::changes;
+use crate::options::table;
 
 /// Long values do not widen a column beyond this.
 const WIDTH_MAX: usize = 40;
@@ -28,7 +28,7 @@ impl TablePrinter {
             widths: names.map(|name| name.chars().count()).collect(),
             schema,
             header_printed: false,
-            rows_left: options.parsed(ROWS_OPTION, "a number of rows")?.unwrap_or(u64::MAX),
+            rows_left: options.optional(table::print::ROWS)?.unwrap_or(u64::MAX),
         })
     }
 
@@ -142,7 +142,7 @@ mod tests {
             Field::new("clicks", DataType::Int64, true),
             Field::new("at", EVENT_TIME, true),
         ]));
-        let mut options = Options::new([(ROWS_OPTION.to_owned(), "3".to_owned())]);
+        let mut options = Options::new([("rows".to_owned(), "3".to_owned())]);
         let mut table = TablePrinter::parse(&schema, &mut options).unwrap();
         let batch = |pages: Vec<Option<&str>>, clicks: Vec<Option<i64>>, at: Vec<Option<i64>>| {
             let columns = vec![

@@ -21,6 +21,7 @@ use super::{
 use crate::batch::SchemaRef;
 use crate::capabilities::{Connectors, TABLE_FORMAT};
 use crate::format::Columns;
+use crate::options::table;
 
 const SOURCES: &str = "files, generator, http, kafka, postgres, socket";
 const SINKS: &str = "blackhole, files, http, kafka, postgres, print, socket";
@@ -150,7 +151,7 @@ fn parse_sink(
 
 fn connector(options: &mut Options, valid_names: &str) -> Result<String, OptionError> {
     let name = options
-        .text("connector")
+        .text(table::all::CONNECTOR.name)
         .ok_or_else(|| unknown_connector(valid_names))?;
     let features = [
         ("kafka", cfg!(feature = "kafka")),

@@ -3,53 +3,30 @@
 use std::{env, fmt, fs};
 
 use super::{ConnectError, OptionError, Options};
-
-/// The three options that can supply one credential: its value, a file that contains it, and an environment variable.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct SecretOptions {
-    pub(crate) literal: &'static str,
-    pub(crate) file: &'static str,
-    pub(crate) variable: &'static str,
-}
-
-/// Builds the [`SecretOptions`] `NAME`, `NAME_file` and `NAME_env`.
-macro_rules! secret_options {
-    ($name:literal) => {
-        $crate::connect::secret::SecretOptions {
-            literal: $name,
-            file: concat!($name, "_file"),
-            variable: concat!($name, "_env"),
-        }
-    };
-}
-pub(crate) use secret_options;
+use crate::options::OptionSpec;
 
 /// The source of a credential. Files and variables are read on the workers, so that plans contain only their names.
 #[derive(Clone)]
 pub(crate) enum Secret {
     Literal(String),
-    File { option: &'static str, path: String },
-    Variable { option: &'static str, name: String },
+    File { option: String, path: String },
+    Variable { option: String, name: String },
 }
 
 impl Secret {
-    /// Takes at most one of the options.
-    pub(crate) fn parse(options: &mut Options, keys: SecretOptions) -> Result<Option<Secret>, OptionError> {
-        let conflict = |key, other| Err(OptionError::new(key, format!("no value, because {other} is set")));
-        match [keys.literal, keys.file, keys.variable].map(|key| options.text(key)) {
+    /// Takes at most one of the options `NAME`, `NAME_file` and `NAME_env`.
+    pub(crate) fn parse(options: &mut Options, option: &OptionSpec) -> Result<Option<Secret>, OptionError> {
+        let [literal, file, variable] = ["", "_file", "_env"].map(|suffix| format!("{}{suffix}", option.name));
+        let conflict =
+            |key: String, other: String| Err(OptionError::new(key, format!("no value, because {other} is set")));
+        match [&literal, &file, &variable].map(|key| options.take(key)) {
             [None, None, None] => Ok(None),
             [Some(value), None, None] => Ok(Some(Secret::Literal(value))),
-            [None, Some(path), None] => Ok(Some(Secret::File {
-                option: keys.file,
-                path,
-            })),
-            [None, None, Some(name)] => Ok(Some(Secret::Variable {
-                option: keys.variable,
-                name,
-            })),
-            [Some(_), Some(_), _] => conflict(keys.literal, keys.file),
-            [Some(_), None, Some(_)] => conflict(keys.literal, keys.variable),
-            [None, Some(_), Some(_)] => conflict(keys.file, keys.variable),
+            [None, Some(path), None] => Ok(Some(Secret::File { option: file, path })),
+            [None, None, Some(name)] => Ok(Some(Secret::Variable { option: variable, name })),
+            [Some(_), Some(_), _] => conflict(literal, file),
+            [Some(_), None, Some(_)] => conflict(literal, variable),
+            [None, Some(_), Some(_)] => conflict(file, variable),
         }
     }
 

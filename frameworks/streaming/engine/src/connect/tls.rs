@@ -8,6 +8,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{ConnectError, OptionError, Options};
+use crate::options::{OptionSpec, table};
 
 /// The PEM files of a TLS client.
 #[derive(Debug, Clone, Default)]
@@ -19,35 +20,33 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
+    pub(crate) const FILES: [&'static OptionSpec; 3] = [table::tls::CA, table::tls::CERTIFICATE, table::tls::KEY];
+
     /// Takes `tls`, `tls.ca`, `tls.certificate` and `tls.key`. Returns `None` if TLS is off.
     #[cfg(any(feature = "kafka", feature = "postgres"))]
     pub(crate) fn parse(options: &mut Options) -> Result<Option<Tls>, OptionError> {
-        let enabled = options.flag("tls", false)?;
-        let tls = Tls::parse_files(options)?;
+        let enabled: bool = options.value(table::tls::TLS)?;
+        let tls = Tls::parse_files(options, Tls::FILES)?;
         if !enabled && tls.has_files() {
             return Err(OptionError::new("tls", "true, because other tls options are set"));
         }
         Ok(enabled.then_some(tls))
     }
 
-    /// Takes `tls.ca`, `tls.certificate` and `tls.key`, for connectors whose URL enables TLS.
-    pub(crate) fn parse_files(options: &mut Options) -> Result<Tls, OptionError> {
-        let ca = options.text("tls.ca");
-        let certificate = match (options.text("tls.certificate"), options.text("tls.key")) {
-            (Some(certificate), Some(key)) => Some((certificate, key)),
-            (None, None) => None,
-            (Some(_), None) => {
-                return Err(OptionError::new(
-                    "tls.key",
-                    "the path of the private key, because tls.certificate is set",
-                ));
-            }
-            (None, Some(_)) => {
-                return Err(OptionError::new(
-                    "tls.certificate",
-                    "the path of the certificate, because tls.key is set",
-                ));
-            }
+    /// Takes the options of the CA, the certificate and the key, for connectors whose URL enables TLS.
+    pub(crate) fn parse_files(options: &mut Options, files: [&OptionSpec; 3]) -> Result<Tls, OptionError> {
+        let [ca, certificate, key] = files;
+        let missing = |option: &OptionSpec, other: &OptionSpec| {
+            OptionError::new(
+                option.name,
+                format!("the path of a PEM file, because {} is set", other.name),
+            )
+        };
+        let ca = options.optional(ca)?;
+        let certificate = match (options.optional(certificate)?, options.optional(key)?) {
+            (Some(_), None) => return Err(missing(key, certificate)),
+            (None, Some(_)) => return Err(missing(certificate, key)),
+            (certificate, key) => certificate.zip(key),
         };
         Ok(Tls { ca, certificate })
     }

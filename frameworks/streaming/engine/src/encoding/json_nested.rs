@@ -11,7 +11,7 @@ use arrow_schema::{FieldRef, Fields};
 use super::cells::Cells;
 use super::json_scan::{Items, Malformed, Scanner, Text};
 use super::json_write::put;
-use super::rows::build_column;
+use super::rows::{Column, build_column};
 use super::text::{Timestamps, parse_decimal};
 use crate::batch::{DataType, Field};
 
@@ -112,22 +112,41 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Returns true if this value, or one inside it, is a number beyond the range of its type.
+    /// Returns true if `test` holds for a declared part of this value: a scalar, or a value that is not the ARRAY or ROW
+    /// of its type. Missing and null parts are skipped.
+    fn any_part(&self, data_type: &DataType, test: &mut impl FnMut(&Node<'a>, &DataType) -> bool) -> bool {
+        match (data_type, &self.kind) {
+            (_, Kind::Null) => false,
+            (DataType::List(item), Kind::List(elements)) => {
+                elements.iter().any(|node| node.any_part(item.data_type(), test))
+            }
+            (DataType::Struct(fields), Kind::Object(_)) => fields.iter().any(|field| {
+                self.member(field.name())
+                    .is_some_and(|node| node.any_part(field.data_type(), test))
+            }),
+            _ => test(self, data_type),
+        }
+    }
+
+    /// Writes this value to a scalar column. Returns false if it is null or does not fit.
+    fn put(&self, column: &mut Column, data_type: &DataType, timestamps: Timestamps) -> bool {
+        match &self.kind {
+            Kind::Null => false,
+            Kind::Text(text) => column.put_text(text.as_bytes(), timestamps),
+            _ if *data_type == DataType::Binary => false,
+            _ => column.put_text(self.text.as_bytes(), timestamps),
+        }
+    }
+
+    /// Returns true if this value is a number beyond the range of its type.
     fn overflows(&self, data_type: &DataType) -> bool {
         let text = self.scalar().unwrap_or_default();
         let digits = text.strip_prefix('-').unwrap_or(text);
         let is_integer = || !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-        match (data_type, &self.kind) {
-            (DataType::List(item), Kind::List(elements)) => {
-                elements.iter().any(|node| node.overflows(item.data_type()))
-            }
-            (DataType::Struct(fields), _) => fields.iter().any(|field| {
-                self.member(field.name())
-                    .is_some_and(|node| node.overflows(field.data_type()))
-            }),
-            (DataType::Int32, _) => text.parse::<i32>().is_err() && is_integer(),
-            (DataType::Int64, _) => text.parse::<i64>().is_err() && is_integer(),
-            (DataType::Decimal128(precision, scale), _) => {
+        match data_type {
+            DataType::Int32 => text.parse::<i32>().is_err() && is_integer(),
+            DataType::Int64 => text.parse::<i64>().is_err() && is_integer(),
+            DataType::Decimal128(precision, scale) => {
                 parse_decimal(text.as_bytes(), *precision, *scale).is_none()
                     && text.parse::<f64>().is_ok_and(f64::is_finite)
             }
@@ -171,7 +190,21 @@ pub(crate) fn has_overflow(text: &[u8], data_type: &DataType) -> bool {
         is_exponent || digits >= digits_min
     });
     let node = is_suspect.then(|| Node::parse(std::str::from_utf8(text).ok()?));
-    node.flatten().is_some_and(|node| node.overflows(data_type))
+    node.flatten()
+        .is_some_and(|node| node.any_part(data_type, &mut Node::overflows))
+}
+
+/// Returns true if every declared part of a JSON text is missing, null, or of its type. [`nested_from_json`] turns any
+/// other part into NULL.
+#[cfg(feature = "postgres")]
+pub(crate) fn fits_exactly(text: &[u8], data_type: &DataType) -> bool {
+    let Some(node) = std::str::from_utf8(text).ok().and_then(Node::parse) else {
+        return false;
+    };
+    !node.any_part(data_type, &mut |part, data_type| {
+        let column = Column::scratch(data_type).filter(|_| !is_nested(data_type));
+        !column.is_some_and(|mut column| part.put(&mut column, data_type, Timestamps::Milliseconds))
+    })
 }
 
 /// The least number of digits with which a number can be out of range somewhere in this type.
@@ -210,13 +243,7 @@ fn column(nodes: &[Option<&Node<'_>>], data_type: &DataType, timestamps: Timesta
         DataType::List(item) => list(nodes, data_type, item, timestamps),
         DataType::Struct(fields) => structure(nodes, data_type, fields, timestamps),
         _ => build_column(&Field::new("", data_type.clone(), true), nodes.len(), |row, column| {
-            let Some(node) = nodes[row] else { return false };
-            match &node.kind {
-                Kind::Null => false,
-                Kind::Text(text) => column.put_text(text.as_bytes(), timestamps),
-                _ if *data_type == DataType::Binary => false,
-                _ => column.put_text(node.text.as_bytes(), timestamps),
-            }
+            nodes[row].is_some_and(|node| node.put(column, data_type, timestamps))
         }),
     }
 }

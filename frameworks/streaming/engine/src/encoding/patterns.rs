@@ -2,9 +2,9 @@
 
 use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIME, TIMESTAMP_MICROS};
 use crate::calendar::TimePattern;
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 
-const PREFIX: &str = "pattern.";
+const PREFIX: &str = table::formats::PATTERN.name;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Patterns(Vec<(String, TimePattern)>);

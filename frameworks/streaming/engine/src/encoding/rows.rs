@@ -310,6 +310,14 @@ impl Column {
         }
     }
 
+    /// A column for one value, to find out if the value fits its type.
+    #[cfg(feature = "postgres")]
+    pub(super) fn scratch(data_type: &DataType) -> Option<Column> {
+        let mut column = Column::new(&Field::new("", data_type.clone(), true)).ok()?;
+        column.length = 1;
+        Some(column)
+    }
+
     /// Like [`Column::put_text`], but a number that is out of range in an ARRAY or ROW becomes NULL.
     #[cfg(feature = "postgres")]
     pub(crate) fn put_text_or_null_parts(&mut self, text: &[u8], timestamps: Timestamps) -> bool {

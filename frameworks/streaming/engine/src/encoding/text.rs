@@ -5,7 +5,7 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD
 pub(crate) use proffer_units::hex;
 
 use crate::calendar::{DAY, Date};
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 use crate::read_result::DecodeError;
 use crate::timestamp::{NANOS_PER_MICRO, NANOS_PER_MS};
 
@@ -20,15 +20,12 @@ pub(crate) enum Timestamps {
 
 impl Timestamps {
     pub(crate) fn parse(options: &mut Options) -> Result<Timestamps, OptionError> {
-        let choices = [
-            ("milliseconds", Timestamps::Milliseconds),
-            ("seconds", Timestamps::Seconds),
-            ("microseconds", Timestamps::Microseconds),
-            ("iso", Timestamps::Iso),
-        ];
-        Ok(options
-            .choice("timestamps", &choices)?
-            .unwrap_or(Timestamps::Milliseconds))
+        Ok(match options.string(table::formats::TIMESTAMPS)?.as_str() {
+            "seconds" => Timestamps::Seconds,
+            "microseconds" => Timestamps::Microseconds,
+            "iso" => Timestamps::Iso,
+            _ => Timestamps::Milliseconds,
+        })
     }
 
     /// Parses a numeric timestamp as milliseconds since the Unix epoch, rounded down.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use encoding_rs::Encoding;
 
 use super::DecodeError;
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 
 /// An ASCII-compatible encoding, so that newlines, quotes and delimiters can be found before decoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,9 +14,7 @@ pub(super) struct Charset(&'static Encoding);
 impl Charset {
     /// Parses the option `encoding`. Returns `None` for UTF-8.
     pub(super) fn parse(options: &mut Options) -> Result<Option<Charset>, OptionError> {
-        let Some(label) = options.text("encoding") else {
-            return Ok(None);
-        };
+        let label = options.string(table::formats::ENCODING)?;
         let supported = Encoding::for_label(label.as_bytes()).filter(|encoding| encoding.is_ascii_compatible());
         let expected = "utf-8, windows-1252, or another ASCII-compatible encoding; UTF-16 is detected by its byte order mark \
          and needs no option";

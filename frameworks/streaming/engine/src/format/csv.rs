@@ -13,7 +13,7 @@ use crate::encoding::json_nested;
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::BatchBuilder;
 use crate::encoding::text::{self, Timestamps};
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Dialect {
@@ -31,31 +31,24 @@ pub(super) struct Dialect {
 
 impl Dialect {
     pub(super) fn parse(options: &mut Options) -> Result<Dialect, OptionError> {
-        let delimiter = match options.text("delimiter").as_deref() {
-            None => b',',
-            Some("\\t") => b'\t',
-            Some(text) => {
-                single_ascii(text).ok_or_else(|| OptionError::new("delimiter", "one ASCII character, or \\t"))?
-            }
+        let delimiter = match options.string(table::csv::DELIMITER)?.as_str() {
+            "\\t" => b'\t',
+            text => single_ascii(text).ok_or_else(|| table::csv::DELIMITER.invalid())?,
         };
-        let quote = match options.text("quote").as_deref() {
-            None => Some(b'"'),
-            Some("") => None,
-            Some(text) => {
+        let quote = match options.string(table::csv::QUOTE)?.as_str() {
+            "" => None,
+            text => {
                 let quote = single_ascii(text).filter(|quote| *quote != delimiter);
-                let expected = "one ASCII character other than the delimiter, or '' to disable quoting";
-                Some(quote.ok_or_else(|| OptionError::new("quote", expected))?)
+                Some(quote.ok_or_else(|| table::csv::QUOTE.invalid())?)
             }
         };
         Ok(Dialect {
             delimiter,
             quote,
-            null: options.text("null").unwrap_or_default().into_bytes(),
+            null: options.string(table::csv::NULL)?.into_bytes(),
             timestamps: Timestamps::parse(options)?,
-            decimal_comma: options
-                .choice("decimal", &[(".", false), (",", true)])?
-                .unwrap_or(false),
-            skip_initial_space: options.choice("skip_initial_space", &[("true", true), ("false", false)])?,
+            decimal_comma: options.string(table::csv::DECIMAL)? == ",",
+            skip_initial_space: options.optional(table::csv::SKIP_INITIAL_SPACE)?,
             patterns: Patterns::parse(options)?,
         })
     }

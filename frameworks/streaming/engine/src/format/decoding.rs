@@ -6,9 +6,9 @@ use super::batcher::SkipBlankLines;
 use super::binary::BinaryDecoder;
 use super::charset::Charset;
 use super::debezium_avro::DebeziumAvroDecoder;
-use super::{BATCH_BYTES_MAX, BinaryFormat, Columns, Decoder, Format, JsonMapping, csv, json, raw};
+use super::{BinaryFormat, Columns, Decoder, Format, JsonMapping, csv, json, raw};
 use crate::batch::{DataType, Field, SchemaRef};
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 
 /// The validated format options of a source.
 #[derive(Debug, Clone)]
@@ -55,8 +55,7 @@ impl Decoding {
     }
 
     fn parse_format(columns: &Columns, options: &mut Options, has_registry: bool) -> Result<Decoding, OptionError> {
-        let expected = "a number of bytes from 1 to 67108864";
-        let record_bytes_max = options.in_range("record_bytes_max", 1..=BATCH_BYTES_MAX, expected)?;
+        let record_bytes_max = options.value(table::formats::RECORD_BYTES_MAX)?;
         let format = Format::parse(options)?;
         let is_text = !has_registry && format.binary().is_none();
         let mut columns = columns.clone();
@@ -67,7 +66,7 @@ impl Decoding {
             format,
             columns,
             charset: if is_text { Charset::parse(options)? } else { None },
-            record_bytes_max: record_bytes_max.unwrap_or(1 << 20),
+            record_bytes_max,
             header: false,
             skipped_lines: 0,
             has_registry,
@@ -80,7 +79,7 @@ impl Decoding {
     pub fn parse_lines(columns: &Columns, options: &mut Options) -> Result<Decoding, OptionError> {
         let mut decoding = Decoding::parse_format(columns, options, false)?;
         decoding.header = decoding.format.parse_header(options)?;
-        decoding.skipped_lines = options.parsed("skip_rows", "a number of lines")?.unwrap_or(0);
+        decoding.skipped_lines = options.value(table::formats::SKIP_ROWS)?;
         Ok(decoding)
     }
 

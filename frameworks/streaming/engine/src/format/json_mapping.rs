@@ -1,6 +1,6 @@
 //! The source option `json_mapping` of Avro and Protobuf, which selects how nested values are converted.
 
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JsonMapping {
@@ -13,7 +13,9 @@ pub(super) enum JsonMapping {
 
 impl JsonMapping {
     pub(super) fn parse(options: &mut Options) -> Result<JsonMapping, OptionError> {
-        let choices = [("standard", JsonMapping::Standard), ("legacy", JsonMapping::Legacy)];
-        Ok(options.choice("json_mapping", &choices)?.unwrap_or(JsonMapping::Legacy))
+        Ok(match options.string(table::binary::JSON_MAPPING)?.as_str() {
+            "standard" => JsonMapping::Standard,
+            _ => JsonMapping::Legacy,
+        })
     }
 }

@@ -49,7 +49,7 @@ pub use crate::deprecated::{Mark, Unfit};
 pub use crate::encoding::json_path::Step;
 use crate::encoding::patterns::Patterns;
 use crate::encoding::text::Timestamps;
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 pub use crate::read_result::DecodeError;
 
 /// Decodes complete records into rows.
@@ -239,17 +239,14 @@ enum Format {
 
 impl Format {
     fn parse(options: &mut Options) -> Result<Format, OptionError> {
-        match options.text("format").as_deref() {
-            None | Some("json") => Ok(Format::Json(Timestamps::parse(options)?, Patterns::parse(options)?)),
-            Some("csv") => Ok(Format::Csv(csv::Dialect::parse(options)?)),
-            Some("debezium") => Ok(Format::Debezium(json::DebeziumOptions::parse(options)?)),
-            Some("raw") => Ok(Format::Raw),
-            Some("avro") => BinaryOptions::parse(BinaryFormat::Avro, options).map(Format::Binary),
-            Some("protobuf") => BinaryOptions::parse(BinaryFormat::Protobuf, options).map(Format::Binary),
-            Some(_) => Err(OptionError::new(
-                "format",
-                "one of json, csv, raw, avro, protobuf, parquet in files, or debezium for a TABLE",
-            )),
+        match options.string(table::formats::FORMAT)?.as_str() {
+            "json" => Ok(Format::Json(Timestamps::parse(options)?, Patterns::parse(options)?)),
+            "csv" => Ok(Format::Csv(csv::Dialect::parse(options)?)),
+            "debezium" => Ok(Format::Debezium(json::DebeziumOptions::parse(options)?)),
+            "raw" => Ok(Format::Raw),
+            "avro" => BinaryOptions::parse(BinaryFormat::Avro, options).map(Format::Binary),
+            "protobuf" => BinaryOptions::parse(BinaryFormat::Protobuf, options).map(Format::Binary),
+            _ => Err(table::formats::FORMAT.invalid()),
         }
     }
 
@@ -263,7 +260,7 @@ impl Format {
     /// Returns true if files start with a header. Fails for a format whose records are not lines.
     fn parse_header(&self, options: &mut Options) -> Result<bool, OptionError> {
         match self {
-            Format::Csv(_) => options.flag("header", false),
+            Format::Csv(_) => options.value(table::csv::HEADER),
             Format::Json(..) | Format::Debezium(_) | Format::Raw => Ok(false),
             Format::Binary(binary) => Err(OptionError::new(
                 "format",

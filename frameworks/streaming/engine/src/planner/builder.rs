@@ -10,7 +10,7 @@ use super::changelog::{self, ChangelogSettings, parse_ttl_ms};
 use super::column_pruning::optimize;
 use super::column_type::is_storable;
 use super::error::PlanError;
-use super::parse::{Declaration, Setting, Statement, find, validated_name};
+use super::parse::{Setting, Statement, find, validated_name};
 use super::relation::{
     Bounds, Relation, WINDOW_END, WINDOW_START, WindowShape, Windows, append_fields, intern, is_last_millisecond,
     named_columns, window_fields,
@@ -111,15 +111,9 @@ impl Planner {
                 return plan_err!(name.span, "the name `{name}` is already in use");
             }
         }
-        // Other engines declare sinks with CREATE TABLE, so a table that is inserted into is a sink.
-        let is_written = |declaration: &Declaration| {
-            let name = &declaration.name.value;
-            let writes = |statement: &Statement| matches!(statement, Statement::Insert { sink, .. } if sink.value.eq_ignore_ascii_case(name));
-            declaration.is_table && statements.iter().any(writes)
-        };
         for statement in statements {
             match statement {
-                Statement::Source(declaration) if is_written(declaration) => self.sink(declaration)?,
+                Statement::Source(declaration) if declaration.is_written(statements) => self.sink(declaration)?,
                 statement => self.statement(statement, sinkless)?,
             }
         }

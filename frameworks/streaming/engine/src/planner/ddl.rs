@@ -16,13 +16,14 @@ use super::{flink_options, volatile};
 use crate::batch::{Field, Schema};
 use crate::capabilities::{CONVERSION_OPTION, LEGACY_CONVERSION};
 use crate::expr::{Expr, Function, Value, compat, type_name};
-use crate::options::OptionError;
+use crate::options::table::all::{DEAD_LETTER, IDLE_MS};
+use crate::options::{OptionError, Role};
 use crate::plan::{Kind, Node, SourceSpec, Watermark};
 use crate::timestamp;
 
 impl Planner {
     pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
-        let declaration = &flink_options::translated(declaration, flink_options::Role::Source)?;
+        let declaration = &flink_options::translated(declaration, Role::Source)?;
         check_column_count(declaration.columns.len(), declaration.name.span)?;
         let name = validated_name(&declaration.name)?;
         let mut fields: Vec<Field> = Vec::new();
@@ -113,7 +114,7 @@ impl Planner {
                 "a SOURCE cannot have a primary key; use CREATE TABLE"
             );
         }
-        let (options, dead_letter) = options(&declaration.options, Some("dead_letter"))?;
+        let (options, dead_letter) = options(&declaration.options, Some(DEAD_LETTER.name))?;
         spec.options = options;
         mark_precision(&mut spec);
         super::connector_defaults::add_to_source(&mut spec.options);
@@ -146,7 +147,7 @@ impl Planner {
     }
 
     pub(super) fn sink(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
-        let declaration = &flink_options::translated(declaration, flink_options::Role::Sink)?;
+        let declaration = &flink_options::translated(declaration, Role::Sink)?;
         check_column_count(declaration.columns.len(), declaration.name.span)?;
         let mut fields: Vec<Field> = Vec::new();
         for column in &declaration.columns {
@@ -180,8 +181,8 @@ impl Planner {
             let key = STATE_TTL.to_owned();
             self.set_state_ttl(Some(&declaration.name.value), &Setting { key, value, at })?;
         }
-        options.remove("dead_letter");
-        let dead_letter = declaration.option("dead_letter");
+        options.remove(DEAD_LETTER.name);
+        let dead_letter = declaration.option(DEAD_LETTER.name);
         let dead_letter =
             dead_letter.map(|setting| Ident::with_span(Span::new(setting.at, setting.at), &setting.value));
         let schema = Arc::new(Schema::new(fields));
@@ -265,10 +266,10 @@ pub(super) fn options(
 /// Checks and removes `idle_ms`, which the dataflow handles, and returns the connector's options.
 fn connector_options(options: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, OptionError> {
     let mut options = options.clone();
-    match options.remove("idle_ms").map(|text| text.parse::<u64>()) {
-        Some(Err(_)) => Err(OptionError::new("idle_ms", "a number of milliseconds")),
-        _ => Ok(options),
+    if let Some(text) = options.remove(IDLE_MS.name) {
+        IDLE_MS.parse::<u64>(&text)?;
     }
+    Ok(options)
 }
 
 /// Positions an option error at the option, at the column of that name, or else at the name of the source or sink.

@@ -1,22 +1,19 @@
 //! Translation of Flink-style connector options to this engine's own (*native*) options.
 //!
-//! Options that this engine does not need are dropped: for example, a job always restarts from its snapshots, and never
-//! fails because of a bad record. Options that would behave differently than in Flink are rejected with a hint.
+//! The table of options has the names, and this module converts the values. Stored jobs depend on every translation
+//! that succeeds here, so `flink_checks` refuses the inexact ones separately, and only in new scripts.
 
 use sqlparser::ast::{DataType, TimezoneInfo};
 
 use super::error::PlanError;
-use super::kafka_keys;
-use super::parse::{ColumnKind, Declaration, Setting};
+use super::parse::{ColumnKind, Declaration, Setting, Statement};
+use super::{flink_checks, kafka_keys};
+use crate::options::{Role, native_name, table};
 
 /// The option that PARTITIONED BY maps to.
-pub(super) const PARTITIONED_BY: &str = "partition_by";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    Source,
-    Sink,
-}
+pub(super) const PARTITIONED_BY: &str = table::file_sink::PARTITION_BY.name;
+pub(super) const IDLE_TIMEOUT: &str = "scan.watermark.idle-timeout";
+pub(super) const SESSION_IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
 
 enum Translation {
     /// These native options replace the Flink option.
@@ -33,78 +30,13 @@ fn single(key: &'static str, value: &str) -> Translation {
     Translation::Options(vec![(key, value.to_owned())])
 }
 
-/// Options that are only renamed.
-const RENAMED: [(&str, &str); 21] = [
-    ("properties.bootstrap.servers", "brokers"),
-    ("bootstrap_servers", "brokers"),
-    ("properties.client.id", "client_id"),
-    ("properties.isolation.level", "isolation"),
-    ("properties.transaction.timeout.ms", "transaction_timeout_ms"),
-    ("properties.compression.type", "compression"),
-    ("topic-pattern", "topic_pattern"),
-    ("sink.transactional-id-prefix", "transactional_id"),
-    ("transactional-id-prefix", "transactional_id"),
-    ("value.format", "format"),
-    ("csv.field-delimiter", "delimiter"),
-    ("value.csv.field-delimiter", "delimiter"),
-    ("csv.quote-character", "quote"),
-    ("value.csv.quote-character", "quote"),
-    ("csv.null-literal", "null"),
-    ("value.csv.null-literal", "null"),
-    ("rows-per-second", "rate"),
-    ("number-of-rows", "rows"),
-    ("raw.charset", "encoding"),
-    ("source.read_mode", "isolation"),
-    ("scan.startup.timestamp-millis", "start"),
-];
-
-/// Flink options that are accepted and ignored. An entry that ends with a dot or a hyphen is a prefix.
-const IGNORED: [&str; 35] = [
-    "scan.parallelism",
-    "sink.parallelism",
-    "scan.watermark.",
-    "sink.buffer-flush.",
-    "sink.partitioner",
-    "sink.partition-commit.",
-    "sink.semantic",
-    "partition.",
-    "auto-compaction",
-    "compaction.",
-    "source.path.regex-pattern",
-    "json.ignore-parse-errors",
-    "json.timestamp-format.standard",
-    "json.map-null-key.",
-    "json.encode.",
-    "value.json.ignore-parse-errors",
-    "value.json.timestamp-format.standard",
-    "csv.ignore-parse-errors",
-    "csv.allow-comments",
-    "value.csv.ignore-parse-errors",
-    "key.json.ignore-parse-errors",
-    "key.json.timestamp-format.standard",
-    "key.csv.ignore-parse-errors",
-    "properties.group.id",
-    "properties.enable.auto.commit",
-    "properties.auto.commit.",
-    "properties.request.timeout.ms",
-    "properties.max.poll.",
-    "properties.fetch.",
-    "properties.key.",
-    "properties.value.",
-    "properties.partition.discovery.",
-    "print-identifier",
-    "standard-error",
-    "byte-delimiter",
-];
-
 /// Options of Flink before 1.11 that are accepted and ignored.
-const LEGACY_IGNORED: [&str; 6] = [
+const LEGACY_IGNORED: [&str; 5] = [
     "connector.version",
     "connector.property-version",
     "connector.properties.zookeeper.connect",
     "format.derive-schema",
     "format.property-version",
-    "update-mode",
 ];
 
 /// Returns a copy of the declaration in which native options replace Flink's.
@@ -145,7 +77,7 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
 }
 
 /// Renames the options of Flink before 1.11, such as `connector.type` and `format.field-delimiter`.
-fn rename_legacy_options(declaration: &Declaration) -> Declaration {
+pub(super) fn rename_legacy_options(declaration: &Declaration) -> Declaration {
     let mut native = declaration.clone();
     if native.option("connector.type").is_none() {
         return native;
@@ -204,23 +136,21 @@ fn add_flink_defaults(declaration: &Declaration, native: &mut Declaration) {
 
 fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Option<&'a str>) -> Translation {
     let connector = value_of("connector").unwrap_or_default();
-    let startup = value_of("scan.startup.mode");
-    if let Some((_, name)) = RENAMED.iter().find(|(entry, _)| *entry == key) {
-        return match *name {
-            "format" => single("format", format(value)),
-            "isolation" | "compression" => single(name, &value.to_ascii_lowercase()),
-            name => single(name, value),
-        };
+    // The options of the schema registry may have the prefixes of the value and of its format.
+    let unprefixed = key.trim_start_matches("value.").trim_start_matches("debezium-");
+    let spelling = if unprefixed.starts_with("avro-confluent.") {
+        unprefixed
+    } else {
+        key
+    };
+    if let Some(name) = native_name(spelling) {
+        return translate_value(name, key, value, role, value_of);
     }
-    let matches_key = |entry: &&str| key == *entry || entry.ends_with(['.', '-']) && key.starts_with(entry);
-    if IGNORED.iter().any(matches_key) {
+    if flink_checks::is_dropped(key) {
         return Translation::Ignored;
     }
     if connector == "jdbc" {
         return translate_jdbc(key, value, role);
-    }
-    if let Some(name) = registry_option(key) {
-        return single(name, value);
     }
     match key {
         "connector" => match value {
@@ -239,68 +169,77 @@ fn translate_option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&s
         PARTITIONED_BY if role == Role::Source => Translation::Ignored,
         // Arroyo uses this option to distinguish sources from sinks.
         "type" if matches!(value, "source" | "sink" | "lookup") => Translation::Ignored,
+        _ if kafka_keys::is_key_registry(key) => Translation::Ignored,
+        "port" if value_of("hostname").is_some() => Translation::Ignored,
+        _ => Translation::Unchanged,
+    }
+}
+
+/// Converts the value of the option `key` to that of the native option `name`.
+fn translate_value<'a>(
+    name: &'static str,
+    key: &str,
+    value: &str,
+    role: Role,
+    value_of: &dyn Fn(&str) -> Option<&'a str>,
+) -> Translation {
+    match key {
+        "value.format" => single(name, format(value)),
+        IDLE_TIMEOUT if role == Role::Sink || value_of(name).or(value_of("lookup")).is_some() => Translation::Ignored,
         "scan.startup.mode" | "source.offset" => match value {
-            "earliest-offset" | "earliest" | "group-offsets" | "group" => single("start", "earliest"),
-            "latest-offset" | "latest" => single("start", "latest"),
+            "earliest-offset" | "earliest" | "group-offsets" | "group" => single(name, "earliest"),
+            "latest-offset" | "latest" => single(name, "latest"),
             "timestamp" => Translation::Ignored,
             _ => Translation::Unsupported("unsupported startup mode; use start = 'earliest', 'latest' or a timestamp"),
         },
-        "properties.auto.offset.reset" | "auto.offset.reset" => match startup {
+        "properties.auto.offset.reset" | "auto.offset.reset" => match value_of("scan.startup.mode") {
             Some(_) => Translation::Ignored,
-            None => single("start", value),
+            None => single(name, value),
         },
         "scan.bounded.mode" => match value {
-            "latest-offset" => single("end", "latest"),
+            "latest-offset" => single(name, "latest"),
             "unbounded" => Translation::Ignored,
             _ => Translation::Unsupported(
                 "unsupported bounded mode; use end = 'latest', or omit the option for an unbounded source",
             ),
         },
-        "source.monitor-interval" => single("bounded", "false"),
+        "source.monitor-interval" => single(name, "false"),
         "sink.delivery-guarantee" | "sink.commit_mode" => match value {
-            "exactly-once" | "exactly_once" => single("guarantee", "exactly-once"),
-            _ => single("guarantee", "at-least-once"),
+            "exactly-once" | "exactly_once" => single(name, "exactly-once"),
+            _ => single(name, "at-least-once"),
         },
         "sink.rolling-policy.file-size" => match bytes(value) {
-            Some(bytes) => single("roll_bytes", &bytes.to_string()),
+            Some(bytes) => single(name, &bytes.to_string()),
             None => {
                 Translation::Unsupported("invalid file size; use a number of bytes, as in roll_bytes = '134217728'")
             }
         },
         "sink.rolling-policy.rollover-interval" => match milliseconds(value) {
-            Some(ms) => single("roll_ms", &ms.to_string()),
+            Some(ms) => single(name, &ms.to_string()),
             None => Translation::Unsupported("invalid rollover interval; use milliseconds, as in roll_ms = '60000'"),
         },
-        "scan.topic-partition-discovery.interval" => match milliseconds(value) {
-            Some(ms) if ms > 0 => single("look_ms", &ms.to_string()),
+        IDLE_TIMEOUT | "scan.topic-partition-discovery.interval" => match milliseconds(value) {
+            Some(ms) if ms > 0 => single(name, &ms.to_string()),
             _ => Translation::Ignored,
         },
-        _ if key.starts_with("sink.rolling-policy.") => Translation::Ignored,
-        "key.fields" if role == Role::Sink => single("key", &value.replace(';', ",")),
+        "key.fields" if role == Role::Sink => single(name, &value.replace(';', ",")),
         // `kafka_keys` translates these.
         "key.format" | "key.fields" | "key.fields-prefix" | "value.fields-include" => Translation::Ignored,
-        _ if kafka_keys::is_key_registry(key) => Translation::Ignored,
-        "json.fail-on-missing-field" | "key.json.fail-on-missing-field" | "value.json.fail-on-missing-field"
-            if value == "false" =>
-        {
-            Translation::Ignored
-        }
         "csv.disable-quote-character" | "value.csv.disable-quote-character" => match value {
-            "true" => single("quote", ""),
+            "true" => single(name, ""),
             _ => Translation::Ignored,
         },
         "hostname" => match value_of("port") {
-            Some(port) => single("address", &format!("tcp://{value}:{port}")),
+            Some(port) => single(name, &format!("tcp://{value}:{port}")),
             None => Translation::Unchanged,
         },
-        "port" if value_of("hostname").is_some() => Translation::Ignored,
         "properties.security.protocol" => match value.to_ascii_uppercase().as_str() {
-            "SSL" | "SASL_SSL" => single("tls", "true"),
+            "SSL" | "SASL_SSL" => single(name, "true"),
             _ => Translation::Ignored,
         },
-        "properties.sasl.mechanism" => single("sasl", &value.to_ascii_lowercase()),
         "properties.sasl.jaas.config" => translate_jaas(value),
-        _ => Translation::Unchanged,
+        _ if matches!(name, "sasl" | "isolation" | "compression") => single(name, &value.to_ascii_lowercase()),
+        _ => single(name, value),
     }
 }
 
@@ -310,16 +249,6 @@ fn format(name: &str) -> &str {
         "debezium-json" | "debezium_json" | "debezium-avro-confluent" => "debezium",
         "raw_string" => "raw",
         name => name,
-    }
-}
-
-/// Returns the native name of an option for the Confluent schema registry.
-fn registry_option(key: &str) -> Option<&'static str> {
-    let key = key.strip_prefix("value.").unwrap_or(key);
-    match key.strip_prefix("debezium-").unwrap_or(key) {
-        "avro-confluent.url" | "avro-confluent.schema-registry.url" => Some("registry"),
-        "avro-confluent.subject" => Some("registry.subject"),
-        _ => None,
     }
 }
 
@@ -338,8 +267,6 @@ fn translate_jdbc(key: &str, value: &str, role: Role) -> Translation {
                  options username, password_env and tls",
             ),
         },
-        "table-name" => single("table", value),
-        "username" => single("user", value),
         "driver" | "sink.max-retries" | "connection.max-retry-timeout" => Translation::Ignored,
         _ => Translation::Unchanged,
     }
@@ -396,7 +323,7 @@ fn bytes(text: &str) -> Option<u64> {
     number.checked_mul(1 << shift)
 }
 
-fn milliseconds(text: &str) -> Option<u64> {
+pub(super) fn milliseconds(text: &str) -> Option<u64> {
     let (number, unit) = split_unit(text)?;
     let factor = match unit.as_str() {
         "" | "ms" | "milli" | "millis" | "millisecond" | "milliseconds" => 1,
@@ -412,7 +339,25 @@ fn milliseconds(text: &str) -> Option<u64> {
 /// Flink's setting for the time to live of state.
 pub(super) const STATE_TTL: &str = "table.exec.state.ttl";
 
-/// Checks `SET 'key' = 'value'`. Such settings are ignored, so one that would change the results is rejected.
+/// Gives the idle timeout of the session to each source that has a watermark, and no timeout of its own.
+pub(super) fn apply_session(settings: &[Setting], statements: &mut [Statement]) {
+    let Some(timeout) = settings.iter().rfind(|setting| setting.key == SESSION_IDLE_TIMEOUT) else {
+        return;
+    };
+    for statement in statements {
+        if let Statement::Source(source) = statement
+            && source.watermark.is_some()
+            && source.option(IDLE_TIMEOUT).is_none()
+        {
+            source.options.push(Setting {
+                key: IDLE_TIMEOUT.to_owned(),
+                ..timeout.clone()
+            });
+        }
+    }
+}
+
+/// Rejects the values of `SET 'key' = 'value'` that no stored job has.
 pub(super) fn session(key: &str, value: &str) -> Result<(), String> {
     let is_default = match key {
         "auto.offset.reset" => value == "earliest",

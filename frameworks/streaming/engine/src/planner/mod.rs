@@ -32,6 +32,7 @@ mod dialect_hints;
 mod disjunction;
 mod drain;
 mod error;
+mod flink_checks;
 mod flink_options;
 mod from;
 #[cfg(test)]
@@ -76,11 +77,13 @@ use sqlparser::tokenizer::Location;
 use self::builder::{Planner, SinklessQuery};
 use self::error::PlanError;
 pub use self::error::SqlError;
+pub use self::flink_checks::ignored_options;
 pub use self::function_registry::{RegisterError, register_function};
 pub use self::parameters::substitute;
 use self::version::VERSION_SCOPE;
 pub(crate) use self::version::{PlanOrigin, replanned, with_version_up_to};
 pub use self::version::{VersionConflict, pin, with_version};
+pub(crate) use self::volatile::is_volatile;
 use crate::capabilities::Connectors;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, NAME_BYTES_MAX, TYPE_FIELDS_MAX};
 use crate::expr::{compat, legacy};
@@ -108,7 +111,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
             compat::mark_stored_job();
             budget::disable();
         }
-        let script = parse::parse(script)?;
+        let (script, ignored) = parse_checked(script, mode)?;
         if let Some(at) = script.explain {
             return plan_err!(
                 at,
@@ -122,6 +125,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         };
         let (mut plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, sinkless)?;
         drain::attach(&script.statements, &mut plan);
+        flink_checks::attach(&ignored, &mut plan);
         Ok((plan, compat::planner_version().number()))
     })?;
     let script = script.to_owned();
@@ -138,7 +142,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
 /// Plans a script that ends with a query. Also returns the node that produces the query's rows.
 pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result<(Plan, usize), SqlError> {
     on_planner_thread(script, || {
-        let script = parse::parse(script)?;
+        let (script, _) = parse_checked(script, Mode::New)?;
         let queries = script.statements.iter().filter_map(|statement| match statement {
             parse::Statement::Query(_, at) => Some(*at),
             _ => None,
@@ -161,10 +165,22 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
 
 pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Result<String, SqlError> {
     on_planner_thread(script, || {
-        let script = parse::parse(script)?;
+        let (script, _) = parse_checked(script, Mode::New)?;
         let (plan, _) = Planner::new(true, connectors).plan(&script.statements, SinklessQuery::Explained)?;
         Ok(plan.explain())
     })
+}
+
+/// Parses a script, and refuses options that would change its results in Flink. A job that is stored or has state must
+/// still start, so its errors are returned as warnings.
+fn parse_checked(script: &str, mode: Mode) -> Result<(parse::Script, Vec<PlanError>), PlanError> {
+    let is_existing_job = matches!(mode, Mode::Accepted | Mode::AtEnd) || version::has_state();
+    let script = parse::parse(script)?;
+    let mut errors = flink_checks::check(&script);
+    if !is_existing_job && !errors.is_empty() {
+        return Err(errors.remove(0));
+    }
+    Ok((script, errors))
 }
 
 /// Runs `work` within the planning budget, on a new thread with a large stack. Its errors refer to `script`.

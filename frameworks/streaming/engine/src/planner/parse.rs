@@ -66,6 +66,15 @@ pub(super) struct Declaration {
 }
 
 impl Declaration {
+    /// Returns true for a table that the script inserts into. Other engines declare sinks with CREATE TABLE.
+    pub(super) fn is_written(&self, statements: &[Statement]) -> bool {
+        self.is_table
+            && statements.iter().any(|statement| match statement {
+                Statement::Insert { sink, .. } => sink.value.eq_ignore_ascii_case(&self.name.value),
+                _ => false,
+            })
+    }
+
     pub(super) fn option(&self, key: &str) -> Option<&Setting> {
         self.options.iter().find(|setting| setting.key == key)
     }
@@ -123,6 +132,8 @@ pub(super) struct Setting {
 #[derive(Debug)]
 pub(super) struct Script {
     pub(super) statements: Vec<Statement>,
+    /// The settings of other engines' clients.
+    pub(super) session: Vec<Setting>,
     /// The position of the first EXPLAIN.
     pub(super) explain: Option<Location>,
 }
@@ -163,12 +174,15 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
         ))?),
         end,
         explain: None,
+        session: Vec::new(),
     };
-    let statements = script_parser
+    let mut statements = script_parser
         .statements()
         .map_err(|error| with_dialect_hint(error, &tokens))?;
+    super::flink_options::apply_session(&script_parser.session, &mut statements);
     Ok(Script {
         statements,
+        session: script_parser.session,
         explain: script_parser.explain,
     })
 }
@@ -178,6 +192,7 @@ struct ScriptParser<'a> {
     /// The end of the script.
     end: Location,
     explain: Option<Location>,
+    session: Vec<Setting>,
 }
 
 impl ScriptParser<'_> {
@@ -248,6 +263,7 @@ impl ScriptParser<'_> {
         self.parser.next_token();
         let Setting { key, value, .. } = self.setting()?;
         super::flink_options::session(&key, &value).at(at)?;
+        self.session.push(Setting { key, value, at });
         self.expect_statement_end()
     }
 

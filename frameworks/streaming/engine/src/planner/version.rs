@@ -43,6 +43,7 @@ pub struct VersionConflict {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionScope {
     version: Option<PlanVersion>,
+    has_state: bool,
     /// The newest version that the caller can record.
     newest: PlanVersion,
     mismatch: Option<VersionConflict>,
@@ -101,6 +102,7 @@ pub(crate) fn with_version_up_to<T>(
 ) -> Result<(T, PlanVersion), VersionConflict> {
     let outer = VERSION_SCOPE.replace(Some(VersionScope {
         version: state,
+        has_state: state.is_some(),
         newest,
         mismatch: None,
     }));
@@ -126,6 +128,10 @@ pub(super) fn select(setting: Option<Setting>) -> Result<(), PlanError> {
     compat::set_planner_version(version.unwrap_or(compat::planner_version().min(newest)));
     record(compat::planner_version());
     Ok(())
+}
+
+pub(super) fn has_state() -> bool {
+    VERSION_SCOPE.get().is_some_and(|scope| scope.has_state)
 }
 
 fn state_version() -> Option<PlanVersion> {

@@ -6,27 +6,14 @@
 //!    must start again too, or be reloaded. The history of a stream is gone.
 //! 2. A node whose input *repeats* its earlier rows would count them twice, so it starts again.
 
-use std::collections::BTreeMap;
-
 use super::is_captured;
 use super::meaning::{Id, Meaning, Terms};
 use crate::batch::{Schema, SchemaRef};
 use crate::capabilities;
 use crate::changes;
 use crate::operators::upsert::StoredColumns;
+use crate::options::{self, Impact, Role};
 use crate::plan::{Kind, Node, Plan, Properties, SourceSpec, Step};
-
-/// The options that say which data a table has.
-const TABLE_IDENTITY: [&str; 8] = [
-    "connector",
-    "database",
-    "table",
-    "slot",
-    "publication",
-    "conversion",
-    "topic",
-    "path",
-];
 
 /// The part of a node in an update.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -195,9 +182,13 @@ impl<'a> Analysis<'a> {
             };
             analysis.fates.push(fate);
         }
-        // Each round but the last restarts at least one node.
-        while analysis.supply_needs() | analysis.follow_repetitions() {}
+        analysis.propagate_restarts();
         analysis
+    }
+
+    pub(super) fn propagate_restarts(&mut self) {
+        // Each round but the last restarts at least one node.
+        while self.supply_needs() | self.follow_repetitions() {}
     }
 
     pub(super) fn restarts(&self, index: usize) -> bool {
@@ -205,7 +196,7 @@ impl<'a> Analysis<'a> {
     }
 
     /// Returns true if the node had not been restarted yet.
-    fn restart(&mut self, index: usize, reason: impl FnOnce() -> String) -> bool {
+    pub(super) fn restart(&mut self, index: usize, reason: impl FnOnce() -> String) -> bool {
         let is_new = !self.restarts(index);
         self.fates[index].restart.get_or_insert_with(reason);
         is_new
@@ -222,10 +213,8 @@ impl<'a> Analysis<'a> {
         let is_unread = |name: &String| columns(before).all(|field| field.name() != name);
         let restart = if spec.primary_key.is_empty() {
             None
-        } else if let Some(option) = changed_option(&before.options, &spec.options, &TABLE_IDENTITY) {
+        } else if let Some((option, _)) = changed_options(before, spec).next() {
             Some(format!("the option `{option}` has changed"))
-        } else if is_captured(before) != is_captured(spec) {
-            Some("the option `bounded` has changed".to_owned())
         } else if let Some(field) = columns(spec).find(|field| is_captured(spec) && is_unread(field.name())) {
             Some(format!("column `{}` was not read before", field.name()))
         } else {
@@ -381,12 +370,18 @@ impl<'a> Analysis<'a> {
         (!self.restarts(index) && self.repeats[node.inputs[port]]).then_some(port)
     }
 
-    /// Returns true if a source can read its stored positions.
+    /// Returns true if a source continues at its stored positions.
     pub(super) fn has_positions(&self, index: usize) -> bool {
-        let before = self.fates[index].old.and_then(|old| self.old.source(old));
-        before.zip(self.new.source(index)).is_some_and(|(before, spec)| {
-            before.options.get("connector") == spec.options.get("connector") && is_captured(before) == is_captured(spec)
+        self.source_specs(index).is_some_and(|(before, spec)| {
+            before.options.get("connector") == spec.options.get("connector")
+                && is_captured(before) == is_captured(spec)
+                && changed_options(before, spec).all(|(_, impact)| impact != Impact::Start)
         })
+    }
+
+    /// The old and the new declaration of a source.
+    pub(super) fn source_specs(&self, index: usize) -> Option<(&'a SourceSpec, &'a SourceSpec)> {
+        self.old.source(self.fates[index].old?).zip(self.new.source(index))
     }
 }
 
@@ -397,13 +392,16 @@ impl Fate {
     }
 }
 
-/// Returns the first of the options `names` that differs.
-pub(super) fn changed_option(
-    old: &BTreeMap<String, String>,
-    new: &BTreeMap<String, String>,
-    names: &[&'static str],
-) -> Option<&'static str> {
-    names.iter().copied().find(|name| old.get(*name) != new.get(*name))
+/// Returns the changed options that may affect the rows that a source has read.
+pub(super) fn changed_options<'a>(old: &'a SourceSpec, new: &'a SourceSpec) -> impl Iterator<Item = (&'a str, Impact)> {
+    options::differences(Role::Source, &old.options, &new.options).filter(move |(_, impact)| match impact {
+        Impact::Harmless => false,
+        // These sources check at run time that their positions belong to the server's data.
+        Impact::Address => !is_captured(new) && !new.has_option("connector", "kafka"),
+        // A split that has ended is not opened again.
+        Impact::End => capabilities::has_end(&old.options),
+        Impact::Rows | Impact::Keys | Impact::Location | Impact::Start => true,
+    })
 }
 
 /// The meanings of a node's columns. Those of a join are the columns that it stores.

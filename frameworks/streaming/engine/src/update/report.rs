@@ -4,9 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::analysis::{Analysis, Class};
+use super::analysis::{Analysis, Class, changed_options};
 use super::is_captured;
 use super::sinks::Removal;
+use crate::options::Impact;
 use crate::plan::SourceSpec;
 
 /// The effects of an update on the sources, the steps with state, and the sinks of a job.
@@ -144,11 +145,7 @@ impl Analysis<'_> {
     fn verdict_if_continued(&self, index: usize) -> Option<Verdict> {
         let (action, reason) = match self.new.classes[index] {
             Class::Stateless => return None,
-            Class::Source if !self.has_positions(index) => {
-                let reason = "its connector has changed, so its read positions are dropped";
-                return Some((Action::StartEmpty, reason.to_owned(), true));
-            }
-            Class::Source => (Action::Keep, "it continues at its position"),
+            Class::Source => return self.source_verdict(index),
             _ if self.truncated_port(index).is_some() => {
                 (Action::Rebuild, "its table is reloaded; only changes pass on")
             }
@@ -156,6 +153,35 @@ impl Analysis<'_> {
             Class::Stateful | Class::Sink => (Action::Keep, "it is unchanged"),
         };
         Some((action, reason.to_owned(), false))
+    }
+
+    /// A stream cannot be read again, so a changed option that affects its rows needs consent.
+    fn source_verdict(&self, index: usize) -> Option<Verdict> {
+        let (before, spec) = self.source_specs(index)?;
+        if before.options.get("connector") != spec.options.get("connector") {
+            let reason = "its connector has changed, so its read positions are dropped";
+            return Some((Action::StartEmpty, reason.to_owned(), true));
+        }
+
+        let mut reasons = Vec::new();
+        for (option, impact) in changed_options(before, spec) {
+            let effect = match impact {
+                Impact::Start => "its read positions are dropped, and rows may be repeated or skipped",
+                Impact::Location | Impact::Address => "input that has moved is read again, and earlier rows stay",
+                Impact::End => "input that has ended may not be continued",
+                Impact::Rows | Impact::Keys | Impact::Harmless => "earlier rows stay as they were read",
+            };
+            reasons.push(format!("the option `{option}` has changed: {effect}"));
+        }
+        if reasons.is_empty() {
+            return Some((Action::Keep, "it continues at its position".to_owned(), false));
+        }
+        let action = if self.has_positions(index) {
+            Action::Keep
+        } else {
+            Action::StartEmpty
+        };
+        Some((action, reasons.join("; "), true))
     }
 
     fn sink_verdict(&self, index: usize, reason: &str) -> Verdict {

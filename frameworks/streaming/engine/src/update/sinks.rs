@@ -1,26 +1,20 @@
 //! Decides how an update affects a sink, and how the rows of its old query are removed from it.
 
-use super::analysis::{Analysis, Class, Fate, Side, changed_option};
+use super::analysis::{Analysis, Class, Fate, Side};
 use super::meaning::Id;
 use crate::capabilities::{self, ChangelogMode};
 use crate::dataflow::FormerSink;
 use crate::expr::is_widening;
 use crate::key;
+use crate::options::{self, Impact, Role};
 use crate::plan::{Kind, Node, SinkSpec, UpdateMode};
 
 /// The options that name a sink's target.
-const TARGET: [&str; 6] = ["connector", "database", "table", "topic", "path", "url"];
+const TARGET: &[Impact] = &[Impact::Location];
 /// The options that determine a sink's records.
-const RECORDS: [&str; 6] = [
-    "key",
-    "operation",
-    "format",
-    "key_format",
-    "key_prefix",
-    "value_columns",
-];
+const RECORDS: &[Impact] = &[Impact::Rows, Impact::Keys];
 /// The options that may or may not lead to another target.
-const ADDRESS: [&str; 3] = ["host", "port", "brokers"];
+const ADDRESS: &[Impact] = &[Impact::Address];
 
 /// The way in which the rows of the old query leave a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,8 +108,8 @@ impl Analysis<'_> {
         };
         let before = self.old.sink(old);
         let has_replayable_inputs = !self.new.replayable_inputs(index).is_empty();
-        let address = changed_option(&before.options, &spec.options, &ADDRESS);
-        let option = changed_option(&before.options, &spec.options, &[&TARGET[..], &RECORDS].concat());
+        let address = changed_option(before, spec, ADDRESS);
+        let option = changed_option(before, spec, TARGET).or_else(|| changed_option(before, spec, RECORDS));
         let restart = if let Some(option) = option.or(address.filter(|_| has_replayable_inputs)) {
             Some(format!("the option `{option}` has changed"))
         } else if !has_same_columns(before, spec) {
@@ -153,7 +147,7 @@ impl Analysis<'_> {
         let is_namesake = |new: &usize| self.new.nodes[*new].name == self.old.nodes[old].name;
         let reads_handles = |new: &usize| {
             let (before, now) = (&self.old.sink(old).options, &self.new.sink(*new).options);
-            changed_option(before, now, &["connector"]).is_none()
+            before.get("connector") == now.get("connector")
                 && capabilities::is_in_s3(before) == capabilities::is_in_s3(now)
         };
         (0..self.fates.len())
@@ -191,17 +185,17 @@ impl Analysis<'_> {
     fn is_same_place(&self, old: usize, index: usize) -> bool {
         self.old.classes[old] == Class::Sink
             && self.has_same_target(old, index)
-            && changed_option(&self.old.sink(old).options, &self.new.sink(index).options, &ADDRESS).is_none()
+            && changed_option(self.old.sink(old), self.new.sink(index), ADDRESS).is_none()
     }
 
     fn has_same_target(&self, old: usize, index: usize) -> bool {
-        changed_option(&self.old.sink(old).options, &self.new.sink(index).options, &TARGET).is_none()
+        changed_option(self.old.sink(old), self.new.sink(index), TARGET).is_none()
     }
 
     fn has_same_records(&self, old: usize, index: usize) -> bool {
         let (before, spec) = (self.old.sink(old), self.new.sink(index));
         self.has_same_target(old, index)
-            && changed_option(&before.options, &spec.options, &RECORDS).is_none()
+            && changed_option(before, spec, RECORDS).is_none()
             && has_same_columns(before, spec)
     }
 
@@ -234,7 +228,7 @@ impl Analysis<'_> {
                 .then_some(position)
         };
         let old_key: Option<Vec<usize>> = new_key.iter().map(old_column).collect();
-        let has_same_bytes = changed_option(&before.options, &spec.options, &RECORDS).is_none();
+        let has_same_bytes = changed_option(before, spec, &[Impact::Keys]).is_none();
         let Some(old_key) = old_key.filter(|_| is_table || has_same_bytes) else {
             return Removal::Impossible("its key has changed, so the rows with the old keys stay");
         };
@@ -285,6 +279,12 @@ impl Analysis<'_> {
             Removal::Needless | Removal::Keys { .. } | Removal::Difference => None,
         }
     }
+}
+
+/// Returns the first changed option that has one of these impacts.
+fn changed_option<'a>(old: &'a SinkSpec, new: &'a SinkSpec, impacts: &[Impact]) -> Option<&'a str> {
+    options::differences(Role::Sink, &old.options, &new.options)
+        .find_map(|(name, impact)| impacts.contains(&impact).then_some(name))
 }
 
 fn mode(spec: &SinkSpec) -> ChangelogMode {

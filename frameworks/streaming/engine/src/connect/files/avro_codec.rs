@@ -10,6 +10,7 @@ use ruzstd::encoding::CompressionLevel;
 
 use crate::connect::{OptionError, Options};
 use crate::format::{BATCH_BYTES_MAX, DecodeError};
+use crate::options::table;
 
 /// The maximum size of a block, compressed or not.
 pub(super) const BLOCK_BYTES_MAX: usize = BATCH_BYTES_MAX;
@@ -25,13 +26,12 @@ pub(super) enum Codec {
 impl Codec {
     /// Parses the sink option `compression`. Its default is the codec that every Avro library must support.
     pub(super) fn parse(options: &mut Options) -> Result<Codec, OptionError> {
-        let choices = [
-            ("none", Codec::Null),
-            ("deflate", Codec::Deflate),
-            ("snappy", Codec::Snappy),
-            ("zstd", Codec::Zstandard),
-        ];
-        Ok(options.choice("compression", &choices)?.unwrap_or(Codec::Deflate))
+        Ok(match options.string(table::file_sink::COMPRESSION)?.as_str() {
+            "deflate" => Codec::Deflate,
+            "snappy" => Codec::Snappy,
+            "zstd" => Codec::Zstandard,
+            _ => Codec::Null,
+        })
     }
 
     /// The value of `avro.codec` in a file's header.

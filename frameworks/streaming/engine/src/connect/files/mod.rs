@@ -51,12 +51,13 @@ use super::{ConnectError, OptionError, Options, SinkFactory, SourceFactory};
 use crate::batch::SchemaRef;
 use crate::capabilities::S3_SCHEME;
 use crate::format::Columns;
+use crate::options::table;
 
 #[cfg(not(feature = "s3"))]
 const WITHOUT_S3: &str = "a local path: this program was built without the feature s3";
 
 pub(super) fn parse_source(columns: &Columns, options: &mut Options) -> Result<Box<dyn SourceFactory>, OptionError> {
-    let path = options.required("path", "the path of a file, or a pattern with * ? and **")?;
+    let path = options.string(table::file_source::PATH)?;
     let directory = Path::new(&path).parent().unwrap_or(Path::new(""));
     let decoder = FileDecoder::parse(&columns.in_pattern(directory), options)?;
     match path.starts_with(S3_SCHEME) {
@@ -69,7 +70,7 @@ pub(super) fn parse_source(columns: &Columns, options: &mut Options) -> Result<B
 }
 
 pub(super) fn parse_sink(schema: &SchemaRef, options: &mut Options) -> Result<Box<dyn SinkFactory>, OptionError> {
-    let path = options.required("path", sink::PATH_EXPECTED)?;
+    let path = options.string(table::file_sink::PATH)?;
     let format = SinkFormat::parse(schema, options)?;
     match path.starts_with(S3_SCHEME) {
         #[cfg(feature = "s3")]

@@ -9,6 +9,7 @@ use arrow_select::take::take_record_batch;
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::connect::{OptionError, Options};
 use crate::format::HIVE_NULL;
+use crate::options::table;
 
 /// An escaped name or value is cut off at this length.
 const ESCAPED_BYTES_MAX: usize = 100;
@@ -49,8 +50,10 @@ impl Partitions {
         parquet_schema: Option<&mut SchemaRef>,
         options: &mut Options,
     ) -> Result<Partitions, OptionError> {
-        let indices = options.columns("partition_by", schema)?.unwrap_or_default();
-        let is_hive = options.choice("partition_layout", &[("hive", true), ("legacy", false)])? == Some(true);
+        let indices = options
+            .columns(table::file_sink::PARTITION_BY, schema)?
+            .unwrap_or_default();
+        let is_hive = options.string(table::file_sink::PARTITION_LAYOUT)? == "hive";
         let with_name = |index: &usize| (*index, schema.field(*index).name().clone());
         let mut partitions = Partitions {
             columns: indices.iter().map(with_name).collect(),

@@ -23,8 +23,7 @@ use super::staged::{HandleEntry, StagedFile, io_error, read_handle, sync_directo
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
 use crate::modes::Mode;
-
-pub(super) const PATH_EXPECTED: &str = "the absolute path of a directory, or s3://BUCKET/PREFIX";
+use crate::options::table;
 
 /// A Parquet file is built in memory, and rolled at this size.
 const PARQUET_BYTES_MAX: u64 = 32 << 20;
@@ -52,19 +51,19 @@ impl SinkConfig {
     ) -> Result<SinkConfig, OptionError> {
         let directory = PathBuf::from(path);
         if !directory.has_root() {
-            return Err(OptionError::new("path", PATH_EXPECTED));
+            return Err(table::file_sink::PATH.invalid());
         }
-        let roll_bytes = options.parsed("roll_bytes", "a number of bytes")?.unwrap_or(128 << 20);
+        let roll_bytes: u64 = options.value(table::file_sink::ROLL_BYTES)?;
         let (roll_ms, roll_bytes) = match format {
-            SinkFormat::Parquet(_) => (None, roll_bytes.min(PARQUET_BYTES_MAX)),
-            SinkFormat::Appending(..) => (options.parsed("roll_ms", "a number of milliseconds")?, roll_bytes),
+            SinkFormat::Parquet(_) => (0, roll_bytes.min(PARQUET_BYTES_MAX)),
+            SinkFormat::Appending(..) => (options.value(table::file_sink::ROLL_MS)?, roll_bytes),
         };
-        let mode = options.text("mode");
+        let mode: Option<String> = options.optional(table::file_sink::MODE)?;
         Ok(SinkConfig {
             directory,
             partitions: Partitions::parse(schema, Escaping::Ascii, format.parquet_schema(), options)?,
             format,
-            roll_after: Duration::from_millis(roll_ms.unwrap_or(0)),
+            roll_after: Duration::from_millis(roll_ms),
             roll_bytes,
             mode: mode.map_or(Ok(DEFAULT_MODE), |text| parse_mode(&text))?,
         })

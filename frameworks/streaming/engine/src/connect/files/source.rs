@@ -25,6 +25,7 @@ use crate::connect::{
     ConnectError, Discovered, Growth, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory,
     Split, probe,
 };
+use crate::options::table;
 
 /// The pause after a directory listing, as a multiple of the time that the listing took. Listing thus takes at most 2 %
 /// of the time.
@@ -49,7 +50,7 @@ impl SourceConfig {
             pattern: Pattern::parse(&path).map_err(|expected| OptionError::new("path", expected))?,
             path,
             decoder,
-            bounded: options.flag("bounded", false)?,
+            bounded: options.value(table::file_source::BOUNDED)?,
         })
     }
 }
@@ -68,7 +69,6 @@ impl SourceFactory for SourceConfig {
             missing: None,
             compressed: CompressedLogs::default(),
             copies: CopyTracker::default(),
-            last_warning: String::new(),
         }))
     }
 
@@ -128,7 +128,6 @@ struct FileSource {
     missing: Option<String>,
     compressed: CompressedLogs,
     copies: CopyTracker,
-    last_warning: String,
 }
 
 impl Source for FileSource {
@@ -165,6 +164,10 @@ impl Source for FileSource {
 
     fn listed_at(&self) -> Option<Instant> {
         Some(self.listed_at)
+    }
+
+    fn has_listed_since(&mut self, time: Instant) -> bool {
+        self.listed_at >= time
     }
 
     fn growth(&self, split: &str) -> Growth {
@@ -247,6 +250,7 @@ impl FileSource {
                 Ok(true) | Err(_) => drop(paths_by_split.insert(split, path.clone())),
             }
         }
+        let mut unreadable = None;
         if let Some(error) = error {
             // An unbounded source follows the files that it can list. A bounded one needs all of them.
             if self.config.bounded || paths_by_split.is_empty() {
@@ -255,15 +259,10 @@ impl FileSource {
                     error,
                 ));
             }
-            let error = error.to_string();
-            if self.last_warning != error {
-                tracing::warn!(
-                    path = self.config.path,
-                    error,
-                    "failed to list some directories of a file source"
-                );
-                self.last_warning = error;
-            }
+            unreadable = Some(format!(
+                "failed to list a part of {}, whose files are not read: {error}",
+                self.config.path
+            ));
         }
         let root = self.config.pattern.directory();
         self.missing = match paths_by_split.is_empty() {
@@ -271,7 +270,7 @@ impl FileSource {
             true if !self.config.bounded && !root.is_dir() => {
                 Some(format!("directory {} no longer exists", root.display()))
             }
-            _ => None,
+            _ => unreadable,
         };
         let restored = self.restored_splits.iter();
         let unlisted = restored.filter(|split| !paths_by_split.contains_key(*split));

@@ -5,7 +5,6 @@
 //! & 0xffff`, and `price = 1 + ((h >> 40) & 0xfffff)`. Row `i` of a split (one of the generator's parallel partitions)
 //! has `ts = i * splits / 100` milliseconds. The column `emitted` holds the time at which the row was generated.
 
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, TimestampMillisecondArray};
@@ -15,8 +14,7 @@ use super::RowGenerator;
 use super::numbers::{Modulus, RowNumbers};
 use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIMESTAMP_MICROS};
 use crate::connect::{OptionError, Options};
-
-const DEFAULT_KEYS: u64 = 10_000;
+use crate::options::table;
 
 #[derive(Debug, Clone, Copy)]
 enum Column {
@@ -36,9 +34,7 @@ pub(super) struct Bids {
 
 impl Bids {
     pub(super) fn parse(schema: &SchemaRef, splits: u64, options: &mut Options) -> Result<Bids, OptionError> {
-        let keys = options
-            .parsed("keys", "a positive integer")?
-            .map_or(DEFAULT_KEYS, NonZeroU64::get);
+        let keys = options.value(table::generator::KEYS)?;
         let columns = schema
             .fields()
             .iter()

@@ -14,6 +14,7 @@ use super::RowGenerator;
 use super::numbers::{RowNumbers, RowRng};
 use crate::batch::{DataType, EVENT_TIME, Field, SchemaRef, TIMESTAMP_MICROS};
 use crate::connect::{OptionError, Options};
+use crate::options::table;
 use crate::timestamp;
 
 #[derive(Debug, Clone)]
@@ -41,7 +42,7 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn parse(schema: &SchemaRef, default_kind: &str, options: &mut Options) -> Result<Fields, OptionError> {
-        let mut field_options = FieldOptions(options.prefixed("fields."));
+        let mut field_options = FieldOptions(options.prefixed(table::generator::FIELDS.name));
         let columns = schema
             .fields()
             .iter()

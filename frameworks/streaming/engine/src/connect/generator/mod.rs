@@ -19,6 +19,7 @@ use super::{
     ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
 };
 use crate::batch::{SchemaRef, TIMESTAMP_MICROS, batch_with_rows};
+use crate::options::table;
 use crate::timestamp;
 
 /// Generates the columns for a range of row numbers.
@@ -37,21 +38,16 @@ pub(super) struct Config {
 
 impl Config {
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Config, OptionError> {
-        let rows = options.parsed("rows", "a non-negative integer")?;
-        let splits: u64 = options.parsed("splits", "a positive integer")?.unwrap_or(1);
-        if !(1..=4_096).contains(&splits) {
-            return Err(OptionError::new("splits", "an integer from 1 to 4096"));
-        }
-        let rate = options.parsed("rate", "rows per second")?;
+        let rows = options.optional(table::generator::ROWS)?;
+        let splits = options.value(table::generator::SPLITS)?;
+        let rate = options.optional(table::generator::RATE)?;
         if rate.is_some_and(|rate: f64| !(rate > 0.0 && rate.is_finite())) {
-            return Err(OptionError::new("rate", "a positive number of rows per second"));
+            return Err(table::generator::RATE.invalid());
         }
-        let generator: Arc<dyn RowGenerator> = match options.text("kind").as_deref() {
-            Some("bids") => Arc::new(bids::Bids::parse(schema, splits, options)?),
-            Some("nexmark") => Arc::new(nexmark::Nexmark::parse(schema, options)?),
-            None | Some("random") => Arc::new(fields::Fields::parse(schema, "random", options)?),
-            Some("sequence") => Arc::new(fields::Fields::parse(schema, "sequence", options)?),
-            Some(_) => return Err(OptionError::new("kind", "one of bids, nexmark, random, sequence")),
+        let generator: Arc<dyn RowGenerator> = match options.string(table::generator::KIND)?.as_str() {
+            "bids" => Arc::new(bids::Bids::parse(schema, splits, options)?),
+            "nexmark" => Arc::new(nexmark::Nexmark::parse(schema, options)?),
+            kind => Arc::new(fields::Fields::parse(schema, kind, options)?),
         };
         Ok(Config {
             schema: schema.clone(),

@@ -4,7 +4,6 @@
 //! between tables are consistent across workers. Half of the bids are for a hot auction, three quarters are by a hot
 //! bidder, and three quarters of the auctions have a hot seller.
 
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, StringArray, TimestampMillisecondArray};
@@ -13,6 +12,7 @@ use super::RowGenerator;
 use super::numbers::{RowNumbers, RowRng};
 use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIMESTAMP_MICROS};
 use crate::connect::{OptionError, Options};
+use crate::options::table;
 
 const PERSONS: u64 = 1;
 const AUCTIONS: u64 = 3;
@@ -32,8 +32,6 @@ const CHANNELS: u64 = 10_000;
 
 /// 15 July 2015, in milliseconds since the Unix epoch.
 const START_MS: i64 = 1_436_918_400_000;
-/// Events per second of event time.
-const EVENT_RATE: u64 = 10_000;
 
 const CITIES: [(&str, &str); 10] = [
     ("Phoenix", "AZ"),
@@ -84,17 +82,12 @@ pub(super) struct Nexmark {
 
 impl Nexmark {
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Nexmark, OptionError> {
-        let tables = [
-            ("bid", Table::Bid),
-            ("auction", Table::Auction),
-            ("person", Table::Person),
-        ];
-        let table = options.choice("table", &tables)?;
-        let table = table.ok_or_else(|| OptionError::new("table", "one of bid, auction, person"))?;
-        let expected = "a positive integer: the number of events per second of event time";
-        let event_rate = options
-            .parsed("event_rate", expected)?
-            .map_or(EVENT_RATE, NonZeroU64::get);
+        let table = match options.string(table::generator::TABLE)?.as_str() {
+            "bid" => Table::Bid,
+            "auction" => Table::Auction,
+            _ => Table::Person,
+        };
+        let event_rate = options.value(table::generator::EVENT_RATE)?;
         let column = |field: &Arc<crate::batch::Field>| column(table, field.name(), field.data_type());
         Ok(Nexmark {
             table,

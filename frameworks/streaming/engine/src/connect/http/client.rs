@@ -16,15 +16,15 @@ use crate::connect::retry::{BACKOFF_MAX, BACKOFF_MIN, Failure};
 use crate::connect::secret::Secret;
 use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options, probe};
+use crate::options::table;
 
-pub(super) const URL_SYNTAX: &str = "http://HOST:PORT/PATH or https://HOST:PORT/PATH";
 const HEADER_SYNTAX: &str = "a valid HTTP header name and value";
 
 /// Parses the option `url`.
 pub(super) fn parse_url(text: &str) -> Result<Uri, OptionError> {
     let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https"));
     let url = text.parse().ok().filter(is_http);
-    let url: Uri = url.ok_or_else(|| OptionError::new("url", URL_SYNTAX))?;
+    let url: Uri = url.ok_or_else(|| table::http::URL.invalid())?;
     if authority(&url).contains('@') {
         let expected = "a URL without a user name or password; use headers_env.authorization";
         return Err(OptionError::new("url", expected));
@@ -51,7 +51,7 @@ pub(super) struct ClientConfig {
 impl ClientConfig {
     /// Takes `timeout_ms`, and the header and TLS options.
     pub(super) fn parse(url: &Uri, options: &mut Options) -> Result<ClientConfig, OptionError> {
-        let tls = Tls::parse_files(options)?;
+        let tls = Tls::parse_files(options, Tls::FILES)?;
         let is_https = url.scheme_str() == Some("https");
         if tls.has_files() && !is_https {
             return Err(OptionError::new("url", "an https URL, because tls options are set"));
@@ -95,18 +95,18 @@ impl ClientConfig {
 /// Takes `headers.NAME`, `headers_file.NAME` and `headers_env.NAME`.
 fn parse_headers(options: &mut Options) -> Result<Vec<(HeaderName, Secret)>, OptionError> {
     let file = |path| Secret::File {
-        option: "headers_file",
+        option: "headers_file".to_owned(),
         path,
     };
     let variable = |name| Secret::Variable {
-        option: "headers_env",
+        option: "headers_env".to_owned(),
         name,
     };
     type Source = fn(String) -> Secret;
     let sources: [(&str, Source); 3] = [
-        ("headers.", Secret::Literal),
-        ("headers_file.", file),
-        ("headers_env.", variable),
+        (table::http::HEADERS.name, Secret::Literal),
+        (table::http::HEADERS_FILE.name, file),
+        (table::http::HEADERS_ENV.name, variable),
     ];
     let mut headers: Vec<(HeaderName, Secret)> = Vec::new();
     for (prefix, source) in sources {

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::client::{ClientConfig, HttpClient, ResponsePolicy, URL_SYNTAX, origin};
+use super::client::{ClientConfig, HttpClient, ResponsePolicy, origin};
 use super::url_template::UrlTemplate;
 use crate::batch::{RecordBatch, row_text};
 use crate::connect::lookup::{Backend, BackendConfig, Limits, LookupColumns, LookupResult};
@@ -17,9 +17,9 @@ use crate::encoding::cells::{Cell, cells};
 use crate::encoding::json_write;
 use crate::encoding::text::Timestamps;
 use crate::format::{Batcher, Decoding, Encoding, Records};
+use crate::options::table;
 use crate::read_result::DecodeError;
 
-const CONCURRENCY_MAX: usize = 1_024;
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The error statuses that concern one key, so that a retry would not help.
 const NON_RETRIABLE_STATUSES: &[StatusCode] = &[
@@ -49,21 +49,19 @@ struct Codec {
 
 impl LookupConfig {
     pub(in crate::connect) fn parse(columns: &LookupColumns, options: &mut Options) -> Result<Self, OptionError> {
-        let mut url = UrlTemplate::parse(&options.required("url", URL_SYNTAX)?, &columns.keys)?;
-        let is_post = options.choice("method", &[("GET", false), ("POST", true)])? == Some(true);
+        let mut url = UrlTemplate::parse(&options.string(table::http::URL)?, &columns.keys)?;
+        let is_post = options.string(table::lookup::METHOD)? == "POST";
         if !is_post {
             url.append_missing(&columns.keys);
         }
-        let expected = format!("a number of requests from 1 to {CONCURRENCY_MAX}");
-        let concurrency = options.in_range("concurrency", 1..=CONCURRENCY_MAX, &expected)?;
-        options.choice("format", &[("json", ())])?;
+        options.choice(table::formats::FORMAT.name, &[("json", ())])?;
         // Requests and responses share the option `timestamps`.
-        let timestamps = options.clone().text("timestamps");
+        let timestamps = options.clone().text(table::formats::TIMESTAMPS.name);
         let mut key_options = Options::new(timestamps.map(|unit| ("timestamps".to_owned(), unit)));
         let body = Encoding::parse(&columns.keys, &mut key_options.clone())?;
         Ok(LookupConfig {
             client: ClientConfig::parse(&url.base, options)?,
-            concurrency: concurrency.unwrap_or(16),
+            concurrency: options.value(table::lookup::CONCURRENCY)?,
             codec: Codec {
                 url,
                 timestamps: Timestamps::parse(&mut key_options)?,

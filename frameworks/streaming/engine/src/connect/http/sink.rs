@@ -13,7 +13,7 @@ use hyper::{Method, Request, StatusCode, Uri};
 use parking_lot::Mutex;
 use proffer_errors::with_causes;
 
-use super::client::{ClientConfig, HttpClient, ResponsePolicy, URL_SYNTAX, origin, parse_url};
+use super::client::{ClientConfig, HttpClient, ResponsePolicy, origin, parse_url};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
@@ -21,6 +21,7 @@ use crate::connect::retry::{Failure, retry};
 use crate::connect::{ConnectError, OptionError, Options, Rejected, Sink, SinkContext, SinkFactory};
 use crate::format::{DecodeError, Encoder, Encoding, Records};
 use crate::job_id;
+use crate::options::table;
 
 /// The statuses that reject the rows of a request. Other ones, such as 401 and 404, would reject any row. The body of a
 /// response is read only so that its connection can be reused.
@@ -43,7 +44,7 @@ pub(in crate::connect) struct SinkConfig {
 
 impl SinkConfig {
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
-        let url = parse_url(&without_user_info(options.required("url", URL_SYNTAX)?))?;
+        let url = parse_url(&without_user_info(options.string(table::http::URL)?))?;
         Ok(SinkConfig {
             encoding: Encoding::parse_lines(schema, options)?,
             client: ClientConfig::parse(&url, options)?,

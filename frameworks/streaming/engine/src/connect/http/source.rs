@@ -28,6 +28,7 @@ use crate::connect::{
     Waker,
 };
 use crate::format::{ArrayLines, Columns, Decoding, LinePosition, LineReader};
+use crate::options::table;
 
 const CONNECTIONS_MAX: usize = 1_024;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -49,20 +50,15 @@ pub(in crate::connect) struct SourceConfig {
 
 impl SourceConfig {
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
-        let address = Address::from_options(options)?;
-        let expected = "a number of bytes from 1 to 1073741824";
-        let mut bytes = |key| options.in_range::<usize>(key, 1..=1 << 30, expected);
-        let body_bytes_max = bytes("body_bytes_max")?.unwrap_or(16 << 20);
-        let queue_bytes_max = bytes("queue_bytes_max")?.unwrap_or(64 << 20).max(body_bytes_max);
-        let wait_ms = options.parsed("wait_ms", "a number of milliseconds")?;
+        let address = Address::from_options(options, table::http_source::ADDRESS)?;
+        let body_bytes_max: usize = options.value(table::http_source::BODY_BYTES_MAX)?;
+        let queue_bytes_max = body_bytes_max.max(options.value(table::http_source::QUEUE_BYTES_MAX)?);
         Ok(SourceConfig {
             address,
-            ack_on_commit: options
-                .choice("answer", &[("read", false), ("committed", true)])?
-                .unwrap_or(false),
+            ack_on_commit: options.string(table::http_source::ANSWER)? == "committed",
             body_bytes_max,
             queue_bytes_max,
-            queue_timeout: Duration::from_millis(wait_ms.unwrap_or(5_000)),
+            queue_timeout: Duration::from_millis(options.value(table::http_source::WAIT_MS)?),
             decoding: Decoding::parse_lines(columns, options)?,
         })
     }

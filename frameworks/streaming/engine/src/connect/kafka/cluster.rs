@@ -95,7 +95,8 @@ impl Cluster {
             // The client library rejects some certificates that other Kafka clients accept, so retry through a tunnel
             // with our own verifier.
             Some(tls @ Tls { ca: Some(_), .. }) if certificate_rejection(&error).is_some() => {
-                self.connect_through_tunnel(builder(None)?, Some(tls.client_config()?)).await
+                self.connect_through_tunnel(builder(None)?, Some(tls.client_config()?))
+                    .await
             }
             _ => Err(self.connect_error(error)),
         }
@@ -114,10 +115,15 @@ impl Cluster {
             None => None,
         };
         let tls = tls.transpose().map_err(|error| self.connect_error(error))?;
-        self.connect_through_tunnel(self.builder(None)?.request_timeout(REQUEST_TIMEOUT), tls).await
+        self.connect_through_tunnel(self.builder(None)?.request_timeout(REQUEST_TIMEOUT), tls)
+            .await
     }
 
-    async fn connect_through_tunnel(&self, builder: KafkaBuilder, tls: Option<ClientConfig>) -> Result<Client, ConnectError> {
+    async fn connect_through_tunnel(
+        &self,
+        builder: KafkaBuilder,
+        tls: Option<ClientConfig>,
+    ) -> Result<Client, ConnectError> {
         let tunnel = Tunnel::open(tls, CONNECT_TIMEOUT).await;
         let tunnel = tunnel
             .map_err(|error| ConnectError::retriable("failed to listen on loopback for the Kafka tunnel", error))?;
@@ -191,9 +197,15 @@ fn certificate_rejection(error: &KrafkaError) -> Option<String> {
 }
 
 fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>, OptionError> {
-    let mechanism = options.optional::<String>(table::kafka::SASL)?.map(|name| match name.as_str() { "plain" => SaslMechanism::Plain, "scram-sha-256" => SaslMechanism::Scram256, _ => SaslMechanism::Scram512, });
-let user = options.optional(table::kafka::SASL_USER)?;
-let secret = Secret::parse(options, table::kafka::SASL_PASSWORD)?;
+    let mechanism = options
+        .optional::<String>(table::kafka::SASL)?
+        .map(|name| match name.as_str() {
+            "plain" => SaslMechanism::Plain,
+            "scram-sha-256" => SaslMechanism::Scram256,
+            _ => SaslMechanism::Scram512,
+        });
+    let user = options.optional(table::kafka::SASL_USER)?;
+    let secret = Secret::parse(options, table::kafka::SASL_PASSWORD)?;
     match (mechanism, user, secret) {
         (Some(mechanism), Some(user), Some(secret)) => Ok(Some((mechanism, user, secret))),
         (None, None, None) => Ok(None),
@@ -226,5 +238,3 @@ pub(super) fn is_unknown_topic(error: &KrafkaError) -> bool {
 pub(super) fn skip_lost(options: &mut Options) -> Result<bool, OptionError> {
     Ok(options.string(table::kafka::LOST)? == "skip")
 }
-
-/// Parses a positive number of milliseconds.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::batch::{DataType, Schema, SchemaRef};
 use crate::connect::{OptionError, Options};
+use crate::options::table;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyFormat {
@@ -37,13 +38,20 @@ pub(super) struct KeyLayout {
 impl KeyLayout {
     /// Takes `key`. If it is set, also takes `key_format`, `key_prefix` and `value_columns`.
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Option<KeyLayout>, OptionError> {
-        let Some(columns) = options.columns("key", schema)? else {
+        let Some(columns) = options.columns(table::kafka::KEY, schema)? else {
             return Ok(None);
         };
-        let records = ["json", "csv", "avro", "protobuf"].map(|name| (name, KeyFormat::Record(name)));
-        let formats = [&[("text", KeyFormat::Text), ("raw", KeyFormat::Raw)][..], &records].concat();
-        let format = options.choice("key_format", &formats)?;
-        let prefix = options.text("key_prefix").unwrap_or_default();
+        let format = options
+            .optional::<String>(table::kafka::KEY_FORMAT)?
+            .map(|name| match name.as_str() {
+                "text" => KeyFormat::Text,
+                "raw" => KeyFormat::Raw,
+                "json" => KeyFormat::Record("json"),
+                "csv" => KeyFormat::Record("csv"),
+                "avro" => KeyFormat::Record("avro"),
+                _ => KeyFormat::Record("protobuf"),
+            });
+        let prefix = options.string(table::kafka::KEY_PREFIX)?;
         let field = |index: &usize| {
             let field = schema.field(*index);
             let name = field.name().strip_prefix(&prefix).filter(|name| !name.is_empty());
@@ -62,12 +70,11 @@ impl KeyLayout {
             }
             _ => {}
         }
-        let is_in_value = options.choice("value_columns", &[("all", true), ("except_key", false)])?;
         Ok(Some(KeyLayout {
             columns,
             fields: Arc::new(Schema::new(fields)),
             format,
-            is_in_value: is_in_value.unwrap_or(true),
+            is_in_value: options.string(table::kafka::VALUE_COLUMNS)? == "all",
         }))
     }
 

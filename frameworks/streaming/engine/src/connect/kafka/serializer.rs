@@ -12,6 +12,7 @@ use super::schema_registry::{Registration, Registry};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options};
 use crate::format::{Encoder, Encoding, Records};
+use crate::options::table;
 
 /// The options for keys and values.
 #[derive(Debug, Clone)]
@@ -65,9 +66,9 @@ impl SerializerConfig {
                 registry,
                 key: format!("{topic}-key"),
                 value: options
-                    .text("registry.subject")
+                    .optional(table::registry::SUBJECT)?
                     .unwrap_or_else(|| format!("{topic}-value")),
-                auto_register: options.flag("registry.register", true)?,
+                auto_register: options.value(table::registry::REGISTER)?,
             }),
             None => None,
         };

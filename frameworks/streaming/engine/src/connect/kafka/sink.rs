@@ -8,17 +8,16 @@ use arrow_array::Int8Array;
 use arrow_select::filter::filter_record_batch;
 use krafka::Compression;
 
-use super::cluster::{Cluster, duration, skip_lost};
+use super::cluster::{Cluster, skip_lost};
 use super::serializer::{Serializer, SerializerConfig};
 use super::topic_limits::TopicLimits;
 use super::transactions::{PreparedTransaction, TransactionConfig};
 use super::writer::{KeyValue, Settings, WriterHandle};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory};
+use crate::options::table;
 use crate::{changes, job_id};
 
-/// The default of the brokers' `transaction.max.timeout.ms`.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a commit call blocks: briefly while the job runs, and longer during a restore.
 const COMMIT_POLL_TIMEOUT: Duration = Duration::from_millis(20);
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,24 +37,20 @@ pub(in crate::connect) struct SinkConfig {
 
 impl SinkConfig {
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
-        let guarantees = [("exactly-once", true), ("at-least-once", false)];
-        let compressions = [
-            ("none", Compression::None),
-            ("gzip", Compression::Gzip),
-            ("lz4", Compression::Lz4),
-            ("snappy", Compression::Snappy),
-            ("zstd", Compression::Zstd),
-        ];
         let cluster = Cluster::parse(options)?;
-        let topic = options.required("topic", "the name of a topic")?;
+        let topic = options.string(table::kafka_sink::TOPIC)?;
         Ok(SinkConfig {
             cluster,
-            compression: options
-                .choice("compression", &compressions)?
-                .unwrap_or(Compression::None),
-            exactly_once: options.choice("guarantee", &guarantees)?.unwrap_or(true),
-            prefix: options.text("transactional_id").unwrap_or_else(|| "proffer".to_owned()),
-            timeout: duration("transaction_timeout_ms", options)?.unwrap_or(TRANSACTION_TIMEOUT),
+            compression: match options.string(table::kafka_sink::COMPRESSION)?.as_str() {
+                "gzip" => Compression::Gzip,
+                "lz4" => Compression::Lz4,
+                "snappy" => Compression::Snappy,
+                "zstd" => Compression::Zstd,
+                _ => Compression::None,
+            },
+            exactly_once: options.string(table::kafka_sink::GUARANTEE)? == "exactly-once",
+            prefix: options.string(table::kafka_sink::TRANSACTIONAL_ID)?,
+            timeout: Duration::from_millis(options.value(table::kafka_sink::TRANSACTION_TIMEOUT_MS)?),
             skip_lost: skip_lost(options)?,
             serializer: SerializerConfig::parse(schema, &topic, options)?,
             topic,

@@ -1,30 +1,29 @@
 //! The Kafka source. Each partition is a split (a unit of input that one worker reads), and each record becomes a row.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use std::time::Instant;
 use std::vec;
 
 use arrow_array::ArrayRef;
 use krafka::ConsumerRecord;
 use parking_lot::Mutex;
 
-use super::cluster::{Cluster, duration, skip_lost};
+use super::cluster::{Cluster, skip_lost};
 use super::key_decoder::{KeyDecoder, KeyDecoding};
 use super::key_layout::KeyLayout;
 use super::metadata_columns::ColumnLayout;
 use super::position::Position;
-use super::reader::{QueueHandle, QueuePoll, ReaderHandle, Settings, Start, Topics, parse_split};
+use super::reader::{QueueHandle, QueuePoll, ReaderHandle, Settings, Start, Topics, parse_split, seek};
 use super::schema_registry::{Registry, SchemaLookups};
 use crate::connect::{
-    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
-    probe,
+    ConnectError, Discovered, EndReason, OptionError, Options, Progress, ReadResult, Source, SourceContext,
+    SourceFactory, Split, probe,
 };
 use crate::expr::compile_regex;
 use crate::format::{Batcher, BinaryFormat, Columns, DecodeError, Decoding};
-
-const BUFFER_BYTES: usize = 32 << 20;
-const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+use crate::options::table;
 
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
@@ -46,25 +45,22 @@ impl SourceConfig {
         };
         let (layout, values) = ColumnLayout::new(columns, key.as_ref(), is_debezium)?;
         let key_needs_registry = key.as_ref().is_some_and(KeyLayout::needs_registry);
-        let expected = "a number of bytes, at least 65536";
-        let buffer_bytes = options.in_range("buffer_bytes", 65_536.., expected)?;
-        let isolation = [("read_committed", true), ("read_uncommitted", false)];
         let settings = Settings {
             cluster: Cluster::parse(options)?,
             topics: topics(options)?,
             start: start(options)?,
-            bounded: options.choice("end", &[("latest", true)])?.unwrap_or(false),
-            read_committed: options.choice("isolation", &isolation)?.unwrap_or(true),
-            discovery_interval: duration("look_ms", options)?.unwrap_or(DISCOVERY_INTERVAL),
-            buffer_bytes: buffer_bytes.unwrap_or(BUFFER_BYTES),
+            bounded: options.optional::<String>(table::kafka_source::END)?.is_some(),
+            read_committed: options.string(table::kafka_source::ISOLATION)? == "read_committed",
+            discovery_interval: Duration::from_millis(options.value(table::kafka_source::LOOK_MS)?),
+            buffer_bytes: options.value(table::kafka_source::BUFFER_BYTES)?,
             skip_lost: skip_lost(options)?,
-            group: options.text("group"),
+            group: options.optional(table::kafka_source::GROUP)?,
             uses_timestamps: layout.uses_timestamps(),
         };
         let (decoding, registry) = match Registry::parse(options)? {
             Some(registry) => {
-                let rejects_unknown = options.choice("registry.unknown_id", &[("wait", false), ("reject", true)])?;
-                let registry = (registry, rejects_unknown.unwrap_or(false));
+                let rejects_unknown = options.string(table::registry::UNKNOWN_ID)? == "reject";
+                let registry = (registry, rejects_unknown);
                 let is_binary = options.is("format", "avro") || options.is("format", "protobuf");
                 match key_needs_registry && !is_binary {
                     true => (Decoding::parse(&values, options)?, Some(registry)),
@@ -103,7 +99,9 @@ impl SourceFactory for SourceConfig {
         let lookups = |(registry, rejects_unknown)| Arc::new(Mutex::new(SchemaLookups::new(registry, rejects_unknown)));
         let reader = ReaderHandle::start(self.settings.clone(), context.waker.clone())?;
         Ok(Box::new(KafkaSource {
-            initial_splits: reader.splits(),
+            initial_splits: reader.listing().splits,
+            listed_at: None,
+            missing: None,
             reader,
             schemas: self.registry.take().map(lookups),
             config: *self,
@@ -120,35 +118,33 @@ impl SourceFactory for SourceConfig {
 const TOPIC_PATTERN_BYTES_MAX: usize = 10 << 20;
 
 fn topics(options: &mut Options) -> Result<Topics, OptionError> {
-    let expected = "the names of one or more topics, separated by commas; or topic_pattern";
-    match (options.text("topic"), options.text("topic_pattern")) {
+    let names: Option<String> = options.optional(table::kafka_source::TOPIC)?;
+    let pattern: Option<String> = options.optional(table::kafka_source::TOPIC_PATTERN)?;
+    match (names, pattern) {
         (Some(names), None) => {
             let names: BTreeSet<_> = names.split(',').map(|name| name.trim().to_owned()).collect();
             match names.iter().any(String::is_empty) {
-                true => Err(OptionError::new("topic", expected)),
+                true => Err(table::kafka_source::TOPIC.invalid()),
                 false => Ok(Topics::Named(names.into_iter().collect())),
             }
         }
         (None, Some(pattern)) => compile_regex(&format!("^(?:{pattern})$"), TOPIC_PATTERN_BYTES_MAX)
             .map(Topics::Matching)
-            .map_err(|_| OptionError::new("topic_pattern", "a regular expression")),
-        _ => Err(OptionError::new("topic", expected)),
+            .map_err(|_| table::kafka_source::TOPIC_PATTERN.invalid()),
+        _ => Err(table::kafka_source::TOPIC.invalid()),
     }
 }
 
 fn start(options: &mut Options) -> Result<Start, OptionError> {
-    let text = match options.text("start").as_deref() {
-        None | Some("earliest") => return Ok(Start::Earliest),
-        Some("latest") => return Ok(Start::Latest),
-        Some(time) => time.to_owned(),
+    let text = match options.string(table::kafka_source::START)?.as_str() {
+        "earliest" => return Ok(Start::Earliest),
+        "latest" => return Ok(Start::Latest),
+        time => time.to_owned(),
     };
     let time = || arrow_cast::parse::string_to_timestamp_nanos(&text).map(|nanos| nanos.div_euclid(1_000_000));
     match text.parse().or_else(|_| time()) {
         Ok(time) if time >= 0 => Ok(Start::At(time)),
-        _ => Err(OptionError::new(
-            "start",
-            "earliest, latest, or a time such as 2026-03-01T12:00:00Z",
-        )),
+        _ => Err(table::kafka_source::START.invalid()),
     }
 }
 
@@ -160,11 +156,18 @@ struct KafkaSource {
     schemas: Option<Arc<Mutex<SchemaLookups>>>,
     /// The partitions that existed when this worker started.
     initial_splits: BTreeSet<String>,
-    /// This worker's partitions with restored positions; `None` for a new job.
+    /// The start of the listing that `discover` last returned, and its message about a missing topic.
+    listed_at: Option<Instant>,
+    missing: Option<String>,
+    /// This worker's restored partitions that are not open yet; `None` for a new job.
     restored_splits: Option<BTreeSet<String>>,
 }
 
 impl Source for KafkaSource {
+    fn seek(&mut self, splits: &[&str], to: &str) -> Result<BTreeMap<String, Vec<u8>>, ConnectError> {
+        seek(&self.config.settings, splits, to)
+    }
+
     fn begun(&mut self, splits: &[&str]) {
         let topics = &self.config.settings.topics;
         let is_subscribed = |split: &&str| parse_split(split).is_some_and(|(topic, _)| topics.contains(topic));
@@ -173,9 +176,17 @@ impl Source for KafkaSource {
     }
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
-        let mut splits = match self.config.settings.bounded {
-            true => self.initial_splits.clone(),
-            false => self.reader.splits(),
+        let listing = self.reader.listing();
+        if let Some(error) = listing.error {
+            self.reader.request_listing();
+            return Err(ConnectError::retriable_msg(error));
+        }
+        self.listed_at = listing.started_at;
+        self.missing = listing.missing;
+        let mut splits = if self.config.settings.bounded {
+            self.initial_splits.clone()
+        } else {
+            listing.splits
         };
         // Keep restored partitions, so that opening one that no longer exists reports an error.
         splits.extend(self.restored_splits.iter().flatten().cloned());
@@ -187,6 +198,18 @@ impl Source for KafkaSource {
 
     fn prepare_last_look(&mut self) -> bool {
         self.reader.is_final_discovery_done()
+    }
+
+    fn missing(&self) -> Option<String> {
+        self.missing.clone()
+    }
+
+    fn has_listed_since(&mut self, time: Instant) -> bool {
+        let has_listed = self.listed_at >= Some(time);
+        if !has_listed {
+            self.reader.request_listing();
+        }
+        has_listed
     }
 
     fn describe(&self, split: &str) -> String {
@@ -201,6 +224,9 @@ impl Source for KafkaSource {
             Start::Latest if !existing.contains(split) => Start::Earliest,
             start => start,
         };
+        if let Some(restored) = &mut self.restored_splits {
+            restored.remove(split);
+        }
         Ok(Box::new(KafkaSplit {
             queue: self.reader.open(split, position, start),
             split: split.to_owned(),
@@ -213,6 +239,7 @@ impl Source for KafkaSource {
             records: Vec::new().into_iter(),
             position,
             is_draining: false,
+            end_reason: EndReason::drained_if(!self.config.settings.bounded),
         }))
     }
 }
@@ -236,6 +263,7 @@ struct KafkaSplit {
     position: Option<Position>,
     /// True if the job is draining.
     is_draining: bool,
+    end_reason: EndReason,
 }
 
 impl Split for KafkaSplit {
@@ -260,6 +288,7 @@ impl Split for KafkaSplit {
                     Ok(Progress::Waiting) if self.is_draining => {}
                     Ok(other) => progress = other,
                     Err(error) if count == 0 => return Err(error),
+                    Err(_) if self.is_draining => {}
                     Err(_) => progress = Progress::Waiting,
                 }
                 break;
@@ -307,6 +336,14 @@ impl Split for KafkaSplit {
 
     fn position(&self) -> Vec<u8> {
         self.position.map_or_else(Vec::new, Position::to_bytes)
+    }
+
+    fn offset(&self) -> Option<u64> {
+        self.position?.next.try_into().ok()
+    }
+
+    fn end_reason(&self) -> EndReason {
+        self.end_reason
     }
 
     fn committed(&mut self, position: &[u8]) {
@@ -420,6 +457,10 @@ impl KafkaSplit {
                 self.unknown_ids.clear();
                 self.position = Some(chunk.position);
                 Ok(Progress::More)
+            }
+            QueuePoll::Vanished => {
+                self.end_reason = EndReason::Vanished;
+                Ok(Progress::End)
             }
             QueuePoll::Empty(position) => {
                 self.position = position.or(self.position);

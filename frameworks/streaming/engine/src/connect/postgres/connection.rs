@@ -16,10 +16,12 @@ use tokio_postgres::error::DbError;
 use tokio_postgres::{Client, NoTls};
 use tokio_rustls::TlsConnector;
 
+use super::ca_verifier::{CaVerifier, is_name_refused};
 use crate::connect::network::Stream;
-use crate::connect::secret::{Secret, secret_options};
+use crate::connect::secret::Secret;
 use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options};
+use crate::options::{OptionSpec, table};
 use crate::platform;
 
 /// The timeout for connecting, including the TLS handshake, and again for authenticating.
@@ -43,25 +45,31 @@ pub(super) struct Database {
     pub(super) user: String,
     password: Option<Secret>,
     tls: Option<Tls>,
+    /// False if any certificate from `tls.ca` identifies the server.
+    verifies_name: bool,
 }
 
 impl Database {
     /// Takes `host`, `port`, `database`, `user`, and the password and TLS options.
     pub(super) fn parse(options: &mut Options) -> Result<Database, OptionError> {
-        let expected = "a host name, an IP address or the directory of a Unix socket";
-        let host = options.required("host", expected)?;
+        let host = options.string(table::postgres::HOST)?;
         let is_socket = host.starts_with('/');
         if !is_socket && ServerName::try_from(host.as_str()).is_err() {
-            return Err(OptionError::new("host", expected));
+            return Err(table::postgres::HOST.invalid());
         }
         let database = Database {
             host,
-            port: options.parsed("port", "a port number")?.unwrap_or(5432),
-            name: required_name(options, "database", "the name of a database")?,
-            user: required_name(options, "user", "the name of a role")?,
-            password: Secret::parse(options, secret_options!("password"))?,
+            port: options.value(table::postgres::PORT)?,
+            name: required_name(options, table::postgres::DATABASE)?,
+            user: required_name(options, table::postgres::USER)?,
+            password: Secret::parse(options, table::postgres::PASSWORD)?,
             tls: Tls::parse(options)?,
+            verifies_name: options.string(table::postgres::TLS_VERIFY)? == "full",
         };
+        // Anyone can get a certificate from a public CA.
+        if !database.verifies_name && database.tls.as_ref().is_none_or(|tls| tls.ca.is_none()) {
+            return Err(OptionError::new("tls.verify", "full, unless tls and tls.ca are set"));
+        }
         if is_socket && database.tls.is_some() {
             return Err(OptionError::new("tls", "false, because host is a Unix socket"));
         }
@@ -108,7 +116,12 @@ impl Database {
         let Some(tls) = &self.tls else {
             return Ok(Box::new(stream));
         };
-        let connector = TlsConnector::from(Arc::new(tls.client_config()?));
+        let mut config = tls.client_config()?;
+        if !self.verifies_name {
+            let verifier = CaVerifier::read(tls)?;
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        }
+        let connector = TlsConnector::from(Arc::new(config));
         stream.write_all(&SSL_REQUEST).await.map_err(unreachable)?;
         // Exactly one byte is read, so no plaintext can be injected before the handshake.
         match stream.read_u8().await.map_err(unreachable)? {
@@ -125,6 +138,10 @@ impl Database {
         match connector.connect(name, stream).await {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) => Err(match trust::refusal(&error, &self.host, "tls.ca") {
+                Some(reason) if is_name_refused(&error) => {
+                    let remedy = "if the server has a CA of its own, set tls.verify = 'ca'";
+                    ConnectError::permanent(self.error_context(), format!("{reason}; {remedy}"))
+                }
                 Some(reason) => ConnectError::permanent(self.error_context(), reason),
                 None => unreachable(error),
             }),
@@ -167,8 +184,7 @@ pub(super) struct TableName {
 impl TableName {
     /// Takes the option `table`.
     pub(super) fn parse(options: &mut Options) -> Result<TableName, OptionError> {
-        let expected = "TABLE or SCHEMA.TABLE, with names of 1 to 63 bytes; put a name with a dot in double quotes";
-        TableName::parse_text(&options.required("table", expected)?).ok_or_else(|| OptionError::new("table", expected))
+        TableName::parse_text(&options.string(table::postgres::TABLE)?).ok_or_else(|| table::postgres::TABLE.invalid())
     }
 
     /// Parses `TABLE` or `SCHEMA.TABLE` as PostgreSQL does: names without double quotes are folded to lower case.
@@ -218,9 +234,9 @@ pub(super) fn is_identifier(name: &str) -> bool {
     (1..=IDENTIFIER_BYTES_MAX).contains(&name.len()) && !name.contains('\0')
 }
 
-fn required_name(options: &mut Options, key: &'static str, expected: &str) -> Result<String, OptionError> {
-    let name = options.text(key).filter(|name| is_identifier(name));
-    name.ok_or_else(|| OptionError::new(key, expected))
+fn required_name(options: &mut Options, option: &OptionSpec) -> Result<String, OptionError> {
+    let name = options.optional::<String>(option)?.filter(|name| is_identifier(name));
+    name.ok_or_else(|| option.invalid())
 }
 
 /// Quotes an identifier for SQL.

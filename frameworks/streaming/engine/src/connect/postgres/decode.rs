@@ -2,7 +2,6 @@
 //! read. Other declared types parse it.
 
 mod parse;
-mod shape;
 
 use std::io::Write as _;
 use std::net::Ipv6Addr;
@@ -12,17 +11,17 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::types::Type;
 
 use self::parse::{DAY_MICROS, Token};
-use self::shape::Shape;
 use super::catalog::TableColumn;
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS, type_name};
 use crate::calendar::DAY;
-use crate::capabilities::{CONVERSION_OPTION, LEGACY_CONVERSION};
+use crate::capabilities::LEGACY_CONVERSION;
 use crate::connect::{OptionError, Options};
 use crate::encoding::cells::Cell;
-use crate::encoding::json_write;
 use crate::encoding::rows::{BatchBuilder, Column, Values, put};
 use crate::encoding::text::{self, Timestamps};
+use crate::encoding::{json_nested, json_write};
 use crate::format::toast_placeholder::PLACEHOLDER;
+use crate::options::table;
 use crate::read_result::DecodeError;
 
 /// The dates 0001-01-01 and 9999-12-31 as days since the Unix epoch.
@@ -42,8 +41,11 @@ pub(super) enum Conversion {
 
 impl Conversion {
     pub(super) fn parse(options: &mut Options) -> Result<Option<Conversion>, OptionError> {
-        let choices = [("exact", Conversion::Exact), (LEGACY_CONVERSION, Conversion::Legacy)];
-        options.choice(CONVERSION_OPTION, &choices)
+        let name: Option<String> = options.optional(table::postgres_source::CONVERSION)?;
+        Ok(name.map(|name| match name.as_str() {
+            LEGACY_CONVERSION => Conversion::Legacy,
+            _ => Conversion::Exact,
+        }))
     }
 }
 
@@ -57,7 +59,7 @@ pub(super) struct ColumnDecoder {
     /// The number of ARRAYs around the declared scalar type.
     dimensions: usize,
     /// The declared type, if it is nested and the conversion is exact.
-    shape: Option<Shape>,
+    shape: Option<DataType>,
     bytes: Vec<u8>,
     json: Vec<u8>,
 }
@@ -116,7 +118,7 @@ impl ColumnDecoder {
             },
             delimiter: element.map(|element| element.delimiter),
             dimensions,
-            shape: Shape::new(declared).filter(|_| is_exact && declared.is_nested()),
+            shape: (is_exact && declared.is_nested()).then(|| declared.clone()),
             bytes: Vec::new(),
             json: Vec::new(),
         })
@@ -196,7 +198,10 @@ impl ColumnDecoder {
         }
         if self.delimiter.is_some() || self.shape.is_some() {
             let json = if self.delimiter.is_some() { &self.json } else { value };
-            let fits = self.shape.as_mut().is_none_or(|shape| shape.fits(json));
+            let fits = self
+                .shape
+                .as_ref()
+                .is_none_or(|shape| json_nested::fits_exactly(json, shape));
             return (fits && column.put_text_or_null_parts(json, Timestamps::Iso)).then_some(());
         }
         let cell = self.scalar.read(value, &mut self.bytes)?;

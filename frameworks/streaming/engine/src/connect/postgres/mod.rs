@@ -1,5 +1,6 @@
 //! The `postgres` connector: a change data capture source, an exactly-once sink, and lookup tables.
 
+mod ca_verifier;
 mod catalog;
 mod connection;
 mod decode;

@@ -14,6 +14,7 @@ use crate::connect::network::{Address, Background, Stream};
 use crate::connect::outbox::{Outbox, OutboxReceiver, outbox};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory, probe};
 use crate::format::{Encoder, Encoding, Records};
+use crate::options::table;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -27,7 +28,7 @@ pub(in crate::connect) struct SinkConfig {
 impl SinkConfig {
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
         Ok(SinkConfig {
-            address: Address::from_options(options)?,
+            address: Address::from_options(options, table::socket_sink::ADDRESS)?,
             encoding: Encoding::parse_lines(schema, options)?,
         })
     }

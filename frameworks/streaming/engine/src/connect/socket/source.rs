@@ -19,6 +19,7 @@ use crate::connect::{
     Waker,
 };
 use crate::format::{Columns, Decoding, LineReader};
+use crate::options::table;
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// The capacity of the queue, in chunks.
@@ -40,9 +41,9 @@ pub(in crate::connect) struct SourceConfig {
 impl SourceConfig {
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
         Ok(SourceConfig {
-            address: Address::from_options(options)?,
-            listen: options.flag("listen", false)?,
-            bounded: options.flag("bounded", false)?,
+            address: Address::from_options(options, table::socket_source::ADDRESS)?,
+            listen: options.value(table::socket_source::LISTEN)?,
+            bounded: options.value(table::socket_source::BOUNDED)?,
             decoding: Decoding::parse_lines(columns, options)?,
         })
     }

@@ -24,7 +24,7 @@ pub(super) use self::writer_schema::SchemaKind;
 pub use self::writer_schema::WriterSchema;
 pub(crate) use self::writer_schema::split_header;
 use crate::batch::SchemaRef;
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 
 /// The maximum size of a schema's text.
 pub(crate) const SCHEMA_BYTES_MAX: usize = 4 << 20;
@@ -81,12 +81,16 @@ impl BinaryOptions {
     /// Does not read the schema file, which may exist only on the workers' machines.
     pub(super) fn parse(format: BinaryFormat, options: &mut Options) -> Result<BinaryOptions, OptionError> {
         format.check_feature()?;
-        let path = options.text("schema");
+        let path = options.optional(table::binary::SCHEMA)?;
         let has_messages = format == BinaryFormat::Protobuf && path.is_some();
         Ok(BinaryOptions {
             format,
             path,
-            message: has_messages.then(|| options.text("message")).flatten(),
+            message: if has_messages {
+                options.optional(table::binary::MESSAGE)?
+            } else {
+                None
+            },
             record_type: None,
             text: None,
         })

@@ -6,8 +6,9 @@ use object_store::aws::{AmazonS3, AmazonS3ConfigKey, AwsCredential};
 use object_store::path::Path;
 use object_store::{ClientConfigKey, RetryConfig, StaticCredentialProvider};
 
-use crate::connect::secret::{Secret, secret_options};
+use crate::connect::secret::Secret;
 use crate::connect::{ConnectError, OptionError, Options};
+use crate::options::table;
 use crate::state::location::StoreLocation;
 use crate::state::s3_client;
 
@@ -32,21 +33,20 @@ pub(super) struct ClientConfig {
 
 impl ClientConfig {
     pub(super) fn parse(options: &mut Options) -> Result<ClientConfig, OptionError> {
-        let expected = "http://HOST:PORT or https://HOST:PORT, without credentials";
-        let endpoint: Option<reqwest::Url> = options.parsed("s3.endpoint", expected)?;
+        let endpoint: Option<reqwest::Url> = options.optional(table::s3::ENDPOINT)?;
         if !endpoint.iter().all(is_endpoint) {
-            return Err(OptionError::new("s3.endpoint", expected));
+            return Err(table::s3::ENDPOINT.invalid());
         }
-        let region = options.text("s3.region");
+        let region: Option<String> = options.optional(table::s3::REGION)?;
         let is_name = |name: &String| {
             name.bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
         if !region.iter().all(is_name) {
-            return Err(OptionError::new("s3.region", "a name such as eu-west-1"));
+            return Err(table::s3::REGION.invalid());
         }
-        let id = Secret::parse(options, secret_options!("s3.access_key_id"))?;
-        let secret = Secret::parse(options, secret_options!("s3.secret_access_key"))?;
+        let id = Secret::parse(options, table::s3::ACCESS_KEY_ID)?;
+        let secret = Secret::parse(options, table::s3::SECRET_ACCESS_KEY)?;
         if id.is_some() != secret.is_some() {
             let expected = "both s3.access_key_id and s3.secret_access_key, or neither";
             return Err(OptionError::new("s3.secret_access_key", expected));
@@ -88,7 +88,7 @@ impl ClientConfig {
             }
             builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
         }
-        let client = builder.build();
+        let client = s3_client::build(builder);
         client.map_err(|error| ConnectError::permanent("invalid S3 configuration", error.to_string()))
     }
 }

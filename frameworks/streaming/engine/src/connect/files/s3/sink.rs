@@ -23,9 +23,8 @@ use super::task::{Task, background};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::network::Background;
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext, SinkFactory, probe};
+use crate::options::table;
 
-/// The default prefix of staged objects. Its leading underscore makes readers of the whole bucket skip them.
-const STAGING_PREFIX_DEFAULT: &str = "_staging";
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 /// The memory limit of all open objects. Above it, the largest ones are closed.
 const OPEN_BYTES_MAX: u64 = 64 << 20;
@@ -58,12 +57,10 @@ impl SinkConfig {
         options: &mut Options,
     ) -> Result<SinkConfig, OptionError> {
         let (bucket, prefix) = parse_path(path)?;
-        let roll_bytes = options.parsed("roll_bytes", "a number of bytes")?;
-        let expected = "a non-empty prefix in the bucket, without empty, `.` or `..` components";
-        let staging = options.text("s3.staging_prefix");
-        let staging = Path::parse(staging.as_deref().unwrap_or(STAGING_PREFIX_DEFAULT)).ok();
+        let roll_bytes: u64 = options.value(table::file_sink::ROLL_BYTES)?;
+        let staging = Path::parse(options.string(table::s3::STAGING_PREFIX)?).ok();
         let staging = staging.filter(|staging| !staging.as_ref().is_empty());
-        let staging = staging.ok_or_else(|| OptionError::new("s3.staging_prefix", expected))?;
+        let staging = staging.ok_or_else(|| table::s3::STAGING_PREFIX.invalid())?;
         Ok(SinkConfig {
             bucket,
             staging: staging.parts().chain(prefix.parts()).collect(),
@@ -71,7 +68,7 @@ impl SinkConfig {
             client: ClientConfig::parse(options)?,
             partitions: Partitions::parse(schema, Escaping::Hive, format.parquet_schema(), options)?,
             format,
-            roll_bytes: roll_bytes.unwrap_or(OBJECT_BYTES_MAX).min(OBJECT_BYTES_MAX),
+            roll_bytes: roll_bytes.min(OBJECT_BYTES_MAX),
         })
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 
 use super::super::decoder::FileDecoder;
 use super::client::{ClientConfig, parse_path};
@@ -15,11 +16,10 @@ use super::task::background;
 use crate::connect::{
     ConnectError, Discovered, OptionError, Options, Source, SourceContext, SourceFactory, Split, probe,
 };
+use crate::options::table;
 
 /// The number of objects that one worker reads at a time.
 const READERS_MAX: usize = 4;
-const LIST_INTERVAL_MS_DEFAULT: u64 = 5_000;
-const LIST_INTERVAL_MS_MIN: u64 = 100;
 
 #[derive(Debug)]
 pub(in crate::connect) struct SourceConfig {
@@ -39,16 +39,14 @@ impl SourceConfig {
         options: &mut Options,
     ) -> Result<SourceConfig, OptionError> {
         let (bucket, key) = parse_path(&path)?;
-        let expected = "a number of milliseconds, at least 100";
-        let interval_ms = options.in_range("list_interval_ms", LIST_INTERVAL_MS_MIN.., expected)?;
         Ok(SourceConfig {
             path,
             bucket,
             filter: KeyFilter::parse(key.as_ref())?,
             client: ClientConfig::parse(options)?,
             decoder,
-            bounded: options.flag("bounded", false)?,
-            list_interval: Duration::from_millis(interval_ms.unwrap_or(LIST_INTERVAL_MS_DEFAULT)),
+            bounded: options.value(table::file_source::BOUNDED)?,
+            list_interval: Duration::from_millis(options.value(table::s3::LIST_INTERVAL_MS)?),
         })
     }
 }
@@ -66,8 +64,8 @@ impl SourceFactory for SourceConfig {
         });
         let background = Arc::new(background()?);
         let listing = Arc::clone(&lister).run(self.list_interval, self.bounded);
-        background.handle().spawn(listing);
         Ok(Box::new(S3Source {
+            listing_task: background.handle().spawn(listing),
             path: self.path,
             client: self.client,
             shared: Arc::new(ReaderContext {
@@ -93,6 +91,7 @@ impl SourceFactory for SourceConfig {
 
 #[derive(Debug)]
 struct S3Source {
+    listing_task: JoinHandle<()>,
     path: String,
     client: ClientConfig,
     shared: Arc<ReaderContext>,
@@ -107,6 +106,12 @@ struct S3Source {
 }
 
 impl S3Source {
+    /// Returns true if the listing task has ended early. It ends only after a bounded source's first match.
+    fn has_lister_panicked(&self) -> bool {
+        let is_final = |listing: Arc<Listing>| self.shared.bounded && !listing.splits.is_empty();
+        self.listing_task.is_finished() && !self.shared.lister.latest().is_some_and(is_final)
+    }
+
     /// The latest listing, unless it began before the job started to drain.
     fn current_listing(&self) -> Option<Arc<Listing>> {
         let is_current = |listing: &Arc<Listing>| self.draining_since.is_none_or(|since| listing.started_at >= since);
@@ -124,6 +129,12 @@ impl Source for S3Source {
     }
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
+        if self.has_lister_panicked() {
+            return Err(ConnectError::fatal(
+                format!("failed to list {}", self.path),
+                "the request panicked",
+            ));
+        }
         let lister = &self.shared.lister;
         let listing = match (lister.retrier.failure(), self.current_listing()) {
             (Some(failure), _) => return Err(failure.to_error()),
@@ -154,7 +165,7 @@ impl Source for S3Source {
             lister.refresh.notify_one();
         }
         // `discover` reports a failure.
-        self.current_listing().is_some() || lister.retrier.failure().is_some()
+        self.current_listing().is_some() || lister.retrier.failure().is_some() || self.has_lister_panicked()
     }
 
     fn missing(&self) -> Option<String> {

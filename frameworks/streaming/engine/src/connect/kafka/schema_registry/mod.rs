@@ -16,10 +16,11 @@ use proffer_units::backoff::Backoff;
 
 use self::client::{Client, RegistryError};
 use crate::connect::network::Background;
-use crate::connect::secret::{Secret, secret_options};
+use crate::connect::secret::Secret;
 use crate::connect::tls::Tls;
 use crate::connect::{ConnectError, OptionError, Options};
 use crate::format::{SchemaDefinition, WriterSchema};
+use crate::options::table;
 
 /// The time after which an unanswered request is reported as a retriable error.
 const SLOW_REQUEST: Duration = Duration::from_secs(3);
@@ -40,7 +41,7 @@ pub(crate) struct Registry {
 impl Registry {
     /// Parses the option `registry` (the URL), and the registry's login and TLS options.
     pub(crate) fn parse(options: &mut Options) -> Result<Option<Registry>, OptionError> {
-        let Some(url) = options.text("registry") else {
+        let Some(url) = options.optional::<String>(table::registry::URL)? else {
             return Ok(None);
         };
         if url.contains('@') {
@@ -51,18 +52,21 @@ impl Registry {
         let is_https = match scheme.as_ref().and_then(Uri::scheme_str) {
             Some("https") => true,
             Some("http") => false,
-            _ => return Err(OptionError::new("registry", "one http:// or https:// URL")),
+            _ => return Err(table::registry::URL.invalid()),
         };
-        let tls = parse_tls(options)?;
+        let tls = Tls::parse_files(
+            options,
+            [table::registry::CA, table::registry::CERTIFICATE, table::registry::KEY],
+        )?;
         if tls.has_files() && !is_https {
             let expected = "an https:// URL, because registry.tls options are set";
             return Err(OptionError::new("registry", expected));
         }
-        let password = Secret::parse(options, secret_options!("registry.password"))?;
-        let login = match (options.text("registry.user"), password) {
+        let password = Secret::parse(options, table::registry::PASSWORD)?;
+        let login = match (options.optional::<String>(table::registry::USER)?, password) {
             (Some(user), Some(password)) if !user.contains(':') => Some((user, password)),
             (None, None) => None,
-            (_, Some(_)) => return Err(OptionError::new("registry.user", "a user name without a colon")),
+            (_, Some(_)) => return Err(table::registry::USER.invalid()),
             (Some(_), None) => {
                 let expected = "the name of a variable with the password, because registry.user is set";
                 return Err(OptionError::new("registry.password_env", expected));
@@ -71,13 +75,6 @@ impl Registry {
         let url = url.trim_end_matches('/').to_owned();
         Ok(Some(Registry { url, login, tls }))
     }
-}
-
-fn parse_tls(options: &mut Options) -> Result<Tls, OptionError> {
-    let keys = ["registry.tls.ca", "registry.tls.certificate", "registry.tls.key"];
-    let values = keys.map(|key| Some((key["registry.".len()..].to_owned(), options.text(key)?)));
-    let tls = Tls::parse_files(&mut Options::new(values.into_iter().flatten()));
-    tls.map_err(|error| OptionError::new(format!("registry.{}", error.key), error.expected))
 }
 
 /// A request in the background. Dropping it cancels it.

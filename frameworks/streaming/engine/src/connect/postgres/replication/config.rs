@@ -9,6 +9,7 @@ use crate::connect::postgres::connection::{Database, TableName, is_identifier};
 use crate::connect::postgres::decode::Conversion;
 use crate::connect::{OptionError, Options};
 use crate::format::{self, Columns};
+use crate::options::table;
 
 #[derive(Debug)]
 pub(in crate::connect) struct SourceConfig {
@@ -52,7 +53,7 @@ impl SourceConfig {
             schema: Arc::clone(columns.wanted()),
             key: key.map(str::to_owned).collect(),
             conversion: Conversion::parse(options)?,
-            replication: match options.flag("bounded", false)? {
+            replication: match options.value::<bool>(table::postgres_source::BOUNDED)? {
                 true => None,
                 false => Some(Replication::parse(options)?),
             },
@@ -80,26 +81,25 @@ impl SourceConfig {
 
 impl Replication {
     fn parse(options: &mut Options) -> Result<Replication, OptionError> {
-        let expected = "a name for this job's replication slot (1 to 63 lower-case letters, digits and underscores), \
-                        unless bounded = 'true'";
-        let slot = options.required("slot", expected)?;
+        let slot = options.string(table::postgres_source::SLOT)?;
         let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
         if !is_identifier(&slot) || !slot.bytes().all(is_allowed) {
-            return Err(OptionError::new("slot", expected));
+            return Err(table::postgres_source::SLOT.invalid());
         }
-        let publication = options.text("publication").unwrap_or_else(|| slot.clone());
+        let publication = options
+            .optional(table::postgres_source::PUBLICATION)?
+            .unwrap_or_else(|| slot.clone());
         if !is_identifier(&publication) {
-            return Err(OptionError::new("publication", "a name of 1 to 63 bytes"));
+            return Err(table::postgres_source::PUBLICATION.invalid());
         }
-        let choices = [
-            ("delete", OnTruncate::Delete),
-            ("stop", OnTruncate::Stop),
-            ("ignore", OnTruncate::Ignore),
-        ];
         Ok(Replication {
             slot,
             publication,
-            on_truncate: options.choice("on_truncate", &choices)?.unwrap_or(OnTruncate::Delete),
+            on_truncate: match options.string(table::postgres_source::ON_TRUNCATE)?.as_str() {
+                "stop" => OnTruncate::Stop,
+                "ignore" => OnTruncate::Ignore,
+                _ => OnTruncate::Delete,
+            },
         })
     }
 }

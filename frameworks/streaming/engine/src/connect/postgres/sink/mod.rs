@@ -31,9 +31,10 @@ use self::writer::{Reply, Request, Writer};
 use super::connection::{Database, TableName};
 use super::encode::wire_type;
 use crate::batch::{RecordBatch, SchemaRef, type_name};
-use crate::capabilities::{OPERATION_OPTION, PARALLEL_OPTION};
+use crate::capabilities::OPERATION_OPTION;
 use crate::connect::network::Background;
 use crate::connect::{ConnectError, OptionError, Options, Rejected, Sink, SinkContext, SinkFactory, probe};
+use crate::options::table;
 
 const COMMIT_TABLE: &str = "proffer_commits";
 /// Above this size of uncommitted rows, the sink accepts no more until its earlier epochs are committed.
@@ -69,7 +70,7 @@ impl SinkConfig {
             return Err(OptionError::new(OPERATION_OPTION, "no value, because key is set"));
         }
         // Only validated here. The option decides whether rows are routed to one worker or to all.
-        options.flag(PARALLEL_OPTION, false)?;
+        options.value::<bool>(table::postgres_sink::PARALLEL)?;
         let types = wire_types(schema)?;
         let columns = schema.fields().iter().zip(&types);
         let target = Target {
@@ -139,7 +140,7 @@ impl SinkFactory for SinkConfig {
 }
 
 fn parse_key(schema: &SchemaRef, options: &mut Options) -> Result<Vec<usize>, OptionError> {
-    let Some(names) = options.text("key") else {
+    let Some(names) = options.optional::<String>(table::postgres_sink::KEY)? else {
         return Ok(Vec::new());
     };
     let mut key = Vec::new();
@@ -158,13 +159,13 @@ fn parse_key(schema: &SchemaRef, options: &mut Options) -> Result<Vec<usize>, Op
 }
 
 fn parse_commit_table(table: &TableName, options: &mut Options) -> Result<TableName, OptionError> {
-    let Some(text) = options.text("commit_table") else {
+    let Some(text) = options.optional::<String>(table::postgres_sink::COMMIT_TABLE)? else {
         return Ok(TableName {
             schema: table.schema.clone(),
             name: COMMIT_TABLE.to_owned(),
         });
     };
-    TableName::parse_text(&text).ok_or_else(|| OptionError::new("commit_table", "TABLE or SCHEMA.TABLE"))
+    TableName::parse_text(&text).ok_or_else(|| table::postgres_sink::COMMIT_TABLE.invalid())
 }
 
 fn wire_types(schema: &SchemaRef) -> Result<Vec<Type>, OptionError> {

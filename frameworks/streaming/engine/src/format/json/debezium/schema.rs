@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use crate::batch::{DataType, Schema};
 use crate::encoding::json_nested::{Kind, Node};
 use crate::encoding::text::Timestamps;
-use crate::options::{OptionError, Options};
+use crate::options::{OptionError, Options, table};
 
-const PREFIX: &str = "type.";
+const PREFIX: &str = table::formats::TYPE.name;
 
 /// The wire encoding of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
