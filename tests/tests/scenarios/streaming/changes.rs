@@ -77,7 +77,12 @@ async fn an_update_starts_no_copy_and_names_what_it_resets() -> anyhow::Result<(
         plan.contains("no file matches") && plan.contains("--no-probe"),
         "{plan}"
     );
-    stream(&jobs, 0, &format!("update {file} --no-probe --wait 60")).await?;
+    stream(
+        &jobs,
+        0,
+        &format!("update {file} --no-probe --allow-state-loss --wait 60"),
+    )
+    .await?;
 
     // A new job may come before its secret and its agents.
     let early = format!("run {copy} --secret KEY=shop/later --mem 900GiB --detach");

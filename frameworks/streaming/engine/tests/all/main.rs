@@ -18,6 +18,7 @@ mod microseconds;
 mod models;
 mod nexmark;
 mod numbers;
+mod options;
 #[cfg(feature = "parquet")]
 mod parquet_files;
 mod patterns;

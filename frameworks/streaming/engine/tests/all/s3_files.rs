@@ -1,6 +1,7 @@
 //! Tests of the `files` connector with S3, against moto and SeaweedFS. DuckDB and Spark read a downloaded copy of the objects.
 
 mod jobs;
+mod options;
 mod seaweedfs;
 mod sink;
 mod source;

@@ -6,4 +6,5 @@ mod database;
 mod decisions;
 pub(crate) mod former_sinks;
 mod functions;
-mod job;
+pub(crate) mod job;
+mod options;

@@ -105,3 +105,34 @@ async fn the_memory_warning_follows_the_limit_of_the_running_workers() {
     cluster.wait("a report", |job| job.report.is_some()).await;
     assert_eq!(warning(&cluster).await, Value::Null);
 }
+
+#[tokio::test]
+async fn only_a_stored_job_may_have_a_flink_setting_that_is_ignored() {
+    const IGNORED: &str = "SET 'table.exec.emit.early-fire.enabled' = 'true';";
+    const QUERY: &str = "SELECT n FROM s";
+    let mut cluster = Cluster::start().await;
+    assert_eq!(cluster.send("PUT", "", &job(IGNORED, QUERY)).await.0, 400);
+    assert_eq!(cluster.send("PUT", "", &job(SETTING, QUERY)).await.0, 200);
+    assert_eq!(cluster.send("PUT", "", &job(IGNORED, QUERY)).await.0, 400);
+
+    let stored = cluster.state().get("job/clicks").await.unwrap().unwrap().value;
+    let stored = std::str::from_utf8(&stored).unwrap().replace(SETTING, IGNORED);
+    drop(cluster.handle.take());
+    cluster.state().put("job/clicks", stored.into_bytes()).await.unwrap();
+    cluster.fail_over().await;
+    cluster.offer(1).await;
+    let tasks = cluster.launched().await;
+    cluster.until_running(&tasks, 1).await;
+    let (_, shown) = cluster.send("GET", "", &Value::Null).await;
+    let warning = shown["warnings"]["job-ignored-options"].as_str().unwrap_or_default();
+    assert!(
+        warning.contains("early-fire") && warning.ends_with("remove it"),
+        "{shown}"
+    );
+
+    let mut larger = job(IGNORED, QUERY);
+    larger["mem"] = 512.into();
+    assert_eq!(cluster.send("PUT", "", &larger).await.0, 200);
+    assert_eq!(cluster.send("PUT", "", &job("", QUERY)).await.0, 200);
+    assert_eq!(cluster.send("GET", "", &Value::Null).await.1["warnings"], Value::Null);
+}

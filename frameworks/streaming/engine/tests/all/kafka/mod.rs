@@ -7,6 +7,7 @@ mod dead_letters;
 mod exactly_once;
 mod example;
 mod keys;
+mod options;
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 mod schemas;
 mod security;

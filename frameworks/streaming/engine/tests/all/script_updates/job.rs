@@ -10,15 +10,15 @@ use proffer_stream_engine::sql;
 use proffer_stream_engine::update::Resume;
 use tempfile::TempDir;
 
-pub(super) struct Job {
-    pub(super) store: TempDir,
-    pub(super) resume: Resume,
-    pub(super) handle: Handle,
+pub(crate) struct Job {
+    pub(crate) store: TempDir,
+    pub(crate) resume: Resume,
+    pub(crate) handle: Handle,
     thread: Option<JoinHandle<Result<Outcome, LocalError>>>,
 }
 
 impl Job {
-    pub(super) fn new() -> Job {
+    pub(crate) fn new() -> Job {
         Job {
             store: TempDir::new().unwrap(),
             resume: Resume::default(),
@@ -28,11 +28,11 @@ impl Job {
     }
 
     /// Kills the job if it runs, and continues from its newest snapshot.
-    pub(super) fn start(&mut self, script: &str, workers: usize) {
+    pub(crate) fn start(&mut self, script: &str, workers: usize) {
         self.start_edited(script, workers, |_| {});
     }
 
-    pub(super) fn start_edited(&mut self, script: &str, workers: usize, edit: fn(&mut Graph)) {
+    pub(crate) fn start_edited(&mut self, script: &str, workers: usize, edit: fn(&mut Graph)) {
         self.kill();
         let plan = sql::plan(script).unwrap_or_else(|error| panic!("{error}"));
         let mut local = Local::new("job", workers);
@@ -50,20 +50,20 @@ impl Job {
         self.thread = Some(thread::spawn(move || local.run(graph, &handle)));
     }
 
-    pub(super) fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.handle.kill();
         self.thread.take().map(|thread| thread.join().unwrap().unwrap());
     }
 
     /// Starts the job, which must refuse the script.
-    pub(super) fn refusal(&mut self, script: &str) -> String {
+    pub(crate) fn refusal(&mut self, script: &str) -> String {
         self.start(script, 1);
         self.thread.take().unwrap().join().unwrap().unwrap_err().to_string()
     }
 
     /// Waits until `found` gives `expected`, after this run has committed a snapshot.
     #[track_caller]
-    pub(super) fn wait_for<T: PartialEq + std::fmt::Debug>(&mut self, expected: &T, mut found: impl FnMut() -> T) {
+    pub(crate) fn wait_for<T: PartialEq + std::fmt::Debug>(&mut self, expected: &T, mut found: impl FnMut() -> T) {
         let mut restored = None;
         Wait::up_to(Duration::from_secs(90))
             .every_ms(20)
