@@ -24,6 +24,9 @@ pub const DELETES: &str = "\0deletes";
 
 /// The name prefix of the internal columns that hold a row's primary key before an update.
 pub(crate) const BEFORE: &str = "\0before.";
+/// The internal columns with a hash of a Kafka record's topic and partition, and with its timestamp.
+pub(crate) const RECORD_PARTITION: &str = "\0partition";
+pub(crate) const RECORD_TIME: &str = "\0timestamp";
 
 /// An inserted row.
 pub const INSERT: i8 = 1;

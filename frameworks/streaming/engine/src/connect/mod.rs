@@ -33,12 +33,13 @@ pub use self::blackhole::Blackhole;
 pub(crate) use self::files::parquet_fields;
 #[cfg(fuzzing)]
 pub use self::postgres::fuzzing as postgres_fuzzing;
+pub(crate) use self::print::open_preview;
 pub(crate) use self::registry::{BuiltinConnectors, invalid_options, probe_sink, probe_source};
 pub use self::registry::{check_sink, check_source, open_sink, open_source};
 use self::sink::SinkFactory;
 pub use self::sink::{Sink, SinkContext};
 use self::source::SourceFactory;
-pub use self::source::{Discovered, Growth, Progress, Source, SourceContext, Split, Waker};
+pub use self::source::{Discovered, EndReason, Growth, Progress, Source, SourceContext, Split, Waker};
 pub use crate::capabilities::{ChangelogMode, accepts, asks_for_changes, has_end, needs_cleanup};
 pub use crate::changes::DELETES;
 #[allow(deprecated)]

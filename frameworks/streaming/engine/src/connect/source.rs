@@ -2,6 +2,7 @@
 //! read by one worker at a time. Snapshots store a *position* for each split, from which reading resumes after a
 //! restart.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
@@ -90,8 +91,15 @@ pub trait Source: fmt::Debug + Send {
         false
     }
 
+    /// Restore hook for a [reset](crate::update::SourceReset), called before [`Source::begun`]. Returns the new positions
+    /// of `splits`. The job forgets a split that gets none. May block as long as opening the source.
+    fn seek(&mut self, splits: &[&str], to: &str) -> Result<BTreeMap<String, Vec<u8>>, ConnectError> {
+        let _ = (splits, to);
+        Ok(BTreeMap::new())
+    }
+
     /// Restore hook: passes the splits that this worker had begun but not finished in the restored
-    /// snapshot. The worker opens each of them once [`Source::discover`] returns it.
+    /// snapshot. The worker opens each of them once [`Source::discover`] returns it. Not called for a new source.
     fn begun(&mut self, splits: &[&str]) {
         let _ = splits;
     }
@@ -126,6 +134,13 @@ pub trait Source: fmt::Debug + Send {
     /// yet, and the rows of that split would be late.
     fn listed_at(&self) -> Option<Instant> {
         None
+    }
+
+    /// Returns true if the latest [`Source::discover`] has returned all splits that existed at `time`. The watermark
+    /// waits for that, so a source that returns false should list its splits soon.
+    fn has_listed_since(&mut self, time: Instant) -> bool {
+        let _ = time;
+        true
     }
 
     /// Predicts whether more data will be appended to a split; see [`Growth`]. Called after each [`Source::discover`].
@@ -165,6 +180,16 @@ pub trait Split: fmt::Debug + Send {
     /// The position after the last row read. A split that is opened there continues with the next row.
     fn position(&self) -> Vec<u8>;
 
+    /// The position as a number for users, such as a Kafka offset or the bytes that were read.
+    fn offset(&self) -> Option<u64> {
+        None
+    }
+
+    /// The reason for which the last read has returned [`Progress::End`].
+    fn end_reason(&self) -> EndReason {
+        EndReason::Complete
+    }
+
     /// Returns true once all data that existed when the split was opened has been read. This lets a job stop waiting
     /// for a split that never runs dry.
     fn has_caught_up(&self) -> bool {
@@ -197,4 +222,26 @@ pub enum Progress {
     Waiting,
     /// The split has ended.
     End,
+}
+
+/// The reason for the end of a split.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EndReason {
+    /// The split will never have more rows, and is not opened again.
+    Complete,
+    /// The job is draining. If the drain is interrupted, the split continues at its position.
+    Drained,
+    /// The split no longer exists. The job forgets it, and may discover its name again.
+    Vanished,
+}
+
+impl EndReason {
+    pub(super) fn drained_if(can_continue: bool) -> EndReason {
+        if can_continue {
+            EndReason::Drained
+        } else {
+            EndReason::Complete
+        }
+    }
 }

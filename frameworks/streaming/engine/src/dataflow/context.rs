@@ -80,7 +80,7 @@ impl WorkerContext {
         for Warning { reason, rows, first } in output.warnings.drain(..) {
             meter.update(|metrics| match reason {
                 DroppedRows::LATE => metrics.late += rows,
-                DroppedRows::UNKNOWN_VALUE => {}
+                DroppedRows::SUPERSEDED | DroppedRows::UNKNOWN_VALUE => {}
                 _ => metrics.rejected += rows,
             });
             self.dropped_rows.borrow_mut().add(name, reason, rows, || {

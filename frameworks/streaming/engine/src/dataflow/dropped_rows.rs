@@ -23,6 +23,10 @@ impl DroppedRows {
     pub const LATE: &str = crate::operators::TOO_LATE;
     /// The reason for rows that belong to no window, because their event time is NULL.
     pub const TIMELESS: &str = "no event time";
+    /// The reason for rows that were processed, but did not advance the watermark.
+    pub const FUTURE: &str = "far in the future";
+    /// The reason for records of a Kafka table that would have replaced a newer row.
+    pub const SUPERSEDED: &str = crate::operators::partition_order::SUPERSEDED;
     /// The reason for rows in which NULL replaced a number that did not fit its type.
     pub const OVERFLOW: &str = "numeric overflow";
     /// The reason for table rows in which NULL replaced a value that the source omitted.

@@ -32,6 +32,9 @@ pub struct Resume {
     pub allow_state_loss: bool,
     /// The tables to reload, each with the number of the request. Snapshots record it, so a request is served once.
     pub reloads: BTreeMap<String, u64>,
+    /// The resets of sources, in order. Each run applies them, so remove them once it has committed a snapshot.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resets: Vec<SourceReset>,
     /// The script that wrote the snapshot, for a snapshot that has none.
     pub previous: Option<Script>,
     /// True to take a snapshot every second until the job works, however long its epochs are.
@@ -40,6 +43,21 @@ pub struct Resume {
     /// True if snapshots must not have the script, whose text can be confidential. The next run then needs `previous`.
     #[serde(skip)]
     pub omit_script: bool,
+}
+
+/// A change of a source's read positions or watermark.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SourceReset {
+    /// The name of the source.
+    pub source: String,
+    /// The new position: `earliest` or, for Kafka, also `latest`, an offset or a time. `None` keeps the positions.
+    pub to: Option<String>,
+    /// The one partition or file to move. `None` moves all.
+    pub partition: Option<String>,
+    /// True to forget the event time of the source. The steps that wait for its watermark start empty.
+    pub watermark: bool,
 }
 
 /// The script of a job.
@@ -67,6 +85,7 @@ pub(crate) struct Migration {
     pub(crate) descriptor: Option<Vec<u8>>,
     /// The sources that read their whole input again.
     pub(crate) reloads: BTreeSet<String>,
+    pub(crate) resets: Vec<SourceReset>,
     /// The vertices whose restored table is truncated, each with the table's input port.
     pub(crate) truncations: BTreeMap<String, usize>,
     /// The vertices that replay their table.

@@ -36,6 +36,7 @@ mod former_sinks;
 mod graph;
 mod metrics;
 mod migration;
+mod outliers;
 pub(crate) mod readiness;
 mod reopen;
 mod sink;
@@ -43,7 +44,9 @@ mod snapshot_tracker;
 mod source;
 mod source_dependencies;
 mod source_progress;
+mod source_restore;
 mod split;
+pub(crate) mod split_status;
 mod stage;
 mod timestamp;
 mod watermark;
@@ -66,7 +69,7 @@ use self::former_sinks::FormerSinks;
 pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex};
 pub use self::metrics::OperatorMetrics;
 pub(crate) use self::migration::{DESCRIPTOR, Layouts, Migration};
-pub use self::migration::{PROGRESS_PREFIX, Resume, Script};
+pub use self::migration::{PROGRESS_PREFIX, Resume, Script, SourceReset};
 use self::readiness::Readiness;
 pub use self::reopen::retry_opening;
 use self::snapshot_tracker::SnapshotTracker;
@@ -453,6 +456,8 @@ impl ControlLoop<'_> {
 
     fn report_metrics(&mut self) {
         self.metrics_reported_at = Instant::now();
+        let splits = self.sources.iter().flat_map(|source| source.borrow_mut().list_splits());
+        *self.readiness.splits.lock() = splits.collect();
         if let Some(dropped_rows) = self.shared.dropped_rows.borrow_mut().take_changed() {
             (self.shared.report_event)(Event::Losses(dropped_rows));
         }

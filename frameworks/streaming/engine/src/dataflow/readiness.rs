@@ -2,11 +2,16 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
+
+use super::split_status::SplitStatus;
+
 /// The readiness of one worker. The dataflow reports its metrics after each change.
 #[derive(Debug, Default)]
 pub struct Readiness {
     has_published: AtomicBool,
     is_working: AtomicBool,
+    pub(super) splits: Mutex<Vec<SplitStatus>>,
 }
 
 impl Readiness {
@@ -18,6 +23,11 @@ impl Readiness {
     /// Returns true if, in addition, every source has reached its input, and no source or commit is failing.
     pub fn is_working(&self) -> bool {
         self.is_working.load(Ordering::Relaxed)
+    }
+
+    /// The splits of the worker's sources, as of its last metrics.
+    pub fn splits(&self) -> Vec<SplitStatus> {
+        self.splits.lock().clone()
     }
 
     /// Returns true if this is a change.

@@ -17,14 +17,15 @@ use super::graph::{EventTimes, run_chain};
 use super::metrics::{Meter, micros};
 use super::source_dependencies::SourceDependencies;
 use super::source_progress::{Activity, SourceProgress, TimeCoverage};
+use super::source_restore;
 use super::split::{RETRY_BACKOFF, ReadExtent, SplitCheckpoint, SplitReader};
+use super::split_status::{self, SplitStatus};
 use super::timestamp::Time;
 use super::watermark::{STALL_PREFIX, WatermarkGenerator};
 use crate::batch::{BEGINNING, END, EventTime, row_text};
-use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Source};
+use crate::connect::{ConnectError, EndReason, Progress, ReadResult, Rejected, Source};
 use crate::operators::{Operator, Output};
 use crate::read_result::rejected_batch;
-use crate::state::codec::Reader;
 use crate::state::{LAST, Writer};
 use crate::{changes, key};
 
@@ -55,6 +56,12 @@ pub(super) struct SourceVertex {
     /// The names of all discovered splits, including those of other workers.
     known_splits: HashSet<String>,
     is_discovery_complete: bool,
+    /// True if the source itself, and not a drain, has completed the discovery.
+    has_fixed_splits: bool,
+    /// True once the source has caught up. Its further rows may be newer than its last listing.
+    is_live: bool,
+    /// True if a split has vanished since the last snapshot, which only a base can record.
+    needs_base: bool,
     /// True after the first successful discovery.
     has_discovered: bool,
     /// True once a split has returned records, or has reached its end.
@@ -109,17 +116,9 @@ impl SourceVertex {
         shared: WorkerContext,
     ) -> Result<SourceVertex, String> {
         source.set_names(&shared.job, &name);
-        let mut restored: BTreeMap<String, SplitCheckpoint> = BTreeMap::new();
-        for part in shared.restore.borrow().parts(&name) {
-            for block in &part?.common {
-                let mut reader = Reader(block);
-                while !reader.is_empty() {
-                    let (name, checkpoint) = SplitCheckpoint::decode(&mut reader)
-                        .ok_or("failed to restore the source: its positions are truncated")?;
-                    restored.insert(name, checkpoint);
-                }
-            }
-        }
+        let restored = source_restore::checkpoints(&name, &mut *source, &shared)?;
+        let is_new = restored.is_none();
+        let mut restored = restored.unwrap_or_default();
         let (source_index, dependencies) = shared
             .source_progress
             .find(&name)
@@ -148,7 +147,9 @@ impl SourceVertex {
         let unfinished = restored
             .iter()
             .filter(|(_, checkpoint)| checkpoint.extent != ReadExtent::Ended);
-        source.begun(&unfinished.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
+        if !is_new {
+            source.begun(&unfinished.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
+        }
         let read = all
             .iter()
             .map(|(name, checkpoint)| (name.as_str(), checkpoint.position.as_slice()));
@@ -181,6 +182,9 @@ impl SourceVertex {
             known_splits: HashSet::new(),
             is_discovery_complete: finished,
             has_discovered: finished,
+            has_fixed_splits: finished,
+            is_live: false,
+            needs_base: false,
             has_reached_input: false,
             discover_at: Instant::now(),
             epoch: shared.epoch.get(),
@@ -213,6 +217,10 @@ impl SourceVertex {
     ) -> Option<Duration> {
         let capabilities = capability.as_mut()?;
         let started_at = Instant::now();
+        if !self.has_discovered {
+            // Even a paused source stores its first splits. After a restart, they would count as added later.
+            self.discover_splits(started_at);
+        }
         if self.phase == Phase::Reloading && self.has_caught_up() {
             self.phase = Phase::Paused;
         }
@@ -263,13 +271,14 @@ impl SourceVertex {
                 break empty_reads < self.splits.len();
             }
         };
+        self.forget_vanished_splits();
         self.align();
         let activity = self.advance_watermark();
         self.downgrade(capabilities);
         self.publish_progress(activity);
         self.report_stall(started_at);
         self.meter.record_busy_time(started_at);
-        if self.is_discovery_complete && self.splits.iter().all(SplitReader::is_finished) {
+        if self.may_finish() {
             self.finish();
             *capability = None;
             return None;
@@ -284,6 +293,37 @@ impl SourceVertex {
         } else {
             self.idle_backoff
         })
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.is_discovery_complete && self.splits.iter().all(SplitReader::is_finished)
+    }
+
+    /// A finished source closes its windows for good. So in a drain, which may be interrupted, it waits for all others.
+    fn may_finish(&self) -> bool {
+        let is_complete = |split: &SplitReader| split.end == Some(EndReason::Complete);
+        let has_ended = self.has_fixed_splits && self.splits.iter().all(is_complete);
+        has_ended || self.draining && self.shared.source_progress.are_all_exhausted()
+    }
+
+    fn forget_vanished_splits(&mut self) {
+        for split in self
+            .splits
+            .extract_if(.., |split| split.end == Some(EndReason::Vanished))
+        {
+            tracing::warn!(
+                source = self.name,
+                split = split.name,
+                "skipping a split that no longer exists"
+            );
+            self.known_splits.remove(&split.name);
+            self.needs_base = true;
+        }
+    }
+
+    pub(super) fn list_splits(&mut self) -> Vec<SplitStatus> {
+        let times = self.event_time.as_ref();
+        split_status::list(&self.name, self.shared.index, &*self.source, &mut self.splits, times)
     }
 
     /// Pauses the splits that are far ahead in event time, and reports a long pause.
@@ -356,10 +396,9 @@ impl SourceVertex {
     /// Reports recovery after a success, unless another problem remains.
     fn report_recovery(&mut self) {
         let all_healthy = || self.splits.iter().all(|split| split.retry_at.is_none());
-        let has_input = self.missing_input.is_none() && !self.is_discovery_failing;
-        if self.is_failing && self.waiting_since.is_none() && has_input && all_healthy() {
+        if self.is_failing && self.waiting_since.is_none() && !self.is_discovery_failing && all_healthy() {
             self.is_failing = false;
-            self.shared.report_problem(&self.name, None);
+            self.shared.report_problem(&self.name, self.missing_input.clone());
         }
     }
 
@@ -381,8 +420,10 @@ impl SourceVertex {
         if self.dependencies.is_awaited && self.caught_up_epoch.is_none() && self.has_caught_up() {
             self.caught_up_epoch = Some(self.epoch);
         }
+        let is_exhausted = self.is_exhausted();
         let progress = SourceProgress {
-            activity,
+            activity: if is_exhausted { Activity::Idle } else { activity },
+            is_exhausted,
             watermark: self.watermark,
             caught_up_epoch: self.caught_up_epoch,
             splits: self.splits.len(),
@@ -444,6 +485,9 @@ impl SourceVertex {
     }
 
     fn write(&mut self, writer: &mut Writer) {
+        if std::mem::take(&mut self.needs_base) {
+            writer.force_base();
+        }
         let base = writer.is_base();
         // A position can move without rows, for example to the start offset of a split.
         for split in &mut self.splits {
@@ -515,6 +559,7 @@ impl SourceVertex {
             self.missing_input = missing;
         }
         self.report_recovery();
+        self.has_fixed_splits = discovered.complete;
         // Splits that appear during a drain are ignored.
         self.is_discovery_complete = discovered.complete || self.draining;
         for name in discovered.splits {
@@ -558,7 +603,9 @@ impl SourceVertex {
                 split.record_progress(progress, &result);
                 self.has_reached_input |= result.has_records() || split.idle_since.is_some();
                 is_waiting = progress == Progress::Waiting;
-                split.drained = self.draining && is_waiting;
+                if self.draining && is_waiting {
+                    split.end = Some(EndReason::Drained);
+                }
                 self.report_recovery();
             }
             Err(error) => {
@@ -609,7 +656,12 @@ impl SourceVertex {
                 continue;
             }
             if let Some(watermark) = &mut self.event_time {
-                watermark.observe(&mut self.splits[index], &batch);
+                let outliers = watermark.observe(&mut self.splits[index], &batch);
+                if let Some(&first) = outliers.first() {
+                    let text = || row_text(&batch, 0..batch.num_columns(), first);
+                    let mut counters = self.shared.dropped_rows.borrow_mut();
+                    counters.add(&self.name, DroppedRows::FUTURE, outliers.len() as u64, text);
+                }
                 if let Some(aligner) = &mut self.aligner {
                     aligner.observe(&mut self.splits[index].pace, &batch, watermark.column());
                 }
@@ -646,6 +698,8 @@ impl SourceVertex {
     }
 
     fn advance_watermark(&mut self) -> Activity {
+        self.is_live = self.is_live || self.has_caught_up();
+        let needs_listing = self.is_live && !self.is_discovery_complete && self.aligner.is_some();
         let Some(watermark) = &mut self.event_time else {
             return Activity::Reading;
         };
@@ -654,7 +708,8 @@ impl SourceVertex {
         if self.has_discovered && (self.is_discovery_complete || self.source.listed_at().is_none_or(is_listed)) {
             watermark.global_progress = source_progress.global_progress(self.source_index);
         }
-        let activity = watermark.advance(&self.splits, self.last_active);
+        let has_listed_since = |time| !needs_listing || self.source.has_listed_since(time);
+        let activity = watermark.advance(&self.splits, self.last_active, has_listed_since);
         self.watermark = self.watermark.max(watermark.current);
         activity
     }

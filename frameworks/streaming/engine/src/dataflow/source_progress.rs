@@ -44,6 +44,8 @@ pub(super) struct SourceProgress {
     /// The number of discovered splits that are assigned to the worker.
     pub(super) splits: usize,
     pub(super) coverage: TimeCoverage,
+    /// True once the worker has no more input to read.
+    pub(super) is_exhausted: bool,
 }
 
 /// The event-time range that a source's splits have produced on one worker.
@@ -77,6 +79,8 @@ impl TimeCoverage {
 pub(super) struct GlobalProgress {
     /// The watermark that a worker without input may adopt.
     pub(super) adoptable: EventTime,
+    /// The maximum of [`TimeCoverage::max_watermark`].
+    pub(super) max_watermark: EventTime,
     /// The maximum of [`TimeCoverage::completed_start`].
     pub(super) completed_start: EventTime,
     /// The maximum of [`TimeCoverage::completed_watermark`].
@@ -86,6 +90,7 @@ pub(super) struct GlobalProgress {
 impl GlobalProgress {
     pub(super) const NONE: GlobalProgress = GlobalProgress {
         adoptable: BEGINNING,
+        max_watermark: BEGINNING,
         completed_start: BEGINNING,
         completed_watermark: BEGINNING,
     };
@@ -107,6 +112,7 @@ impl SourceProgress {
         caught_up_epoch: None,
         splits: 0,
         coverage: TimeCoverage::NONE,
+        is_exhausted: false,
     };
 }
 
@@ -240,6 +246,15 @@ impl ProgressBoard {
         workers.try_fold(0, |latest, progress| Some(latest.max(progress.caught_up_epoch?)))
     }
 
+    /// Returns true once no source has more input to read on any worker.
+    pub(super) fn are_all_exhausted(&self) -> bool {
+        let sources = self.sources.borrow();
+        sources
+            .iter()
+            .flat_map(|state| &state.workers)
+            .all(|progress| progress.is_exhausted)
+    }
+
     /// Records this worker's progress, and sends it to the workers for which an update is due.
     pub(super) fn publish(&self, source: usize, progress: SourceProgress) {
         let sources = &mut *self.sources.borrow_mut();
@@ -257,6 +272,7 @@ impl ProgressBoard {
                     progress.activity,
                     progress.caught_up_epoch,
                     progress.splits,
+                    progress.is_exhausted,
                     progress.coverage.completed_start,
                 )
             };
@@ -293,6 +309,7 @@ impl ProgressBoard {
             self.changes.set(self.changes.get() + 1);
         }
         let (global, coverage) = (&mut sources[source].global_progress, progress.coverage);
+        global.max_watermark = global.max_watermark.max(coverage.max_watermark);
         global.completed_start = global.completed_start.max(coverage.completed_start);
         global.completed_watermark = global.completed_watermark.max(coverage.completed_watermark);
         if previous.splits != progress.splits && worker != self.index {

@@ -1,11 +1,15 @@
 //! The state of one split (a file or partition) of a source: its read position, its event time and its retries.
+//!
+//! A split is *discovered*, and then *active* once it is opened. It is *idle* while it has had no rows for the source's
+//! idle timeout, and *failing* between retries. It *ends* for an [`EndReason`].
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::alignment::Pace;
+use super::outliers::Jump;
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
-use crate::connect::{ConnectError, Growth, Progress, ReadResult, Source, Split};
+use crate::connect::{ConnectError, EndReason, Growth, Progress, ReadResult, Source, Split};
 use crate::state::codec::{Reader, put_bytes};
 
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -67,10 +71,10 @@ pub(super) struct SplitReader {
     pub(super) was_read_to_end: bool,
     /// A split that can still grow holds back the watermark.
     pub(super) growth: Growth,
-    pub(super) ended: bool,
-    /// True if the job is draining (reading its existing input before it finishes), and the split has no more of that
-    /// input.
-    pub(super) drained: bool,
+    pub(super) jump: Jump,
+    pub(super) end: Option<EndReason>,
+    /// The name under which the split was last listed for users.
+    pub(super) label: String,
     /// True once everything that the split contained when it was opened has been read.
     pub(super) caught_up: bool,
     /// The time since which the split has had no more data. `None` while it has data or is failing.
@@ -95,11 +99,14 @@ impl SplitReader {
             name,
             split: None,
             max_event_time: checkpoint.map_or(BEGINNING, |checkpoint| checkpoint.max_event_time),
-            ended: checkpoint.is_some_and(|checkpoint| checkpoint.extent == ReadExtent::Ended),
+            end: checkpoint
+                .filter(|checkpoint| checkpoint.extent == ReadExtent::Ended)
+                .map(|_| EndReason::Complete),
             start: None,
             was_read_to_end: false,
             growth: Growth::Possible,
-            drained: false,
+            jump: Jump::default(),
+            label: String::new(),
             caught_up: checkpoint.is_some_and(|checkpoint| checkpoint.extent != ReadExtent::Partial),
             idle_since: None,
             pace: Pace::NEW,
@@ -117,17 +124,17 @@ impl SplitReader {
         SplitCheckpoint {
             position: opened.or_else(|| self.position.clone()).unwrap_or_default(),
             max_event_time: self.max_event_time,
-            extent: match (self.ended, self.caught_up) {
-                (true, _) => ReadExtent::Ended,
-                (false, true) => ReadExtent::CaughtUp,
-                (false, false) => ReadExtent::Partial,
+            extent: match self.end {
+                Some(EndReason::Complete) => ReadExtent::Ended,
+                _ if self.caught_up => ReadExtent::CaughtUp,
+                _ => ReadExtent::Partial,
             },
         }
     }
 
     /// Returns true if nothing is left to read.
     pub(super) fn is_finished(&self) -> bool {
-        self.ended || self.drained
+        self.end.is_some()
     }
 
     pub(super) fn is_readable(&self, now: Instant) -> bool {
@@ -173,7 +180,7 @@ impl SplitReader {
                 self.idle_since.get_or_insert_with(Instant::now);
             }
             Progress::End => {
-                self.ended = true;
+                self.end = split.map(Split::end_reason);
                 self.is_dirty = true;
             }
         }

@@ -5,12 +5,17 @@
 //! discovers a new split, this worker must list the splits again before it adopts a watermark. That prevents this race:
 //! 1. File 1, for worker A, and file 2, for worker B, arrive together. B lists them, and reads file 2 to its end.
 //! 2. A has not listed them yet. If it adopted B's watermark now, all rows of file 1 would be late.
+//!
+//! A split may also appear between two listings. So live input advances the watermark only after a listing that began
+//! after its rows were read. [Outliers](super::outliers) do not advance it.
 
 use std::time::{Duration, Instant};
 
 use arrow_array::{Array, RecordBatch};
 
 use super::graph::EventTimes;
+use super::outliers::{Baseline, CONFIRMING_ROWS, Jump};
+use super::source::now_ms;
 use super::source_progress::{Activity, GlobalProgress, Lag, TimeCoverage};
 use super::split::SplitReader;
 use crate::batch::{BEGINNING, EventTime};
@@ -61,6 +66,10 @@ pub(super) struct WatermarkGenerator {
     pub(super) global_progress: GlobalProgress,
     /// The value at which the watermark is stuck, and the time since which results have waited for it.
     stalled: Option<(EventTime, Instant)>,
+    /// The watermark that waits for a listing of the splits, and the time at which it was reached.
+    unlisted: Option<(EventTime, Instant)>,
+    /// The number of rows that had an event time.
+    rows: usize,
 }
 
 impl WatermarkGenerator {
@@ -72,6 +81,8 @@ impl WatermarkGenerator {
             coverage: TimeCoverage::NONE,
             global_progress: GlobalProgress::NONE,
             stalled: None,
+            unlisted: None,
+            rows: 0,
         }
     }
 
@@ -87,30 +98,79 @@ impl WatermarkGenerator {
         }
     }
 
-    /// Records the event times of a batch from a split.
-    pub(super) fn observe(&mut self, split: &mut SplitReader, batch: &RecordBatch) {
+    /// Records the event times of a batch from a split. Returns its rows in the future that were taken for outliers.
+    pub(super) fn observe(&mut self, split: &mut SplitReader, batch: &RecordBatch) -> Vec<usize> {
         let times = timestamp::event_times(batch.column(self.strategy.column));
-        if split.max_event_time == BEGINNING
-            && let Some(start) = times.iter().flatten().min()
-        {
-            split.start = Some(start);
-            self.coverage.earliest = self.coverage.earliest.min(start);
-        }
-        let max_event_time = match times.null_count() {
+        let latest = match times.null_count() {
             0 => times.values().iter().copied().max(),
             _ => times.iter().flatten().max(),
         };
-        split.max_event_time = split.max_event_time.max(max_event_time.unwrap_or(BEGINNING));
-        self.coverage.max_watermark = self
-            .coverage
-            .max_watermark
-            .max(self.watermark_for(split.max_event_time));
+        let Some(latest) = latest else { return Vec::new() };
+        self.rows = self.rows.saturating_add(times.len() - times.null_count());
+        let mut start = latest;
+        if split.max_event_time == BEGINNING {
+            start = times.iter().flatten().fold(latest, EventTime::min);
+            self.coverage.earliest = self.coverage.earliest.min(start);
+        }
+
+        let mut baseline = self.baseline();
+        if latest <= baseline.horizon() {
+            split.jump = Jump::default();
+            self.accept(split, start, latest);
+            return Vec::new();
+        }
+        let mut outliers = Vec::new();
+        for (row, time) in times.iter().enumerate() {
+            let Some(time) = time else { continue };
+            if let Some(accepted) = split.jump.observe(time, baseline) {
+                baseline.accepted = baseline.accepted.max(accepted);
+                self.accept(split, start, accepted);
+            } else if baseline.is_future(time) {
+                outliers.push(row);
+            }
+        }
+        outliers
     }
 
-    /// When a split is first read to its end, records the event-time range that it contained.
+    fn baseline(&self) -> Baseline {
+        let delay_ms = self.strategy.delay_ms;
+        let accepted = match self.coverage.max_watermark.max(self.global_progress.max_watermark) {
+            // The first rows show the time of the data, which may be in the future.
+            BEGINNING if self.rows >= CONFIRMING_ROWS => self.coverage.earliest,
+            BEGINNING => BEGINNING,
+            watermark => watermark.saturating_add(delay_ms),
+        };
+        Baseline {
+            accepted,
+            clock: now_ms(),
+            delay_ms,
+        }
+    }
+
+    /// Advances the event time of a split. `start` applies if the split had none.
+    fn accept(&mut self, split: &mut SplitReader, start: EventTime, time: EventTime) {
+        if time <= split.max_event_time {
+            return;
+        }
+        if split.max_event_time == BEGINNING {
+            split.start = Some(start.min(time));
+        }
+        split.max_event_time = time;
+        split.is_dirty = true;
+        self.coverage.max_watermark = self.coverage.max_watermark.max(self.watermark_for(time));
+    }
+
+    /// Decides the jump of a split that was read to its end. The first time, records the event-time range that it had.
     pub(super) fn observe_end(&mut self, split: &mut SplitReader) {
+        if !split.is_finished() && split.idle_since.is_none() {
+            return;
+        }
+        if split.jump.is_pending()
+            && let Some(time) = split.jump.at_end(self.baseline())
+        {
+            self.accept(split, time, time);
+        }
         if let Some(start) = split.start
-            && (split.ended || split.idle_since.is_some())
             && !std::mem::replace(&mut split.was_read_to_end, true)
         {
             self.coverage.completed_start = self.coverage.completed_start.max(start);
@@ -121,14 +181,27 @@ impl WatermarkGenerator {
         }
     }
 
-    /// Advances the watermark. `active_at` is when the source last had rows or an error.
-    pub(super) fn advance(&mut self, splits: &[SplitReader], active_at: Instant) -> Activity {
+    /// Advances the watermark. `active_at` is when the source last had rows or an error. `has_listed_since` is
+    /// [`Source::has_listed_since`].
+    pub(super) fn advance(
+        &mut self,
+        splits: &[SplitReader],
+        active_at: Instant,
+        mut has_listed_since: impl FnMut(Instant) -> bool,
+    ) -> Activity {
         let (activity, limit) = match self.slowest(splits) {
             Some((limit, _)) => (Activity::Reading, limit),
             None if self.is_idle(active_at) => (Activity::Idle, self.global_progress.adoptable),
             None => (Activity::Paused, self.global_progress.adoptable),
         };
-        self.current = self.current.max(limit);
+        while limit > self.current {
+            let (reached, at) = *self.unlisted.get_or_insert_with(|| (limit, Instant::now()));
+            if !has_listed_since(at) {
+                break;
+            }
+            self.current = self.current.max(reached.min(limit));
+            self.unlisted = None;
+        }
         activity
     }
 
@@ -169,11 +242,11 @@ impl WatermarkGenerator {
         format!("stalled{at}: {culprit} has no {rows}, while other input is ahead; {remedy} to stop waiting for it")
     }
 
-    fn watermark_for(&self, max_event_time: EventTime) -> EventTime {
+    pub(super) fn watermark_for(&self, max_event_time: EventTime) -> EventTime {
         max_event_time.saturating_sub(self.strategy.delay_ms)
     }
 
-    fn is_idle(&self, since: Instant) -> bool {
+    pub(super) fn is_idle(&self, since: Instant) -> bool {
         self.strategy.idle.is_some_and(|idle| since.elapsed() >= idle)
     }
 
@@ -269,7 +342,7 @@ mod tests {
         let stall = |max_event_time, ahead, idle_s, after| {
             let (mut watermark, splits) = (watermark(idle_s), [quiet(0, max_event_time, Growth::Possible)]);
             let (lag, now) = (Some(Lag { earliest: 0, ahead }), Instant::now());
-            watermark.advance(&splits, now);
+            watermark.advance(&splits, now, |_| true);
             assert_eq!(watermark.stall(&splits, lag, &Named, now), None);
             watermark.stall(&splits, lag, &Named, now + after)
         };

@@ -140,16 +140,22 @@ impl Graph {
                     Writing::Other(old) => Some(old),
                     Writing::Unknown => None,
                 };
-                if !matches!(writing, Writing::Same) || !due.is_empty() {
+                if !matches!(writing, Writing::Same) || !due.is_empty() || !resume.resets.is_empty() {
                     check_consent(old, plan, &resume)?;
                     let returning = descriptor.track_slots(old, plan, restore)?;
-                    let graph = Analysis::new(old, plan, &due).graph(restore);
+                    let graph = Analysis::new(old, plan, &due)
+                        .with_resets(plan, &resume.resets)
+                        .graph(restore);
                     self = graph.map_err(|error| error.to_string())?;
+                    self.migration.resets.extend(resume.resets.iter().cloned());
                     for (table, writer) in returning {
                         restore.redirect(&table, Some(&writer));
                         self.migration.reloads.insert(table);
                     }
                 }
+            }
+            _ if !resume.resets.is_empty() => {
+                return Err("only a job that is a SQL script can reset a source".to_owned());
             }
             _ if !due.is_empty() => return Err("only a job that is a SQL script can reload a table".to_owned()),
             _ => check_layouts(

@@ -16,9 +16,10 @@ use super::analysis::{Analysis, Class};
 use super::sinks::Removal;
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::changes;
-use crate::dataflow::{Graph, Migration};
+use crate::dataflow::{Graph, Migration, SourceReset};
 use crate::expr::Expr;
 use crate::lower::merge::merged_name;
+use crate::lower::partition_order;
 use crate::lower::{Role, Roles};
 use crate::operators::upsert::{ReplayProgress, StoredColumns};
 use crate::plan::{ChangelogNode, Kind, LowerError, Node, Plan, Step};
@@ -142,6 +143,16 @@ impl Builder<'_> {
         let name = &analysis.new.nodes[new].name;
         if !analysis.has_positions(new) {
             self.restore.redirect(name, None);
+        }
+        if analysis.restarts(new) || !analysis.has_positions(new) {
+            self.restore.redirect(&partition_order::vertex_name(name), None);
+        }
+        if analysis.changes_event_time(new) {
+            self.migration.resets.push(SourceReset {
+                source: name.clone(),
+                watermark: true,
+                ..SourceReset::default()
+            });
         }
         let is_table = analysis
             .new

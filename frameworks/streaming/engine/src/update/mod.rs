@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `meaning` | finds out which rows and columns of two plans are the same |
 //! | `analysis`, `sinks` | decide what keeps its state, starts again, is reloaded or is rewritten |
+//! | `reset` | checks the reset of a source, and restarts the steps that depend on its watermark |
 //! | `report` | explains these decisions |
 //! | `migration` | builds the graph whose first epoch carries them out |
 //! | `rewind` | finds the sinks that a return to an earlier snapshot may not correct |
@@ -17,12 +18,13 @@ pub(crate) mod descriptor;
 mod meaning;
 mod migration;
 mod report;
+pub(crate) mod reset;
 pub(crate) mod rewind;
 mod sinks;
 
 use self::analysis::Analysis;
 pub use self::report::{Action, StepChange, Update};
-pub use crate::dataflow::{PROGRESS_PREFIX, Resume, Script};
+pub use crate::dataflow::{PROGRESS_PREFIX, Resume, Script, SourceReset};
 use crate::plan::{Kind, Plan, SourceSpec};
 
 /// Returns what happens to each step if a job continues with the plan `new` from a snapshot of the plan `old`.

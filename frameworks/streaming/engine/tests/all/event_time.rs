@@ -214,3 +214,32 @@ fn bounded_input_closes_all_windows() {
         );
     }
 }
+
+const YEAR_2099: u64 = 4_070_908_800_000;
+
+#[test]
+#[ignore = "run by .ci/run engine"]
+fn a_row_in_the_future_makes_no_other_late() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("t.json");
+    append(&path, [YEAR_2099]);
+    let running = start(&counts(path.to_str().unwrap(), ""), 2, None);
+    running.wait_for("t", 1);
+    append(&path, minute(0).chain([YEAR_2099]));
+    running.wait_for("t", 8);
+    append(&path, minute(1));
+    running.wait_for("out", 1);
+    let counted = running.handle.dropped_rows();
+    assert_eq!((&*counted[0].reason, counted[0].rows), ("far in the future", 2));
+    assert_eq!(running.drain(), ["0 6", "4070908800000 2", "60000 6"]);
+}
+
+#[test]
+fn data_with_future_dates_closes_its_windows() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("t.json");
+    append(&path, (0..3).map(|number| YEAR_2099 + number * 60 * MINUTE));
+    let running = start(&counts(path.to_str().unwrap(), ""), 2, None);
+    running.wait_for("out", 2);
+    assert_eq!(running.drain().len(), 3);
+}

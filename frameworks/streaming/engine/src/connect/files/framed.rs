@@ -8,7 +8,7 @@ use std::{fmt, io};
 use super::lines::{BYTES_PER_READ, CLOSE_AFTER_IDLE};
 use super::random_access::Cursor;
 use super::source_file::SourceFile;
-use crate::connect::{ConnectError, Progress, ReadResult, Split};
+use crate::connect::{ConnectError, EndReason, Progress, ReadResult, Split};
 use crate::format::DecodeError;
 use crate::state::codec::Reader;
 
@@ -239,6 +239,14 @@ impl Split for FramedRecords {
 
     fn drain(&mut self) {
         self.is_draining = true;
+    }
+
+    fn offset(&self) -> Option<u64> {
+        Some(self.position.offset)
+    }
+
+    fn end_reason(&self) -> EndReason {
+        EndReason::drained_if(self.is_draining && !self.source_file.bounded)
     }
 
     fn position(&self) -> Vec<u8> {

@@ -16,7 +16,7 @@ use super::fingerprint::Fingerprint;
 use super::random_access::Cursor;
 use super::source_file::{OpenFile, SourceFile};
 use crate::batch::ROWS_MAX;
-use crate::connect::{ConnectError, Progress, ReadResult, Split};
+use crate::connect::{ConnectError, EndReason, Progress, ReadResult, Split};
 use crate::format::{ArrayLines, DecodeError, Decoding, LinePosition, LineReader};
 
 /// The number of bytes to read before yielding, however few rows they contain.
@@ -161,6 +161,8 @@ pub(super) struct FileLines {
     decoding: Decoding,
     /// True if the job is draining, so the file ends at its current size.
     is_draining: bool,
+    /// The size of a tailed file when the drain reached it.
+    drain_size: Option<u64>,
     /// `None` after the end, or if it must be reopened.
     input: Option<Input>,
     reader: LineReader,
@@ -191,6 +193,7 @@ impl FileLines {
             source_file,
             decoding: decoding.clone(),
             is_draining: false,
+            drain_size: None,
             input: None,
             reader: LineReader::new(decoding),
             ended: false,
@@ -476,6 +479,14 @@ impl Split for FileLines {
         if self.ended {
             return Ok(Progress::End);
         }
+        if self.is_draining
+            && self.drain_size.is_none()
+            && !self.source_file.bounded
+            && let Some(Input::Plain(file) | Input::Empty(file)) = &self.input
+            && !self.is_reading_copy
+        {
+            self.drain_size = file.metadata().ok().map(|metadata| metadata.len());
+        }
         let progress = self.read_rows(rows_max, result);
         self.reader.finish(result);
         match self.reader.lines.position().offset {
@@ -486,7 +497,22 @@ impl Split for FileLines {
             self.release_read_ahead()
                 .map_err(|error| self.source_file.read_error(error))?;
         }
+        // A writer that is faster than the job must not keep the drain from ending.
+        let is_drained = self
+            .drain_size
+            .is_some_and(|size| self.reader.lines.position().offset > size);
+        if is_drained && self.plain().is_some() && !self.is_reading_copy {
+            return progress.map(|_| Progress::End);
+        }
         progress
+    }
+
+    fn offset(&self) -> Option<u64> {
+        Some(self.reader.lines.position().offset)
+    }
+
+    fn end_reason(&self) -> EndReason {
+        EndReason::drained_if(self.drain_size.is_some())
     }
 
     /// A last line without a newline is read too.

@@ -285,6 +285,7 @@ impl Split for ParquetRows {
             // Reopen after an error.
             None => match self.source_file.open_cursor()? {
                 Some(file) => self.open_reader(file)?,
+                None if !self.source_file.bounded => return Ok(Progress::End),
                 None => return Err(self.source_file.vanished_error(&format!("{} rows", self.rows))),
             },
         };
@@ -305,6 +306,10 @@ impl Split for ParquetRows {
         self.rows += count as u64;
         self.reader = Some(reader);
         Ok(Progress::More)
+    }
+
+    fn offset(&self) -> Option<u64> {
+        Some(self.rows)
     }
 
     fn position(&self) -> Vec<u8> {

@@ -16,7 +16,8 @@ use std::sync::Arc;
 use self::numbers::RowNumbers;
 use self::rate_limit::{RateLimiter, Ticker};
 use super::{
-    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, SourceFactory, Split,
+    ConnectError, Discovered, EndReason, OptionError, Options, Progress, ReadResult, Source, SourceContext,
+    SourceFactory, Split,
 };
 use crate::batch::{SchemaRef, TIMESTAMP_MICROS, batch_with_rows};
 use crate::options::table;
@@ -97,6 +98,7 @@ impl Source for Generator {
             next,
             end: rows.saturating_sub(number).div_ceil(splits),
             is_unbounded: rows == u64::MAX,
+            is_draining: false,
             rate_limiter: rate.map(|rate| RateLimiter::new(rate / splits as f64, next)),
         }))
     }
@@ -112,6 +114,7 @@ struct GeneratorSplit {
     next: u64,
     end: u64,
     is_unbounded: bool,
+    is_draining: bool,
     rate_limiter: Option<RateLimiter>,
 }
 
@@ -154,8 +157,17 @@ impl Split for GeneratorSplit {
 
     /// Ends after the rows that are due by the rate or, without a rate, at once.
     fn drain(&mut self) {
+        self.is_draining = true;
         let due = self.rate_limiter.as_ref().map_or(self.next, RateLimiter::rows_due);
         self.end = self.end.min(due.max(self.next));
+    }
+
+    fn offset(&self) -> Option<u64> {
+        Some(self.next)
+    }
+
+    fn end_reason(&self) -> EndReason {
+        EndReason::drained_if(self.is_draining)
     }
 
     fn position(&self) -> Vec<u8> {

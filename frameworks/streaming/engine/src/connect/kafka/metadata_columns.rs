@@ -11,6 +11,7 @@ use krafka::ConsumerRecord;
 
 use super::key_layout::KeyLayout;
 use crate::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef, batch_with_rows};
+use crate::changes::{RECORD_PARTITION, RECORD_TIME};
 use crate::connect::{DELETES, OptionError};
 use crate::format::{Columns, DecodeError};
 use crate::timestamp;
@@ -24,6 +25,8 @@ enum MetadataColumn {
     Key,
     Headers,
     Deletes,
+    RecordPartition,
+    RecordTime,
 }
 
 /// The timestamp of a record that has none.
@@ -38,6 +41,8 @@ fn metadata_column(name: &str) -> Option<MetadataColumn> {
         "kafka_key" => MetadataColumn::Key,
         "kafka_headers" => MetadataColumn::Headers,
         DELETES => MetadataColumn::Deletes,
+        RECORD_PARTITION => MetadataColumn::RecordPartition,
+        RECORD_TIME => MetadataColumn::RecordTime,
         _ => return None,
     })
 }
@@ -47,7 +52,7 @@ impl MetadataColumn {
         match self {
             MetadataColumn::Topic | MetadataColumn::Key | MetadataColumn::Headers => DataType::Utf8,
             MetadataColumn::Partition => DataType::Int32,
-            MetadataColumn::Offset => DataType::Int64,
+            MetadataColumn::Offset | MetadataColumn::RecordPartition | MetadataColumn::RecordTime => DataType::Int64,
             MetadataColumn::Timestamp => EVENT_TIME,
             MetadataColumn::Deletes => DataType::Boolean,
         }
@@ -76,6 +81,15 @@ impl MetadataColumn {
             )),
             MetadataColumn::Key => Arc::new(StringArray::from_iter(records.iter().map(ConsumerRecord::key_str))),
             MetadataColumn::Headers => Arc::new(StringArray::from_iter_values(records.iter().map(headers))),
+            MetadataColumn::RecordPartition => {
+                let id = |record: &ConsumerRecord| {
+                    crate::key::hash_bytes(record.topic.as_bytes()) as i64 ^ i64::from(record.partition)
+                };
+                Arc::new(Int64Array::from_iter_values(records.iter().map(id)))
+            }
+            MetadataColumn::RecordTime => Arc::new(Int64Array::from_iter_values(
+                records.iter().map(|record| record.timestamp),
+            )),
             MetadataColumn::Deletes => {
                 let deletes = records.iter().map(|record| Some(record.is_tombstone()));
                 Arc::new(deletes.collect::<BooleanArray>())

@@ -8,6 +8,7 @@ mod exactly_once;
 mod example;
 mod keys;
 mod options;
+mod partitions;
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 mod schemas;
 mod security;

@@ -93,7 +93,10 @@ impl Reader {
         let state = &mut *self.shared.state();
         for (split, queue) in &mut state.queues {
             queue.paused = false;
-            if queue.position.is_some() && !state.open_requests.iter().any(|request| request.split == *split) {
+            if queue.position.is_some()
+                && !queue.has_vanished
+                && !state.open_requests.iter().any(|request| request.split == *split)
+            {
                 state.open_requests.push(OpenRequest {
                     split: split.clone(),
                     end: queue.position.and_then(|position| position.end),

@@ -4,32 +4,31 @@
 //! is full, after an error, and at its end offset. Memory is bounded by the capacity of all queues plus one fetch
 //! response.
 
+mod discovery;
 mod health;
 mod queues;
+mod seek;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use krafka::__private::kafka_metadata;
-use krafka::admin::{
-    AdminClient, AlterConsumerGroupOffsetsOptions, DescribeTopicsOptions, ListOffsetsOptions, ListTopicsOptions,
-    OffsetSpec,
-};
+use krafka::admin::{AdminClient, AlterConsumerGroupOffsetsOptions, ListOffsetsOptions, OffsetSpec};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel, TimestampType, TopicPartition};
 use krafka::{ConsumerRecord, KrafkaError};
 use parking_lot::Mutex;
-use proffer_errors::with_causes;
 use regex::Regex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::health::PROBE_INTERVAL;
 use self::queues::{Chunk, FetchError, FinalDiscovery, OpenRequest, Queue, Shared, bytes};
-pub(super) use self::queues::{QueueHandle, QueuePoll};
+pub(super) use self::queues::{Listing, QueueHandle, QueuePoll};
+pub(super) use self::seek::seek;
 use super::append_times::{LastAppendTime, lookup_append_times};
 use super::client_thread;
-use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error, is_unknown_topic};
+use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, classify_error};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
 
@@ -125,25 +124,42 @@ impl ReaderHandle {
         Ok(handle)
     }
 
-    /// All partitions discovered so far.
-    pub(super) fn splits(&self) -> BTreeSet<String> {
-        self.shared.state().splits.clone()
+    pub(super) fn listing(&self) -> Listing {
+        self.shared.state().listing.clone()
     }
 
-    /// Requests a final partition discovery. Returns true once it has completed.
+    /// Requests a partition discovery before the end of its interval.
+    pub(super) fn request_listing(&self) {
+        self.shared.state().is_listing_awaited = true;
+    }
+
+    /// Requests a final partition discovery. Returns true once it has completed, or while discovery fails.
     pub(super) fn is_final_discovery_done(&self) -> bool {
         let state = &mut *self.shared.state();
         if state.final_discovery == FinalDiscovery::NotRequested {
             state.final_discovery = FinalDiscovery::Requested;
             self.shared.notify.notify_one();
         }
-        state.final_discovery == FinalDiscovery::Done
+        state.final_discovery == FinalDiscovery::Done || state.listing.error.is_some()
     }
 
     /// Starts fetching a partition at `position`, or else at `start`.
     pub(super) fn open(&self, split: &str, position: Option<Position>, start: Start) -> QueueHandle {
         let mut state = self.shared.state();
-        state.queues.insert(split.to_owned(), Queue::default());
+        // A partition that had vanished is still paused in the consumer.
+        let previous = state
+            .queues
+            .remove(split)
+            .filter(|queue| queue.has_vanished)
+            .unwrap_or_default();
+        let position = position.or(previous.position);
+        state.queues.insert(
+            split.to_owned(),
+            Queue {
+                paused: previous.paused,
+                ..Queue::default()
+            },
+        );
         state.open_requests.push(OpenRequest {
             split: split.to_owned(),
             position,
@@ -267,6 +283,8 @@ struct Reader {
     /// Partitions that failed to open with a permanent error. They are retried after each discovery.
     failed_opens: Vec<OpenRequest>,
     discover_at: Instant,
+    /// The time of the next discovery, if the watermark waits for it.
+    discover_early_at: Instant,
     next_offset_commit_at: Instant,
     next_probe_at: Instant,
     /// The time of the last slow fetch.
@@ -282,33 +300,25 @@ impl Reader {
             append_times: BTreeMap::new(),
             failed_opens: Vec::new(),
             discover_at: Instant::now() + settings.discovery_interval,
+            discover_early_at: Instant::now(),
             next_offset_commit_at: Instant::now(),
             next_probe_at: Instant::now(),
             slow_fetch_at: Instant::now(),
             settings,
             shared,
         };
-        let missing = reader.discover().await?;
-        match missing.first() {
-            Some(topic) => Err(ConnectError::permanent_msg(format!(
-                "topic {topic} does not exist in Kafka at {}",
-                reader.settings.cluster.brokers()
-            ))),
-            None => Ok(reader),
+        reader.discover().await?;
+        let missing = reader.shared.state().listing.missing.clone();
+        match missing {
+            Some(missing) if reader.settings.bounded || !reader.settings.skip_lost => {
+                Err(ConnectError::permanent_msg(missing))
+            }
+            _ => Ok(reader),
         }
     }
 
     async fn poll(&mut self) {
-        let is_final = self.shared.state().final_discovery == FinalDiscovery::Requested;
-        if is_final || Instant::now() >= self.discover_at {
-            let discovered = self.discover().await;
-            self.discover_at = Instant::now() + self.settings.discovery_interval;
-            let state = &mut *self.shared.state();
-            if is_final && discovered.is_ok() {
-                state.final_discovery = FinalDiscovery::Done;
-            }
-            state.fetch_error = discovered.err().map(|error| FetchError::Retriable(with_causes(&error)));
-        }
+        self.discover_if_due().await;
         let open_requests = std::mem::take(&mut self.shared.state().open_requests);
         if !open_requests.is_empty() {
             self.open(open_requests).await;
@@ -343,88 +353,6 @@ impl Reader {
         }
         self.adapt_timeout(fetch_time).await;
         self.probe().await;
-    }
-
-    /// Returns the splits whose topic was recreated, which invalidates their offsets.
-    async fn find_recreated(&mut self) -> BTreeSet<String> {
-        let (mut splits, mut topics) = (BTreeSet::new(), BTreeSet::new());
-        for (split, queue) in &self.shared.state().queues {
-            if let (Some((topic, _)), Some(position)) = (parse_split(split), &queue.position)
-                && !self.connection.is_current_topic(topic, position)
-            {
-                splits.insert(split.clone());
-                topics.extend((!queue.paused).then(|| topic.to_owned()));
-            }
-        }
-        if !topics.is_empty() {
-            // Either the consumer's metadata or the last discovery is stale.
-            self.refresh_metadata(&topics).await;
-            self.discover_at = Instant::now();
-        }
-        splits
-    }
-
-    /// Discovers the current partitions. Returns the subscribed topics that do not exist.
-    async fn discover(&mut self) -> Result<Vec<String>, ConnectError> {
-        let topics = match &self.settings.topics {
-            Topics::Named(names) => names.clone(),
-            Topics::Matching(_) => {
-                let names = self.connection.admin.list_topics(ListTopicsOptions::default()).await;
-                let mut names = names.map_err(|error| classify_error("failed to list Kafka topics", error))?;
-                names.retain(|name| self.settings.topics.contains(name));
-                names
-            }
-        };
-        let mut missing = Vec::new();
-        let mut topic_ids = BTreeMap::new();
-        if !topics.is_empty() {
-            let described = self
-                .connection
-                .admin
-                .describe_topics(&topics, DescribeTopicsOptions::default())
-                .await;
-            for (topic, described) in
-                described.map_err(|error| classify_error("failed to describe Kafka topics", error))?
-            {
-                match described {
-                    Ok(described) => {
-                        for part in &described.partitions {
-                            topic_ids.insert(split_name(&topic, part.partition), described.topic_id);
-                        }
-                    }
-                    Err(error) if is_unknown_topic(&error) => missing.push(topic),
-                    Err(error) => return Err(classify_error(format!("failed to describe Kafka topic {topic}"), error)),
-                }
-            }
-        }
-        self.topic_ids = topic_ids;
-        self.check_topics();
-        Ok(missing)
-    }
-
-    /// Checks each open partition against the last discovery, for deleted and recreated topics.
-    fn check_topics(&mut self) {
-        let state = &mut *self.shared.state();
-        state.splits.extend(self.topic_ids.keys().cloned());
-        state.open_requests.append(&mut self.failed_opens);
-        for (split, queue) in &mut state.queues {
-            let Some(position) = &mut queue.position else { continue };
-            queue.topic_error = match self.topic_ids.get(split) {
-                Some(id) if position.belongs_to(id) => None,
-                Some(_) if self.settings.skip_lost => {
-                    queue.position = None;
-                    state.open_requests.push(restart_from_earliest(split, None, RECREATED));
-                    None
-                }
-                Some(_) => Some(FetchError::Permanent(recreated_message(split))),
-                None if self.settings.skip_lost => {
-                    position.end = self.settings.bounded.then_some(position.next);
-                    None
-                }
-                None => Some(FetchError::Permanent(deleted_message(split))),
-            };
-        }
-        self.shared.waker.wake();
     }
 
     async fn open(&mut self, open_requests: Vec<OpenRequest>) {
@@ -473,7 +401,15 @@ impl Reader {
 
     /// Sets the end offsets of draining partitions to their current ends.
     async fn drain(&mut self) {
-        let drained = std::mem::take(&mut self.shared.state().drained);
+        let drained: Vec<String> = {
+            let state = self.shared.state();
+            let endless = state.queues.iter().filter(|(split, queue)| {
+                queue.is_draining
+                    && queue.position.is_some_and(|position| position.end.is_none())
+                    && self.topic_ids.contains_key(*split)
+            });
+            endless.map(|(split, _)| split.clone()).collect()
+        };
         if drained.is_empty() {
             return;
         }
@@ -481,9 +417,8 @@ impl Reader {
         let state = &mut *self.shared.state();
         for (split, end) in ends {
             let position = state.queues.get_mut(&split).and_then(|queue| queue.position.as_mut());
-            match (position, end) {
-                (Some(position), Ok(end)) => position.end = Some(position.end.unwrap_or(end).min(end)),
-                _ => state.drained.push(split),
+            if let (Some(position), Ok(end)) = (position, end) {
+                position.end = Some(end);
             }
         }
         self.shared.waker.wake();
@@ -570,16 +505,12 @@ impl Reader {
                     .open_requests
                     .push(restart_from_earliest(&request.split, None, RECREATED));
             }
-            FetchError::Permanent(_) if self.settings.skip_lost && self.settings.bounded => {
-                let next = request.position.map_or(0, |position| position.next);
-                queue.position = Some(Position {
-                    next,
-                    end: Some(next),
-                    topic: [0; 16],
-                });
+            FetchError::Permanent(_) if self.settings.skip_lost => {
+                queue.has_vanished = true;
+                queue.position = request.position;
             }
             FetchError::Permanent(_) => {
-                queue.fetch_error = (!self.settings.skip_lost).then_some(fetch_error);
+                queue.fetch_error = Some(fetch_error);
                 self.failed_opens.push(request);
             }
         }
@@ -592,12 +523,18 @@ impl Reader {
         let (mut any_active, mut any_full) = (false, false);
         {
             let state = &mut *self.shared.state();
-            let queue_capacity = (self.settings.buffer_bytes / state.queues.len().max(1)).max(1);
+            let count = state.queues.values().filter(|queue| !queue.has_vanished).count();
+            let queue_capacity = (self.settings.buffer_bytes / count.max(1)).max(1);
             for (split, queue) in &mut state.queues {
-                let Some(position) = queue.position else { continue };
+                if queue.position.is_none() && !queue.has_vanished {
+                    continue;
+                }
                 // A paused partition resumes only when its queue is half empty.
                 let is_full = queue.bytes >= queue_capacity / if queue.paused { 2 } else { 1 };
-                let idle = queue.topic_error.is_some() || queue.fetch_error.is_some() || position.is_at_end();
+                let idle = queue.has_vanished
+                    || queue.topic_error.is_some()
+                    || queue.fetch_error.is_some()
+                    || queue.position.is_some_and(|position| position.is_at_end());
                 any_full |= is_full;
                 any_active |= !idle;
                 if queue.paused != (is_full || idle) {
@@ -765,7 +702,8 @@ impl Reader {
         if Instant::now() < self.next_offset_commit_at {
             return;
         }
-        let committed = std::mem::take(&mut self.shared.state().committed);
+        let mut committed = std::mem::take(&mut self.shared.state().committed);
+        committed.retain(|split, _| self.topic_ids.contains_key(split));
         if committed.is_empty() {
             return;
         }
@@ -816,7 +754,7 @@ fn restart_from_earliest(split: &str, end: Option<i64>, reason: &str) -> OpenReq
 }
 
 fn deleted_message(split: &str) -> String {
-    format!("partition {split} no longer exists")
+    format!("partition {split} no longer exists; with lost = 'skip' the job continues without it")
 }
 
 fn recreated_message(split: &str) -> String {

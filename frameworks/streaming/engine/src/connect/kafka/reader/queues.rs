@@ -63,6 +63,10 @@ pub(super) struct Queue {
     pub(super) topic_error: Option<FetchError>,
     pub(super) fetch_error: Option<FetchError>,
     pub(super) paused: bool,
+    /// True if the partition was deleted, and is skipped. Its position stays, in case the broker's metadata was stale.
+    pub(super) has_vanished: bool,
+    /// True if the partition ends at its current end offset.
+    pub(super) is_draining: bool,
     /// The time of the last successful fetch or probe, or the time when fetching began.
     pub(super) responded_at: Option<Instant>,
     /// The error of the last probe, if it failed.
@@ -102,6 +106,8 @@ pub(in crate::connect::kafka) enum QueuePoll {
     Records(Chunk),
     /// The queue is empty. Carries the current position, once it is known.
     Empty(Option<Position>),
+    /// The partition was deleted, and is skipped.
+    Vanished,
 }
 
 /// A request to open a partition.
@@ -114,13 +120,24 @@ pub(super) struct OpenRequest {
     pub(super) end: Option<i64>,
 }
 
+/// The result of the latest partition discovery.
+#[derive(Debug, Clone, Default)]
+pub(in crate::connect::kafka) struct Listing {
+    pub(in crate::connect::kafka) splits: BTreeSet<String>,
+    /// The message for a named topic that does not exist.
+    pub(in crate::connect::kafka) missing: Option<String>,
+    pub(in crate::connect::kafka) started_at: Option<std::time::Instant>,
+    /// The error of a later discovery.
+    pub(in crate::connect::kafka) error: Option<String>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub(super) splits: BTreeSet<String>,
+    pub(super) listing: Listing,
+    /// True if the watermark waits for the next discovery.
+    pub(super) is_listing_awaited: bool,
     pub(super) queues: BTreeMap<String, Queue>,
     pub(super) open_requests: Vec<OpenRequest>,
-    /// The splits whose end offsets must be fixed for a drain.
-    pub(super) drained: Vec<String>,
     /// The offsets to commit to the consumer group, by split.
     pub(super) committed: BTreeMap<String, i64>,
     /// An error that affects all partitions.
@@ -171,6 +188,9 @@ impl QueueHandle {
             queue.bytes -= bytes(&chunk.records);
             return Ok(QueuePoll::Records(chunk));
         }
+        if queue.has_vanished {
+            return Ok(QueuePoll::Vanished);
+        }
         let silence_error = queue.silence_error(&self.split, &self.shared.brokers);
         let errors = [
             &queue.topic_error,
@@ -202,7 +222,9 @@ impl QueueHandle {
 
     /// Makes the partition end at its current end offset.
     pub(in crate::connect::kafka) fn drain(&self) {
-        self.shared.state().drained.push(self.split.clone());
+        if let Some(queue) = self.shared.state().queues.get_mut(&self.split) {
+            queue.is_draining = true;
+        }
         self.shared.notify.notify_one();
     }
 

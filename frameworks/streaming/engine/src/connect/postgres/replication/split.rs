@@ -13,7 +13,8 @@ use super::position::Position;
 use super::session::{self, Control};
 use crate::connect::network::Background;
 use crate::connect::{
-    ConnectError, Discovered, Progress, ReadResult, Source, SourceContext, SourceFactory, Split, Waker, probe,
+    ConnectError, Discovered, EndReason, Progress, ReadResult, Source, SourceContext, SourceFactory, Split, Waker,
+    probe,
 };
 
 #[derive(Debug)]
@@ -29,6 +30,7 @@ struct TableSplit {
     control: watch::Sender<Control>,
     position: Vec<u8>,
     status: Status,
+    end_reason: EndReason,
     has_caught_up: bool,
     failure: Option<Failure>,
     _task: Background,
@@ -90,6 +92,7 @@ impl Source for TableSource {
             control,
             position: position.unwrap_or_default().to_vec(),
             status: Status::Behind,
+            end_reason: EndReason::drained_if(self.config.replication.is_some()),
             has_caught_up: false,
             failure: None,
             _task: Background::start("postgres-source", task)?,
@@ -135,6 +138,10 @@ impl Split for TableSplit {
 
     fn is_at_end(&self) -> bool {
         self.status == Status::Idle
+    }
+
+    fn end_reason(&self) -> EndReason {
+        self.end_reason
     }
 
     fn drain(&mut self) {
