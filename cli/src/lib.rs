@@ -330,7 +330,7 @@ mod tests {
          access rm, access grant, access revoke, access require-auth, access allow-anonymous, \
          access rotate-key, secret put, secret rm, state put, state rm, service rm, service wait, stream rm, stream wait, package wait, service update, service scale, \
          service restart, service replace, service rollback, stream run, stream rescale, stream restart, stream update, \
-         stream reload, stream drain, stream stop, stream cancel, package install, package upgrade, package rm, config check, job wait, \
+         stream reload, stream reset, stream drain, stream stop, stream cancel, package install, package upgrade, package rm, config check, job wait, \
          job cancel, job retry, job download, job clean, job pause, job resume, job rm, job take-over, \
          service move, service link, service claims grant, service claims revoke, service claims release, masters accept-backup",
         // The output of a program or script, or a screen.

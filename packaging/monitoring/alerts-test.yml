@@ -699,6 +699,19 @@ tests:
             exp_annotations:
               summary: 'Job bids is close to its memory limit'
               description: '`proffer stream show bids` names the step that grows.'
+  - name: 'job-late-rows'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_job_mostly_late{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-late-rows, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-late-rows
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids drops most rows as late'
+              description: '`proffer stream show bids` names the step.'
   - name: 'job-no-output'
     interval: 1m
     input_series:

@@ -417,6 +417,14 @@ groups:
           summary: Job {{ $labels.exported_job }} is close to its memory limit
           description: '`proffer stream show {{ $labels.exported_job }}` names the step that grows.'
 
+      - alert: job-late-rows
+        expr: proffer_stream_job_mostly_late > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Job {{ $labels.exported_job }} drops most rows as late
+          description: '`proffer stream show {{ $labels.exported_job }}` names the step.'
+
       - alert: job-no-output
         expr: proffer_stream_job_no_output > 0
         labels:

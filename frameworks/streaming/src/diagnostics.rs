@@ -1,10 +1,11 @@
 //! The diagnostics of a job for which the frozen [`Status`](crate::report::Status) has no room: dropped rows with their
-//! reasons, paused sources, and the memory that a worker needs.
+//! reasons, paused sources, partitions, and the memory that a worker needs.
 
 use std::collections::BTreeMap;
 
 use proffer_sdk::HIDDEN;
 use proffer_stream_engine::dataflow::{DroppedRowCounters, DroppedRows};
+use proffer_stream_engine::internal::{LISTED_SPLITS_MAX, SplitStatus};
 use serde::{Deserialize, Serialize};
 
 /// The size limit of a reason or an example. The final counters are stored in the masters' state.
@@ -20,6 +21,10 @@ pub struct Diagnostics {
     /// The sources that watermark alignment has paused, each with what it waits for.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) paused_sources: BTreeMap<String, String>,
+    /// Each has `source`, `partition`, `worker`, `state`, `offset` and `watermark_ms`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>"))]
+    pub(crate) partitions: Vec<SplitStatus>,
     /// The need of the worker that needs the most.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory_need: Option<MemoryNeed>,
@@ -101,7 +106,10 @@ impl Diagnostics {
         let dropped_rows = counters.take_changed().into_iter().flatten();
         let needs = workers.clone().filter_map(|worker| worker.memory_need.as_ref());
         let readiness = || workers.clone().map(|worker| worker.readiness.unwrap_or_default());
+        let mut partitions = Vec::from_iter(workers.clone().flat_map(|worker| &worker.partitions));
+        partitions.sort_by_key(|partition| (partition.state, partition.watermark_ms));
         Diagnostics {
+            partitions: partitions.into_iter().take(LISTED_SPLITS_MAX).cloned().collect(),
             readiness: Some(Readiness {
                 has_published: readiness().all(|worker| worker.has_published),
                 is_working: readiness().all(|worker| worker.is_working),
@@ -114,6 +122,9 @@ impl Diagnostics {
 
     /// Hides the texts that can quote data. The others have only names and counts.
     pub(crate) fn redact(&mut self) {
+        self.partitions
+            .iter_mut()
+            .for_each(|status| HIDDEN.clone_into(&mut status.partition));
         for count in &mut self.dropped_rows {
             HIDDEN.clone_into(&mut count.first);
             if count.reason != DroppedRows::LATE {

@@ -2,7 +2,7 @@
 //!
 //! A worker of an older release would ignore the variable, and restore state that does not fit its script. So the
 //! script of an attempt that migrates state ends with a *guard*: a statement that no planner accepts. Only workers that
-//! can migrate remove it.
+//! can migrate remove it. A reset has a second guard, because release 0.1.3 removes one, and cannot reset.
 
 use proffer_stream_engine::update::Resume;
 
@@ -22,7 +22,7 @@ pub(crate) fn add_guard(program: &mut Program) {
 
 pub(crate) fn remove_guard(program: &mut Program) {
     if let Program::Sql(script) | Program::UpdatingSql(script) = program {
-        script.truncate(script.strip_suffix(GUARD).unwrap_or(script).len());
+        script.truncate(script.trim_end_matches(GUARD).len());
     }
 }
 
@@ -59,6 +59,7 @@ mod tests {
         let error = sql::plan_accepted(&format!("{script}{GUARD}")).unwrap_err().to_string();
         assert!(error.contains("needs_a_newer_worker"), "{error}");
         let mut program = Program::UpdatingSql(script.to_owned());
+        add_guard(&mut program);
         add_guard(&mut program);
         for _ in 0..2 {
             remove_guard(&mut program);

@@ -37,7 +37,7 @@ pub enum Severity {
 }
 
 /// Every kind of finding, with its severity. The Prometheus alert rules have the same names.
-pub const KINDS: [(&str, Severity); 48] = [
+pub const KINDS: [(&str, Severity); 49] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
     ("master-away", Severity::Warn),
@@ -81,6 +81,7 @@ pub const KINDS: [(&str, Severity); 48] = [
     ("job-behind", Severity::Bad),
     ("job-restarts", Severity::Warn),
     ("job-memory", Severity::Warn),
+    ("job-late-rows", Severity::Warn),
     ("job-no-output", Severity::Warn),
     ("job-local-state", Severity::Note),
     ("batch-stopped", Severity::Warn),

@@ -35,7 +35,7 @@ const OLDER_SCHEDULER: &str = "the scheduler is of an older release, which canno
 pub(crate) struct MigrationArgs {
     /// Apply this change even if the job loses state, or its sinks keep outdated rows.
     #[arg(long)]
-    allow_state_loss: bool,
+    pub(super) allow_state_loss: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -294,7 +294,7 @@ impl MigrationArgs {
 
     /// Prints the review of an accepted change, and waits for the change if that was requested. The steps of a restart
     /// are printed only if some are affected.
-    async fn report(
+    pub(super) async fn report(
         &self,
         client: &SchedulerClient,
         name: &str,

@@ -6,6 +6,7 @@ mod follow;
 mod listing;
 mod local;
 mod migration;
+mod partitions;
 mod resets;
 mod spec;
 mod summary;
@@ -75,7 +76,13 @@ pub(crate) enum StreamCommand {
         role: RoleFilter,
     },
     /// Show a job: workers, snapshots, problems and the last failure.
-    Show(ShowArgs),
+    Show {
+        #[command(flatten)]
+        job: ShowArgs,
+        /// List the position and the watermark of each partition or file instead.
+        #[arg(long)]
+        partitions: bool,
+    },
     /// Print the output of one worker or of all workers of a job.
     Logs {
         #[command(flatten)]
@@ -161,6 +168,8 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         args: MigrationArgs,
     },
+    /// Move the read positions of a source, or reset its watermark. A stopped or failed job is restarted.
+    Reset(partitions::ResetArgs),
     /// Process the input that is available now, then finish the job.
     Drain(StopArgs),
     /// Take a savepoint and stop a job; `restart` resumes it.
@@ -280,7 +289,11 @@ pub(crate) async fn run(command: StreamCommand) -> Result<ExitCode, Failure> {
             let all = target.scheduler().request("GET", "/v1/jobs", None).await?;
             listing::jobs(&output, all, &role)
         }
-        StreamCommand::Show(ShowArgs { target, output, name }) => listing::job(&output, &target.job(&name).await?),
+        StreamCommand::Show { job, partitions } => {
+            let show = if partitions { partitions::list } else { listing::job };
+            show(&job.output, &job.target.job(&job.name).await?)
+        }
+        StreamCommand::Reset(args) => partitions::reset(&args).await,
         StreamCommand::Logs {
             target,
             worker,

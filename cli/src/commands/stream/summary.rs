@@ -66,6 +66,10 @@ pub(super) fn describe_dropped(dropped: &DroppedRows) -> String {
     match &*dropped.reason {
         DroppedRows::LATE => format!("{vertex}: {count} too late, the first {first}"),
         DroppedRows::TIMELESS => format!("{vertex}: {count} in no window, without event time, the first {first}"),
+        reason @ DroppedRows::FUTURE => {
+            format!("{vertex}: {count} {reason}, kept but ignored by the watermark, the first {first}")
+        }
+        reason @ DroppedRows::SUPERSEDED => format!("{vertex}: {count} skipped, {reason}, the first {first}"),
         reason @ DroppedRows::OVERFLOW => {
             format!("{vertex}: {count} with NULL for a rejected result, {reason}, the first in {first}")
         }

@@ -124,6 +124,8 @@ pub(super) struct JobDetails {
 /// The findings for a worker that is close to its memory limit, and for a step that never emits.
 pub(super) const MEMORY_FINDING: &str = "job-memory";
 pub(super) const NO_OUTPUT_FINDING: &str = "job-no-output";
+/// The finding for a step that drops most of its rows as late.
+pub(super) const LATE_ROWS_FINDING: &str = "job-late-rows";
 /// The finding for a store that other hosts may lack.
 pub(super) const LOCAL_STATE_FINDING: &str = "job-local-state";
 /// The warning for Flink's options in a stored script. It does not affect the job's health.
@@ -148,6 +150,7 @@ impl JobDetails {
             .and_then(StateHost::warning);
         let warnings = [
             (MEMORY_FINDING, job.memory_warning()),
+            (LATE_ROWS_FINDING, job.late_rows_warning()),
             (NO_OUTPUT_FINDING, no_output),
             (IGNORED_OPTIONS_WARNING, job.facts().ignored_options.clone()),
             (LOCAL_STATE_FINDING, local_state),

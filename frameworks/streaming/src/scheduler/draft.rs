@@ -102,7 +102,7 @@ impl Draft {
                 draft.job.record.begin_at(find_savepoint(&current.entry, *epoch)?);
                 draft.restart(now)?;
             }
-            Action::Restart(None) | Action::Reload(_) => draft.restart(now)?,
+            Action::Restart(None) | Action::Reload(_) | Action::Reset(_) => draft.restart(now)?,
             Action::Drain => draft.job.record.wish = DesiredState::Drain,
             Action::Stop => draft.job.record.wish = DesiredState::Stop,
             Action::Cancel | Action::Remove if has_ended => {}
@@ -137,7 +137,7 @@ impl Draft {
         }
         if matches!(
             request.action,
-            Action::Update(_) | Action::Restart(_) | Action::Reload(_)
+            Action::Update(_) | Action::Restart(_) | Action::Reload(_) | Action::Reset(_)
         ) {
             draft.review(current, request, plans, now)?;
         }
@@ -267,6 +267,11 @@ impl Draft {
             } else {
                 &[]
             },
+            reset: if let Action::Reset(reset) = &request.action {
+                Some(reset)
+            } else {
+                None
+            },
             allow_state_loss: request.allow_state_loss,
             now,
         };
@@ -336,7 +341,7 @@ impl Draft {
         // Any other change carries the pending ones out, and they share its verdict.
         let replaces_pending = current.is_some_and(|Current { job, .. }| match request.action {
             Action::Update(_) => !self.response.unchanged,
-            Action::Restart(None) | Action::Reload(_) | Action::Drain | Action::Stop => {
+            Action::Restart(None) | Action::Reload(_) | Action::Reset(_) | Action::Drain | Action::Stop => {
                 job.record.wish != self.job.record.wish
             }
             Action::Rescale(workers) => {

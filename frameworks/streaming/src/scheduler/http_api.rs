@@ -8,6 +8,7 @@
 //! POST   /v1/jobs/{name}/update        the same as PUT, but unknown to schedulers that do not review changes
 //! POST   /v1/jobs/{name}/plan          a specification: checks the update, and changes nothing; ?create=true accepts an unknown job
 //! POST   /v1/jobs/{name}/reload        {"tables": ["orders"]}
+//! POST   /v1/jobs/{name}/reset         {"source": "clicks", "to": "latest"}
 //! POST   /v1/jobs/{name}/rescale       {"workers": 3}
 //! POST   /v1/jobs/{name}/restart       restarts it; {"savepoint": EPOCH} selects a savepoint
 //! POST   /v1/jobs/{name}/savepoint     takes a savepoint, and returns it once committed
@@ -43,6 +44,7 @@ use proffer_sdk::internal::{RequestError, RequestId};
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::permissions::ALL;
+use proffer_stream_engine::update::SourceReset;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -54,6 +56,8 @@ use crate::scheduler::{JobDefinition, JobResponse, JobStatus, Remote, metrics, r
 
 /// The size limit of a specification.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
+/// The size limit of a reset, which is stored, and passed in the workers' environment.
+const RESET_BYTES_MAX: usize = 4_096;
 
 /// How long a change waits for the scheduler to subscribe to a master.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -167,6 +171,7 @@ pub(crate) fn router(remote: Remote, default_role: String) -> Router {
         .route("/v1/jobs/{name}/update", post(put))
         .route("/v1/jobs/{name}/plan", post(plan))
         .route("/v1/jobs/{name}/reload", post(reload))
+        .route("/v1/jobs/{name}/reset", post(reset))
         .route("/v1/jobs/{name}/rescale", post(rescale))
         .route("/v1/jobs/{name}/restart", post(restart))
         .route("/v1/jobs/{name}/savepoint", post(savepoint))
@@ -242,6 +247,34 @@ async fn reload(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Reply {
     }
     let mut request = jobs.request(&name, Action::Reload(tables), &body);
     request.allow_state_loss = allow_state_loss;
+    jobs.submit(request).await
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct ResetBody {
+    source: String,
+    to: Option<String>,
+    partition: Option<String>,
+    #[serde(default)]
+    watermark: bool,
+    #[serde(default)]
+    allow_state_loss: bool,
+}
+
+async fn reset(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Reply {
+    let parsed: ResetBody = parse_body(&body, "{\"source\": NAME, \"to\": POSITION}")?;
+    if body.len() > RESET_BYTES_MAX {
+        return Err(Rejection::new("", "is too long", format!("at most {RESET_BYTES_MAX} bytes")).into());
+    }
+    let mut reset = SourceReset::default();
+    reset.source = parsed.source;
+    reset.to = parsed.to;
+    reset.partition = parsed.partition;
+    reset.watermark = parsed.watermark;
+    let mut request = jobs.request(&name, Action::Reset(reset), &body);
+    request.allow_state_loss = parsed.allow_state_loss;
     jobs.submit(request).await
 }
 

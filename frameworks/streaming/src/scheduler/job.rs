@@ -22,6 +22,7 @@ mod autoscaling;
 mod desired_state;
 mod diagnostics;
 mod events;
+mod late_rows;
 mod locality;
 mod migration;
 mod releases;
@@ -210,6 +211,7 @@ struct Active {
     migrated_epoch: Option<u64>,
     /// The memory limit of its workers. It differs from the specification's while an update waits.
     memory_limit_bytes: Option<u64>,
+    late_rows: late_rows::LateRows,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

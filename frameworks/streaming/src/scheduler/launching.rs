@@ -245,6 +245,9 @@ impl Streaming {
             resume::add_guard(&mut assignment.program);
         }
         let mut resume = lineage.resume(&commit_entry);
+        if !resume.resets.is_empty() {
+            resume::add_guard(&mut assignment.program);
+        }
         resume.early_snapshot = job.wants_early_snapshot();
         let resume = serde_json::to_string(&resume).expect("a resume is serializable");
         let role = spec.role_or(&self.config.role);

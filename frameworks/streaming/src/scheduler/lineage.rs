@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_stream_engine::state::manifest::attempt_of;
-use proffer_stream_engine::update::{Resume, Script};
+use proffer_stream_engine::update::{Resume, Script, SourceReset};
 use serde::{Deserialize, Serialize};
 
 use super::record::{Millis, Record};
@@ -54,6 +54,8 @@ pub(super) struct Migration {
     pub(super) rebuilds: bool,
     /// The request number of each table to reload.
     pub(super) reloads: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) resets: Vec<SourceReset>,
 }
 
 impl Lineage {
@@ -122,6 +124,7 @@ impl Lineage {
         if let Some(migration) = self.pending(entry) {
             resume.allow_state_loss = migration.allow_state_loss;
             resume.reloads.clone_from(&migration.reloads);
+            resume.resets.clone_from(&migration.resets);
         }
         resume.previous = match entry.manifest.as_deref().and_then(|path| self.author_of(path)) {
             Some(Program::Sql(text)) => Some(Script::new(text.clone(), true)),
@@ -338,6 +341,16 @@ mod tests {
         // The masters were restored from a backup, and the store has a snapshot of an attempt that they never knew.
         let resume = lineage.resume(&entry(10, 8, None));
         assert!(!resume.allow_state_loss && resume.previous.is_none());
+    }
+
+    #[test]
+    fn a_stored_reset_applies_until_a_later_attempt_commits() {
+        let text = include_str!("../../tests/fixtures/lineage-resets.json");
+        let lineage: Lineage = serde_json::from_str(text).unwrap();
+        let resets = lineage.resume(&entry(4, 2, None)).resets;
+        let expected = serde_json::json!([{"source": "s", "to": "7", "partition": "t/0", "watermark": true}]);
+        assert_eq!(serde_json::json!(resets), expected);
+        assert!(lineage.resume(&entry(4, 3, None)).resets.is_empty());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use proffer_http::metrics::Page;
 
-use super::catalogue::{JobDetails, NO_OUTPUT_FINDING};
+use super::catalogue::{JobDetails, LATE_ROWS_FINDING, NO_OUTPUT_FINDING};
 use super::{JobPhase, JobStatus, Outcome};
 use crate::metrics::{render_reports, write_metric};
 use crate::report::Status;
@@ -55,7 +55,7 @@ const JOB_METRICS: [JobMetric; 5] = [
 
 type DetailMetric = (&'static str, &'static str, fn(&JobDetails) -> Option<f64>);
 
-const DETAIL_METRICS: [DetailMetric; 3] = [
+const DETAIL_METRICS: [DetailMetric; 4] = [
     (
         "job_rebuilding",
         "Whether the job is rebuilding steps or reloading tables",
@@ -65,6 +65,11 @@ const DETAIL_METRICS: [DetailMetric; 3] = [
         "job_memory_ratio",
         "Highest memory need of a worker, as a fraction of its limit",
         |details| details.memory_ratio,
+    ),
+    (
+        "job_mostly_late",
+        "Whether a step drops most of its recent rows as late",
+        |details| Some(f64::from(u8::from(details.warnings.contains_key(LATE_ROWS_FINDING)))),
     ),
     (
         "job_no_output",

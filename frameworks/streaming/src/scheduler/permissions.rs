@@ -46,7 +46,10 @@ impl Streaming {
                 spec
             }
             (_, None) => return Err(RequestError::not_found(name)),
-            (Action::Restart(_) | Action::Reload(_) | Action::Rescale(_) | Action::Autoscale(_), Some(existing)) => {
+            (
+                Action::Restart(_) | Action::Reload(_) | Action::Reset(_) | Action::Rescale(_) | Action::Autoscale(_),
+                Some(existing),
+            ) => {
                 let inherited = self.inherited_user(context, caller, existing).await?;
                 check_kept_user(existing, caller, &default_role, inherited.as_deref())?;
                 existing

@@ -2,6 +2,7 @@
 
 use proffer_sdk::Caller;
 use proffer_sdk::internal::RequestId;
+use proffer_stream_engine::update::SourceReset;
 use serde::Serialize;
 
 use super::change::{Accepted, Change};
@@ -31,6 +32,8 @@ pub(super) enum Action {
     Restart(Option<u64>),
     /// A restart that loads these tables again.
     Reload(Vec<String>),
+    /// A restart that changes the positions or the watermark of a source.
+    Reset(SourceReset),
     Drain,
     Stop,
     Cancel,

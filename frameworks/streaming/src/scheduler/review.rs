@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::connect::has_end;
 use proffer_stream_engine::internal::sinks::sinks_with_stale_rows;
-use proffer_stream_engine::internal::stores_table;
+use proffer_stream_engine::internal::{review_reset, stores_table};
 use proffer_stream_engine::plan::{Kind, Plan};
 use proffer_stream_engine::state::manifest::attempt_of;
-use proffer_stream_engine::update::{self, Action, StepChange, Update};
+use proffer_stream_engine::update::{self, Action, SourceReset, StepChange, Update};
 use serde::Serialize;
 
 use super::admission::Findings;
@@ -32,6 +32,7 @@ pub(super) struct Proposal<'a> {
     /// The epoch of the savepoint to restore.
     pub(super) savepoint: Option<u64>,
     pub(super) reloads: &'a [String],
+    pub(super) reset: Option<&'a SourceReset>,
     pub(super) allow_state_loss: bool,
     pub(super) now: Millis,
 }
@@ -185,7 +186,15 @@ impl Proposal<'_> {
         }
         self.review_reloads(plan.as_deref(), has_consent, &mut reloads, &mut review)?;
 
-        review.diverges = changes_script && !review.keeps_all_steps() || !reloads.is_empty();
+        let mut resets = continued.map(|migration| migration.resets.clone()).unwrap_or_default();
+        // If the running attempt committed an earlier reset now, the next one would repeat it.
+        review.needs_fence |= !resets.is_empty();
+        if let Some(reset) = self.reset {
+            self.review_reset(reset, plan.as_deref().filter(|_| start.is_some()), &mut review)?;
+            resets.push(reset.clone());
+        }
+
+        review.diverges = changes_script && !review.keeps_all_steps() || !reloads.is_empty() || !resets.is_empty();
         if let (Some(manifest), Some(plan)) = (start.filter(|_| self.savepoint.is_some()), &plan) {
             self.review_keyed_sinks(manifest, plan, &mut review);
         }
@@ -195,12 +204,14 @@ impl Proposal<'_> {
         let can_commit = self.entry.attempt == last_attempt && self.entry.ended.is_none();
         review.needs_fence |=
             self.after.begin.is_none() && can_commit && running.is_some_and(|ran| Some(ran) != old && *ran != new);
-        review.migration = (changes_script || has_consent || !reloads.is_empty()).then(|| Migration {
-            after_attempt: last_attempt.max(self.entry.attempt),
-            allow_state_loss: has_consent,
-            rebuilds: changes_script || !reloads.is_empty(),
-            reloads,
-        });
+        review.migration =
+            (changes_script || has_consent || !reloads.is_empty() || !resets.is_empty()).then(|| Migration {
+                after_attempt: last_attempt.max(self.entry.attempt),
+                allow_state_loss: has_consent,
+                rebuilds: changes_script || !reloads.is_empty(),
+                reloads,
+                resets,
+            });
         Ok(review)
     }
 
@@ -257,6 +268,27 @@ impl Proposal<'_> {
                 self.after.name()
             )),
         }
+    }
+
+    fn review_reset(&self, reset: &SourceReset, plan: Option<&Plan>, review: &mut Review) -> Result<(), Rejection> {
+        let reviewed = match plan {
+            Some(plan) => review_reset(plan, reset),
+            None => Err("the job is a program, or has no snapshot yet".to_owned()),
+        };
+        let accepted = "a source of a SQL job, with a position or a watermark to reset";
+        let update = reviewed.map_err(|why| Rejection::new("source", format!("cannot be reset: {why}"), accepted))?;
+        if review.update.insert(update).loses_state() && !self.allow_state_loss {
+            review.refuse(format!(
+                "`{}` was not changed, because the steps that wait for the watermark would start empty; to accept \
+                 that, add --allow-state-loss",
+                self.after.name()
+            ));
+        }
+        if reset.to.is_some() {
+            let warning = "skipped rows are lost, and rows that are read again reach totals and sinks a second time";
+            review.warnings.push(warning.to_owned());
+        }
+        Ok(())
     }
 
     fn unknown_script_refusal(&self, reason: &str) -> String {

@@ -19,7 +19,8 @@ use tokio::time::Instant;
 
 use self::history::{JobHistory, Sample};
 use super::catalogue::{
-    IGNORED_OPTIONS_WARNING, JobDetails, JobStatus, LOCAL_STATE_FINDING, MEMORY_FINDING, Published, PublishedJob,
+    IGNORED_OPTIONS_WARNING, JobDetails, JobStatus, LATE_ROWS_FINDING, LOCAL_STATE_FINDING, MEMORY_FINDING, Published,
+    PublishedJob,
 };
 use super::job::{JobPhase, MigrationStatus};
 use super::monitors::WorkerSummaries;
@@ -264,6 +265,7 @@ fn with_warning(mut health: Subject, job: &JobStatus, details: &JobDetails) -> S
         .min_by_key(|(finding, _)| *finding == LOCAL_STATE_FINDING)
         .map(|(finding, reason)| (finding.as_str(), reason))
     {
+        Some((LATE_ROWS_FINDING, reason)) => (format!("{name} drops most rows as late."), LATE_ROWS_FINDING, reason),
         Some((MEMORY_FINDING, reason)) => (format!("{name} is close to its memory limit."), MEMORY_FINDING, reason),
         Some((LOCAL_STATE_FINDING, reason)) if is_healthy => {
             return with_finding(health, LOCAL_STATE_FINDING, Some(format!("But {reason}.")));

@@ -126,12 +126,12 @@ impl Coordinator {
         self.last_ended_epoch
     }
 
-    /// Stops the job. Returns `None` if it is already stopping in another mode.
+    /// Stops the job. Returns `None` if it is already stopping in another mode. A savepoint interrupts a drain.
     pub(super) fn stop(&mut self, stop: Stop) -> Option<Vec<Effect>> {
         if self.stopping == Some(stop) {
             return Some(Vec::new());
         }
-        if self.stopping.is_some() && stop != Stop::Now {
+        if self.stopping.is_some_and(|mode| mode != Stop::Drain) && stop != Stop::Now {
             return None;
         }
         self.stopping = Some(stop);
@@ -248,7 +248,11 @@ mod tests {
             Some(vec![Effect::Broadcast(FromCoordinator::Drain)])
         );
         assert_eq!(coordinator.stop(Stop::Drain), Some(vec![]));
-        assert_eq!(coordinator.stop(Stop::Savepoint), None);
+        assert_eq!(
+            coordinator.stop(Stop::Savepoint),
+            Some(vec![Effect::Broadcast(FromCoordinator::StopAfter(5))])
+        );
+        assert_eq!(coordinator.stop(Stop::Drain), None);
         assert_eq!(coordinator.on_worker_finished(1, Ended::Finished), []);
         assert!(coordinator.has_ended(1) && !coordinator.has_ended(0));
         assert_eq!(

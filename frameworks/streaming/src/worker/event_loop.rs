@@ -354,6 +354,7 @@ impl EventLoop {
                     epoch,
                     diagnostics: Diagnostics {
                         memory_need: Some(self.memory_meter.sample(now, heap_bytes, &vertices)),
+                        partitions: self.readiness.splits(),
                         readiness: Some(Readiness {
                             has_published: self.readiness.has_published(),
                             is_working: self.readiness.is_working(),

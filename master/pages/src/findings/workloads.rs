@@ -11,7 +11,7 @@ use crate::text::{count, name, quoted};
 
 /// The findings (detected problems) that schedulers may report. Each entry has the kind, the grace period in
 /// milliseconds before it is reported, and the text for a finding that combines several workloads.
-const WORKLOAD_FINDINGS: [(&str, Millis, &str); 16] = [
+const WORKLOAD_FINDINGS: [(&str, Millis, &str); 17] = [
     ("service-failing", 0, "services are failing, or their rollouts failed"),
     ("service-short", 60_000, "services have too few instances"),
     ("service-held", 10_000, "services hold changes that would lose data"),
@@ -27,6 +27,7 @@ const WORKLOAD_FINDINGS: [(&str, Millis, &str); 16] = [
     ("job-behind", 60_000, "jobs are lagging or not running"),
     ("job-restarts", 30_000, "jobs report problems or restart frequently"),
     ("job-memory", 0, "jobs are close to their memory limits"),
+    ("job-late-rows", 0, "jobs drop most rows as late"),
     ("job-no-output", 0, "jobs have steps that never emit"),
     ("job-local-state", 0, "jobs may have their state on only one host"),
     (

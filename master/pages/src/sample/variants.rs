@@ -96,6 +96,7 @@ pub fn with_every_finding() -> Vec<Model> {
         "job-behind",
         "job-restarts",
         "job-memory",
+        "job-late-rows",
         "job-no-output",
         "job-local-state",
         "batch-stopped",

@@ -200,3 +200,78 @@ async fn a_worker_builds_restores_and_rewrites_a_snapshot_of_half_its_memory() -
     jobs.stop().await?;
     cluster.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run streaming"]
+async fn late_rows_and_a_blocked_drain_are_reported_and_repaired() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("streaming_resets").start().await?;
+    let jobs = Jobs::start(&mut cluster).await?;
+    let input = jobs.directory.join("in.json");
+    let log = std::fs::File::create(&input)?;
+    let append =
+        |mut seconds: std::ops::Range<i64>| seconds.try_for_each(|second| writeln!(&log, "{{\"ts\": {second}000}}"));
+    let sql = "CREATE SOURCE s (ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'files', path = '$DIR/in.*');
+               CREATE SINK w WITH (connector = 'files', path = '$DIR/windows') AS
+               SELECT COUNT(*) AS n FROM TUMBLE(s, ts, INTERVAL '10' SECOND) GROUP BY window_start, window_end;
+               CREATE SINK t WITH (connector = 'files', path = '$DIR/totals', operation = 'op') AS
+               SELECT COUNT(*) AS n FROM s;";
+    let shown = async |line: &str, text: &str| -> anyhow::Result<String> {
+        let line = line.trim_start_matches("proffer stream ");
+        until(text, async || Ok(stream(&jobs, 0, line).await?.contains(text))).await?;
+        stream(&jobs, 0, line).await
+    };
+    let has = |sink: &str, n| anyhow::Ok(column(&jobs.directory.join(sink), "n")?.contains(&n));
+
+    append(86_400..86_401)?;
+    stream(&jobs, 0, &format!("run {} --wait 60", script(&jobs, "job", sql)?)).await?;
+    shown("show job -o json", "\"lag_ms\": 1").await?;
+    append(10..30)?;
+    let warning = shown("show job", "were late").await?;
+    let listed = shown(remedy(&warning, "proffer stream show")?, "1970-01-02").await?;
+    ensure!(
+        listed.contains(&log.metadata()?.len().to_string()) && listed.contains("in.json"),
+        "{listed}"
+    );
+    let master = cluster.local().master_address().to_owned();
+    until("the finding", async || {
+        let status = crate::proffer(&master, &["status"]).await?;
+        Ok(String::from_utf8(status.stdout)?.contains("job drops most rows as late"))
+    })
+    .await?;
+
+    let reset = remedy(&warning, "proffer stream reset")?
+        .replace("proffer stream ", "")
+        .replace("SOURCE", "s");
+    ensure!(stream(&jobs, 5, &reset).await?.contains("--allow-state-loss"));
+    stream(&jobs, 0, &format!("{reset} --allow-state-loss --wait 60")).await?;
+    append(30..41)?;
+    until("a window", async || has("windows", 10)).await?;
+    until("the whole total", async || has("totals", 32)).await?;
+
+    // The source fails on this file, so the drain cannot finish.
+    let corrupt = jobs.directory.join("in.gz");
+    std::fs::write(&corrupt, b"\x1f\x8b is no gzip stream")?;
+    shown("show job", "in.gz").await?;
+    let failure = stream(&jobs, 1, "drain job --wait 120").await?;
+    let stop = remedy(&failure, "proffer stream stop")?.replace("proffer stream ", "");
+    stream(&jobs, 0, &format!("{stop} --wait 60")).await?;
+    std::fs::remove_file(corrupt)?;
+    append(41..43)?;
+    stream(&jobs, 0, "restart job --wait 60").await?;
+    until("the rows after the drain", async || has("totals", 34)).await?;
+
+    stream(&jobs, 5, "reset job s --to latest").await?;
+    let unknown = stream(&jobs, 1, "reset job s --to earliest --partition x --wait 60").await?;
+    ensure!(unknown.contains("no partition x"), "{unknown}");
+    stream(
+        &jobs,
+        0,
+        &format!("reset job s --to earliest --partition {} --wait 60", input.display()),
+    )
+    .await?;
+    stream(&jobs, 0, "restart job --wait 60").await?;
+    stream(&jobs, 0, "drain job --wait 60").await?;
+    assert_eq!(column(&jobs.directory.join("totals"), "n")?.into_iter().max(), Some(68));
+    jobs.stop().await
+}

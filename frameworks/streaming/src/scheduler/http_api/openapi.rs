@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proffer_control_api::openapi::Description;
 
-use super::{ReloadBody, RescaleBody, RestartBody};
+use super::{ReloadBody, RescaleBody, ResetBody, RestartBody};
 use crate::assignment::Savepoint;
 use crate::scheduler::request::Reviewed;
 use crate::scheduler::{JobResponse, JobSpec};
@@ -37,6 +37,8 @@ fn the_description_is_current() {
         .optional::<bool>("create").optional::<bool>("no_probe").body::<JobDefinition>().returns::<Reviewed>(200);
     api.route("POST /v1/jobs/{name}/reload", "reload_stream", "Loads tables again")
         .body::<ReloadBody>().optional::<String>("request_id").returns::<Reviewed>(200);
+    api.route("POST /v1/jobs/{name}/reset", "reset_stream", "Resets the positions or the watermark of a source")
+        .body::<ResetBody>().optional::<String>("request_id").returns::<Reviewed>(200);
     api.route("POST /v1/jobs/{name}/rescale", "rescale_stream", "Changes the number of workers")
         .body::<RescaleBody>().optional::<String>("request_id").returns::<Reviewed>(200);
     api.route("POST /v1/jobs/{name}/restart", "restart_stream", "Restarts a job")

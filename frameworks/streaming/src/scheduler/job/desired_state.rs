@@ -223,6 +223,14 @@ impl Job {
                 return self.kill_and_restart(now, effects);
             }
         }
+        let is_draining = active
+            .stopping
+            .as_ref()
+            .is_some_and(|stopping| stopping.mode == Stop::Drain);
+        if is_draining && self.record.wish != DesiredState::Drain {
+            // A drain can be blocked, so a later change does not wait for it.
+            return self.stop(now, Stop::Savepoint, None, effects);
+        }
         if active.processing_since.is_none() || active.stopping.is_some() {
             return;
         }

@@ -159,6 +159,7 @@ impl Job {
         active.last_heard_at = now;
         active.has_responded = true;
         active.problem = None;
+        active.late_rows.record(now, &status.vertices);
         if !active.connected && (status.phase != Phase::Starting || status.alive == status.workers) {
             active.connected = true;
             let elapsed = active

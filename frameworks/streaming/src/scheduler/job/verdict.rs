@@ -167,7 +167,13 @@ impl Job {
         let Some(blocked) = self.blocked.filter(|blocked| blocked.is_overdue(now)) else {
             return;
         };
-        let reason = format!("after {} s, {}", blocked.deadline_ms / 1_000, verdict.reason);
+        let mut reason = format!("after {} s, {}", blocked.deadline_ms / 1_000, verdict.reason);
+        if self.record.wish == DesiredState::Drain {
+            let name = self.record.name();
+            reason += &format!(
+                ". The job finishes once that is resolved; to keep its state, run `proffer stream stop {name}`"
+            );
+        }
         if self.usable_fallback().is_some() {
             self.rollback_reason.get_or_insert(reason);
         } else {
@@ -193,6 +199,9 @@ impl Job {
 
     /// How long the change may stay in its present situation. `None` while it makes progress, or harms nothing.
     fn deadline_ms(&self) -> Option<Millis> {
+        if self.record.wish != DesiredState::Run {
+            return self.ending_deadline_ms();
+        }
         let trial = self
             .rollout
             .trial
@@ -226,6 +235,32 @@ impl Job {
             .filter_map(deadline_of)
             .min()
             .filter(|_| !self.is_working())
+    }
+
+    /// The deadline of a stop or a drain, which runs while no step receives rows.
+    fn ending_deadline_ms(&self) -> Option<Millis> {
+        let mut steps = self
+            .active()
+            .and(self.status())
+            .into_iter()
+            .flat_map(|status| &status.vertices);
+        if !self.rollout.changes.has_pending() || steps.any(|step| step.rows_in_per_s > 0.0) {
+            return None;
+        }
+        let is_slow = |problem: &WorkerProblem| {
+            matches!(
+                problem.place.as_str(),
+                "masters" | "restore" | "snapshots" | "manifests"
+            )
+        };
+        let has_cause = !self.problems().all(is_slow) || self.shortfall.is_some();
+        // Workers that ignore a stop are killed, after a timeout that can be longer.
+        let is_outage = has_cause && self.record.wish == DesiredState::Drain;
+        Some(if is_outage {
+            OUTAGE_FACTOR * self.record.spec().silence_ms
+        } else {
+            LONG_DEADLINE_MS
+        })
     }
 
     /// Returns true if a failure is one of a change that can be undone, and so must not end the job.

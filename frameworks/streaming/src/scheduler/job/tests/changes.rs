@@ -150,3 +150,36 @@ fn an_automatic_rescale_that_fails_is_undone_and_not_repeated_soon() {
     assert_eq!(decision(&mut script, 0, 0), None);
     assert_eq!(decision(&mut script, 3_600_000, 0), Some(1));
 }
+
+#[test]
+fn a_blocked_drain_fails_with_its_cause_and_a_stop_interrupts_it() {
+    let mut script = Script::working("workers: 1");
+    script.requests(0, Action::Drain);
+    let mut verdict_at = |now, rows_in_per_s| {
+        let mut status = status(1);
+        status.vertices.push(Vertex {
+            rows_in_per_s,
+            ..Vertex::default()
+        });
+        status.troubles.push(WorkerProblem {
+            worker: 0,
+            place: "s".to_owned(),
+            text: "no partition".to_owned(),
+            since_ms: 0,
+        });
+        script.job.on_report(now, status, &mut Vec::new());
+        script.job.judge(now, &mut Vec::new());
+        script.job.rollout.changes.iter().next_back().unwrap().verdict.clone()
+    };
+    assert!(verdict_at(0, 1.0).is_pending() && verdict_at(60_000, 0.0).is_pending());
+    let verdict = verdict_at(90_000, 0.0);
+    assert!(
+        verdict.state == ChangeState::Failed && verdict.reason.contains("s: no partition"),
+        "{verdict:?}"
+    );
+
+    script.requests(90_000, Action::Stop);
+    script.publishes(100_000, 0);
+    script.job.tick(100_000, &mut Vec::new());
+    assert_eq!(script.job.record.outcome, Some(Outcome::Stopped));
+}
