@@ -103,11 +103,6 @@ impl Restore {
         (self.is_chained && parts.first()?.base).then_some(parts)
     }
 
-    /// Makes the next snapshot continue nothing, because the restored state is altered.
-    pub(crate) fn rewrite_all(&mut self) {
-        self.own_parts.clear();
-    }
-
     pub(super) fn needs(&self, groups: Option<(KeyGroup, KeyGroup)>) -> bool {
         is_needed(groups, &self.groups)
     }

@@ -3,11 +3,12 @@
 //! sink.
 //!
 //! ```text
-//! <store>/<job                                             id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
-//! <store>/<job                                             id>/attempt-<n>/<epoch>-<worker>-<number>   a piece of a large state
-//! <store>/<job                                             id>/attempt-<n>/<epoch>.json       the manifest of an epoch
-//! <store>/<job                                             id>/attempt-<n>/committed          the commit record: which snapshot the attempt has committed last
-//! <store>/<job id>/attempt-<n>/published          the publication record: which output its sinks have committed
+//! <store>/<job id>/attempt-<n>/
+//!     <epoch>-<worker>            the parts of one worker and epoch
+//!     <epoch>-<worker>-<number>   a piece of a large state
+//!     <epoch>.json                the manifest of an epoch
+//!     committed                   the commit record: which snapshot the attempt has committed last
+//!     published                   the publication record: which output its sinks have committed
 //! ```
 
 use std::fmt;
