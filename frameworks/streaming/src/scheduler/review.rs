@@ -102,7 +102,7 @@ impl Review {
     pub(super) fn frees_state(&self) -> bool {
         self.steps()
             .iter()
-            .any(|step| step.loses_state || step.action == Action::Drop)
+            .any(|step| step.loses_state && step.action != Action::Keep || step.action == Action::Drop)
     }
 
     /// The error message of a refused change.
