@@ -540,7 +540,7 @@ impl Startup {
         let keys = self.keys().await?;
         let current = keys.iter().map(|keys| keys.current.clone());
         let authorities = current
-            .chain(keys.iter().filter_map(|keys| keys.previous.clone()))
+            .chain(keys.iter().flat_map(|keys| keys.previous.clone()))
             .collect();
         let (routers, advertise) = (self.routers, self.advertise);
         let (config, address) = (self.config, self.address);
@@ -623,12 +623,13 @@ impl Startup {
         let files = KeyFiles::beside(&self.key_file);
         let key_files = files.clone();
         let (previous, next) = blocking(move || (key_files.old(), key_files.next())).await?;
-        let previous = previous.unwrap_or_else(|error| {
+        let mut previous = previous.unwrap_or_else(|error| {
             tracing::error!(%error, "failed to read the previous cluster key");
-            None
+            Vec::new()
         });
+        previous.retain(|previous| previous.pin() != current.pin());
         Ok(Some(Keys {
-            previous: previous.filter(|previous| previous.pin() != current.pin()),
+            previous,
             next: next?,
             current,
             files,

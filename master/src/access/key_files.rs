@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `cluster.key.next` | the staged key; this master switches to it once another master has done so |
 //! | `cluster.key.new` | the committed key, installed at the next start |
-//! | `cluster.key.old` | the previous key, for secrets that are not re-encrypted yet |
+//! | `cluster.key.old` | the earlier keys, for backups and for secrets that are not re-encrypted yet |
 //!
 //! A new key is first staged, which means that it is stored but not used, then committed, and finally installed as
 //! `cluster.key`.
@@ -37,12 +37,12 @@ impl KeyFiles {
         keys::read(&self.path("next"))
     }
 
-    /// Reads the previous key.
+    /// Reads the earlier keys.
     ///
     /// # Errors
     /// The file cannot be read, or holds no key.
-    pub fn old(&self) -> Result<Option<Arc<Authority>>, Error> {
-        keys::read(&self.path("old"))
+    pub fn old(&self) -> Result<Vec<Arc<Authority>>, Error> {
+        keys::read_all(&self.path("old"))
     }
 
     /// Stages a key for rotation.
@@ -68,7 +68,7 @@ impl KeyFiles {
             return Ok(None);
         };
         if let Some(old) = keys::read(&self.0)?.filter(|old| old.pin() != new.pin()) {
-            keys::write(&self.path("old"), &old)?;
+            keys::prepend(&self.path("old"), &old)?;
         }
         keys::write(&self.0, &new)?;
         faults::KEY_REPLACED.pass();
@@ -90,5 +90,27 @@ impl KeyFiles {
         let mut name = OsString::from(&self.0);
         name.push(format!(".{suffix}"));
         name.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_earlier_keys_stay_and_an_older_release_reads_the_newest() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = KeyFiles::beside(&directory.path().join(keys::FILE));
+        let all = [(); 3].map(|()| Authority::generate());
+        for key in &all {
+            files.commit(key).unwrap();
+            files.install_committed().unwrap();
+        }
+        // A crash repeats this step.
+        keys::prepend(&files.path("old"), &all[1]).unwrap();
+
+        let pins = Vec::from_iter(files.old().unwrap().iter().map(|key| key.pin()));
+        assert_eq!(pins, [all[1].pin(), all[0].pin()]);
+        assert_eq!(keys::read(&files.path("old")).unwrap().unwrap().pin(), all[1].pin());
     }
 }

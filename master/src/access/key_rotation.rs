@@ -75,8 +75,8 @@ pub enum RotationError {
 #[derive(Debug)]
 pub struct Keys {
     pub current: Arc<Authority>,
-    /// The previous key, if `cluster.key.old` exists.
-    pub previous: Option<Arc<Authority>>,
+    /// The keys in `cluster.key.old`.
+    pub previous: Vec<Arc<Authority>>,
     /// The key that was staged before the master started.
     pub next: Option<Arc<Authority>>,
     pub files: KeyFiles,
@@ -105,8 +105,12 @@ impl Rotation {
     /// Creates the state, and follows rotations led by other masters until this master stops.
     pub fn start(keys: Keys, address: String, handle: Handle, dial: Dial) -> Arc<Self> {
         let next = keys.next.clone().filter(|next| next.pin() != keys.current.pin());
-        if let Some(previous) = keys.previous.clone() {
-            tokio::spawn(reencryption::reencrypt(previous, keys.current.clone(), handle.clone()));
+        if !keys.previous.is_empty() {
+            tokio::spawn(reencryption::reencrypt(
+                keys.previous.clone(),
+                keys.current.clone(),
+                handle.clone(),
+            ));
         }
         let rotation = Arc::new(Self {
             keys,
@@ -129,7 +133,7 @@ impl Rotation {
 
     /// Returns the pin of the cluster key, if that has replaced a key which this master still has.
     pub fn rotated_pin(&self) -> Option<Pin> {
-        self.keys.previous.is_some().then(|| self.keys.current.pin())
+        (!self.keys.previous.is_empty()).then(|| self.keys.current.pin())
     }
 
     /// Leads a rotation, up to requesting this master's restart.
@@ -139,11 +143,9 @@ impl Rotation {
     pub async fn rotate(&self) -> Result<KeyRotated, RotationError> {
         let _busy = self.lock_rotation()?;
         self.check_leading()?;
-        // Only one previous key is kept.
-        if let Some(previous) = &self.keys.previous {
-            let reencrypted = reencryption::reencrypt_once(previous, &self.keys.current, &self.handle).await;
-            reencrypted.ok_or(RotationError::NotLeader)?;
-        }
+        // The next leader may have joined after the last rotation, and so lack the earlier keys.
+        let reencrypted = reencryption::reencrypt_once(&self.keys.previous, &self.keys.current, &self.handle).await;
+        reencrypted.ok_or(RotationError::NotLeader)?;
         let others = self.peer_addresses().await?;
         // A master that is leading its own rotation rejects this request, so concurrent rotations cannot overwrite each
         // other's keys.

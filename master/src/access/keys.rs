@@ -65,6 +65,34 @@ pub fn read(path: &Path) -> Result<Option<Arc<Authority>>, Error> {
     Ok(Some(Arc::new(authority)))
 }
 
+/// Reads a file that has any number of keys, if it exists.
+pub(super) fn read_all(path: &Path) -> Result<Vec<Arc<Authority>>, Error> {
+    if read(path)?.is_none() {
+        return Ok(Vec::new());
+    }
+    let text = fs::read_to_string(path).map_err(io_error("read", path))?;
+    let keys = text
+        .match_indices("-----BEGIN PRIVATE KEY")
+        .map(|(start, _)| Authority::from_pem(&text[start..]).map(Arc::new));
+    keys.collect::<Result<_, _>>().map_err(|source| Error::Unusable {
+        path: path.to_path_buf(),
+        source,
+    })
+}
+
+/// Adds a key at the start of a file, unless it is there already. The other keys stay.
+pub(super) fn prepend(path: &Path, authority: &Authority) -> Result<(), Error> {
+    let others = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        result => result.map_err(io_error("read", path))?,
+    };
+    let key = authority.to_pem().into_bytes();
+    if others.starts_with(&key) {
+        return Ok(());
+    }
+    write_private(path, [key, others].concat()).map_err(io_error("write", path))
+}
+
 /// Sets mode 0600, which a file copied by hand often lacks.
 fn restrict_permissions(path: &Path) {
     let is_exposed = fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o077 != 0);

@@ -1,6 +1,6 @@
 //! Re-encryption of task secrets after key rotation.
 //!
-//! The previous key stays in `cluster.key.old` until an operator removes it.
+//! The earlier keys stay in `cluster.key.old` until an operator removes that file.
 //!
 //! Secrets are values in a reserved namespace of the masters' key-value store, encrypted ("sealed") with a key that is
 //! derived from the cluster key. A value keeps its nonce, by which schedulers recognize that it has not changed.
@@ -19,12 +19,14 @@ use crate::driver::{Handle, Request};
 /// The delay between attempts. An attempt fails while this master is not the leader.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Re-encrypts the secrets that use the previous key, until none are left.
-pub async fn reencrypt(previous: Arc<Authority>, authority: Arc<Authority>, handle: Handle) {
+/// Re-encrypts the secrets that use an earlier key, until none are left.
+pub async fn reencrypt(previous: Vec<Arc<Authority>>, authority: Arc<Authority>, handle: Handle) {
     loop {
         match reencrypt_once(&previous, &authority, &handle).await {
             Some(0) => {
-                return tracing::info!("no secret uses the previous cluster key; `cluster.key.old` can be removed");
+                return tracing::info!(
+                    "no secret uses the previous cluster key; only earlier backups need `cluster.key.old`"
+                );
             }
             Some(count) => tracing::info!(count, "re-encrypted secrets with the new cluster key"),
             None => {}
@@ -37,7 +39,19 @@ pub async fn reencrypt(previous: Arc<Authority>, authority: Arc<Authority>, hand
 }
 
 /// Returns the number of secrets re-encrypted, or `None` if this master is not the leader.
-pub(super) async fn reencrypt_once(previous: &Authority, authority: &Authority, handle: &Handle) -> Option<usize> {
+pub(super) async fn reencrypt_once(
+    previous: &[Arc<Authority>],
+    authority: &Authority,
+    handle: &Handle,
+) -> Option<usize> {
+    let mut count = 0;
+    for key in previous {
+        count += reencrypt_from(key, authority, handle).await?;
+    }
+    Some(count)
+}
+
+async fn reencrypt_from(previous: &Authority, authority: &Authority, handle: &Handle) -> Option<usize> {
     let (old, new) = (previous.derive(Purpose::Secrets), authority.derive(Purpose::Secrets));
     let mut count = 0;
     for Entry { key, value, version } in list_secrets(handle).await? {

@@ -141,7 +141,7 @@ pub struct Settings {
     pub level: u32,
     /// The connector for other masters.
     pub dial: Dial,
-    /// The keys that decrypt secrets: the current cluster key and the previous one.
+    /// The keys that decrypt secrets: the current cluster key and the earlier ones.
     pub authorities: Vec<Arc<Authority>>,
     /// The audit log, for launches and changes of secrets.
     pub audit_log: Option<AuditSink>,

@@ -24,7 +24,9 @@ async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     let work = cluster.local().master_work_directory(0);
     let (key, old) = (work.join("cluster.key"), work.join("cluster.key.old"));
     cluster.master().kill();
-    std::fs::rename(&key, &old)?;
+    // The secret is two rotations old, as in a restored backup.
+    std::fs::write(&old, Authority::generate().to_pem() + &std::fs::read_to_string(&key)?)?;
+    std::fs::remove_file(&key)?;
     let staged = work.join("cluster.key.next");
     std::fs::write(&staged, Authority::generate().to_pem())?;
     let authority = Authority::generate();
