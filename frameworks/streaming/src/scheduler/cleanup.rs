@@ -19,6 +19,7 @@ use super::failures::Fault;
 use super::job::TaskEvent;
 use super::placement::{WorkerRequest, on_host};
 use super::record::{Millis, Outcome, Record};
+use super::releases::Release;
 use super::spec::JobSpec;
 use super::store::is_stored;
 use super::stored_job::StoredJob;
@@ -42,6 +43,8 @@ pub(super) struct Cleanup {
     /// The tasks of the job's last attempt.
     workers: Vec<TaskId>,
     since: Millis,
+    /// The release of the job's last workers, whose snapshot the cleanup reads.
+    release: Option<Release>,
     not_before: Millis,
     task: Option<TaskId>,
 }
@@ -107,6 +110,10 @@ impl Streaming {
             spec: record.versions.spec,
             options,
             since: now,
+            release: self
+                .jobs
+                .get(name)
+                .and_then(|job| Some(job.rollout().releases.last()?.release)),
             not_before: now,
             task: None,
         });
@@ -148,6 +155,7 @@ impl Streaming {
             most: 1,
             kept: None,
             avoided: Vec::new(),
+            incompatible: self.releases.agents_outside(&self.releases.readers(cleanup.release)),
             accepts_last_resort: now >= cleanup.since + LAST_RESORT_MS,
         }
     }

@@ -274,7 +274,7 @@ fn lookahead(call: &BoundOver) -> Option<Bound> {
     let is_whole_partition = matches!(call.function.aggregate(), Some((_, Frame::All)));
     call.function
         .lookahead()
-        .filter(|_| !(is_whole_partition && !compat::WHOLE_PARTITION_FRAMES.applies()))
+        .filter(|_| !is_whole_partition || compat::WHOLE_PARTITION_FRAMES.applies())
 }
 
 /// Decides when a node sorts and emits its rows, from its order and its window end column. `follows_time` is true if
