@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use proffer_stream_engine::state::manifest::Manifest;
 use proffer_stream_engine::state::store::Store;
 use proffer_streaming::assignment::Ended;
 use proffer_streaming::report::{Exit, Phase};
@@ -15,6 +16,11 @@ use rustix::process::Signal;
 use crate::jobs::attempt::Job;
 use crate::jobs::bids::{bids, expected};
 use crate::jobs::bucket::{self, Bucket};
+
+fn committed_manifest(job: &Job) -> Option<Manifest> {
+    let store = Store::open(job.store_directory().to_str()?).ok()?;
+    store.read_manifest(&job.current().manifest?).ok()
+}
 
 fn kill(job: &mut Job) {
     job.signal(0, Signal::KILL);
@@ -253,8 +259,7 @@ fn a_missing_piece_fails_the_job_with_a_remedy_that_works() {
     job.sql = Some(script.to_owned());
     job.begin(1);
     let committed_piece = |job: &Job| {
-        let store = Store::open(job.store_directory().to_str()?).ok()?;
-        let parts = store.read_manifest(&job.current().manifest?).ok()?.parts;
+        let parts = committed_manifest(job)?.parts;
         let first_piece = parts.into_iter().find(|part| part.base && part.length > 2 << 20)?;
         Some(job.store_directory().join(first_piece.path))
     };
@@ -273,4 +278,40 @@ fn a_missing_piece_fails_the_job_with_a_remedy_that_works() {
     std::fs::rename(moved, piece).unwrap();
     job.begin(3);
     job.wait("a commit", |job| job.current().epoch > restored);
+}
+
+#[test]
+#[ignore = "run by .ci/run streaming"]
+fn a_worker_that_waits_for_the_store_within_a_large_snapshot_is_not_stalled() {
+    let mut job = Job::new(None, None);
+    let script = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 1000);
+        CREATE SINK o WITH (connector = 'blackhole') AS SELECT DISTINCT REPEAT('x', 4000) || CAST(n % 4000 AS VARCHAR) AS x FROM s;";
+    job.sql = Some(script.to_owned());
+    job.begin(2);
+    job.wait("seven pieces of state", |job| {
+        committed_manifest(job).is_some_and(|manifest| manifest.bytes() > 14 << 20)
+    });
+    kill(&mut job);
+
+    let restored = committed_manifest(&job).unwrap();
+    let first_piece = format!(
+        "{}/attempt-{}/{}-0-1",
+        restored.job,
+        restored.attempt + 1,
+        restored.epoch + 1
+    );
+    let obstacle = job.store_directory().join(first_piece);
+    std::fs::create_dir_all(&obstacle).unwrap();
+    job.tuning.stall_ms = 12_000;
+    job.begin(1);
+    job.wait("a wait that is longer than a stall", |job| {
+        let troubles = job.status(0).map(|status| status.troubles).unwrap_or_default();
+        let waiting = troubles.iter().find(|trouble| trouble.place == "large snapshot");
+        let seconds = waiting.and_then(|trouble| trouble.text.rsplit(' ').nth(1)?.parse::<u64>().ok());
+        seconds >= Some(15)
+    });
+    assert_eq!(job.current().epoch, restored.epoch);
+
+    std::fs::remove_dir(obstacle).unwrap();
+    job.wait("a commit", |job| job.current().epoch > restored.epoch);
 }

@@ -324,7 +324,7 @@ impl Operator for UpdatingAggregate {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
-        if self.is_scalar && self.owns_scalar_group && self.pane.groups.len() == 0 {
+        if self.is_scalar && self.owns_scalar_group && self.pane.groups.is_empty() {
             self.pane.find(&[], &[0]);
             self.save_previous();
         }
