@@ -62,6 +62,8 @@ pub(super) struct SourceVertex {
     is_live: bool,
     /// True if a split has vanished since the last snapshot, which only a base can record.
     needs_base: bool,
+    /// True if the restored snapshot does not have the source.
+    is_new: bool,
     /// True after the first successful discovery.
     has_discovered: bool,
     /// True once a split has returned records, or has reached its end.
@@ -184,6 +186,7 @@ impl SourceVertex {
             has_discovered: finished,
             has_fixed_splits: finished,
             is_live: false,
+            is_new,
             needs_base: false,
             has_reached_input: false,
             discover_at: Instant::now(),
@@ -217,7 +220,7 @@ impl SourceVertex {
     ) -> Option<Duration> {
         let capabilities = capability.as_mut()?;
         let started_at = Instant::now();
-        if !self.has_discovered {
+        if self.is_new && !self.has_discovered {
             // Even a paused source stores its first splits. After a restart, they would count as added later.
             self.discover_splits(started_at);
         }

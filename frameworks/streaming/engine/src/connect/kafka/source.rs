@@ -223,6 +223,12 @@ impl Source for KafkaSource {
             Start::Latest if !existing.contains(split) => Start::Earliest,
             start => start,
         };
+        // Until its first offset is known, snapshots must not mistake it for a partition that starts at `latest`.
+        let provisional = (start != self.config.settings.start).then_some(Position {
+            next: 0,
+            end: None,
+            topic: [0; 16],
+        });
         if let Some(restored) = &mut self.restored_splits {
             restored.remove(split);
         }
@@ -236,7 +242,7 @@ impl Source for KafkaSource {
             unknown_ids: BTreeSet::new(),
             has_changes: self.config.decoding.has_changes(),
             records: Vec::new().into_iter(),
-            position,
+            position: position.or(provisional),
             is_draining: false,
             end_reason: EndReason::drained_if(!self.config.settings.bounded),
         }))
