@@ -78,6 +78,9 @@ fn connectors_and_formats_take_only_declared_options() {
                 .unwrap()
                 .for_each(|entry| check(&entry.unwrap().path()));
         }
+        if path.extension().is_none_or(|extension| extension != "rs") {
+            return;
+        }
         let text: String = fs::read_to_string(path).unwrap().split_whitespace().collect();
         for method in ["text", "required", "parsed", "flag", "choice", "prefixed"] {
             let call = format!("options.{method}(\"");

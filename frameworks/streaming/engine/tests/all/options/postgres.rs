@@ -13,7 +13,7 @@ fn the_options_of_a_connection_reach_and_verify_the_server() {
     let Some(mut postgres) = Postgres::builder().tls().password("sesame").start() else {
         return;
     };
-    postgres.run("CREATE TABLE t AS SELECT 'a'::char(2) AS c, 1 AS n");
+    postgres.run("CREATE TABLE t AS SELECT 'a'::char(2) AS c, 1 AS n; ALTER TABLE t ADD PRIMARY KEY (n)");
     let (_, ca) = postgres
         .option_pairs()
         .into_iter()
