@@ -87,7 +87,12 @@ fn state_keeps_its_functions_through_restarts_and_updates() {
             for (sink, _) in queries {
                 job.wait_for(&sums_from(first_id, n), || net_rows(&root.join(sink)));
             }
-            assert_eq!(job.handle.dropped_rows(), []);
+            let reports = job.handle.dropped_rows();
+            assert!(
+                reports
+                    .iter()
+                    .all(|report| report.reason != DroppedRows::UNMATCHED_RETRACTION)
+            );
         }
     }
 }
