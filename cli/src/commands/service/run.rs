@@ -88,6 +88,7 @@ impl Change<'_> {
 
 pub(super) fn warn<'a>(id: &str, warnings: impl IntoIterator<Item = &'a String>) {
     for warning in warnings {
-        eprintln!("{id}: warning: {}", printable(warning));
+        let text = format!("{id}: warning: {}", printable(warning));
+        eprintln!("{}", output::terminal::fit(&text));
     }
 }

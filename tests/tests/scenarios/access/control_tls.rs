@@ -153,7 +153,7 @@ async fn only_its_owner_trusts_a_teams_scheduler(site: &mut Site) -> anyhow::Res
     let refused = site.admin.run(&list).await?.text();
     ensure!(refused.contains("Nothing was sent"), "{refused}");
     let chosen = [&list[..], &["--framework", credential::PRINCIPAL]].concat();
-    site.admin.succeed(&chosen).await?;
+    site.admin.retry(&chosen).await?;
     let own = scheduler_name(credential::PRINCIPAL);
     for name in [
         &*own,

@@ -203,7 +203,7 @@ async fn a_streaming_job_goes_on_with_another_attempt() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run teams"]
-async fn a_rotation_restarts_no_service_until_its_token_is_replaced() -> anyhow::Result<()> {
+async fn a_rotation_restarts_a_service_only_for_the_token_that_it_renews() -> anyhow::Result<()> {
     let builder = Cluster::builder("rotate-services").as_administrator();
     let mut cluster = builder.start().await?;
     let services = Services::start_with(&mut cluster, "services", &["--role", "edge"]).await?;
@@ -222,19 +222,13 @@ async fn a_rotation_restarts_no_service_until_its_token_is_replaced() -> anyhow:
         .await?;
     let before = json("secret ls").await?;
 
-    let (said, _) = succeed(&masters, &["access", "rotate-key"]).await?;
-    ensure!(
-        said.contains("pipe the new one into `proffer secret put SECRET`"),
-        "{said}"
-    );
+    succeed(&masters, &["access", "rotate-key"]).await?;
     let is_reencrypted = async || {
         Ok(json("secret ls")
             .await
             .is_ok_and(|now| now[0] != before[0] && now[1] != before[1]))
     };
     until("the re-encryption", is_reencrypted).await?;
-    let (token, _) = succeed(&masters, &["access", "renew", "proxy"]).await?;
-    put(&masters, "edge/token", &token).await?;
 
     // A restart names the first changed secret.
     let versions = async || {
