@@ -73,19 +73,31 @@ pub(crate) struct Uploads {
 #[derive(Debug, Default)]
 struct Queue {
     started: u64,
-    /// The epoch and the thread of each upload, oldest first.
-    running: VecDeque<(u64, JoinHandle<Result<(), String>>)>,
+    /// Oldest first.
+    running: VecDeque<Upload>,
     error: Option<String>,
+}
+
+#[derive(Debug)]
+struct Upload {
+    epoch: u64,
+    thread: JoinHandle<Result<(), String>>,
+    /// Makes the thread that allocated the piece free it. mimalloc would otherwise keep up to 100 freed pieces.
+    _bytes: Bytes,
 }
 
 impl Queue {
     /// Collects the finished uploads, and waits until at most `running_max` remain.
     fn settle(&mut self, running_max: usize) {
-        while self.running.len() > running_max || self.running.front().is_some_and(|(_, thread)| thread.is_finished()) {
-            let Some((_, thread)) = self.running.pop_front() else {
+        while self.running.len() > running_max || self.running.front().is_some_and(|upload| upload.thread.is_finished())
+        {
+            let Some(upload) = self.running.pop_front() else {
                 break;
             };
-            let result = thread.join().unwrap_or_else(|_| Err("an upload panicked".to_owned()));
+            let result = upload
+                .thread
+                .join()
+                .unwrap_or_else(|_| Err("an upload panicked".to_owned()));
             self.error = self.error.take().or(result.err());
         }
     }
@@ -118,9 +130,18 @@ impl Uploads {
 
         let store = Arc::clone(&self.store.pieces);
         let object = path.clone();
-        let upload = move || store.write_piece(&object, bytes).map_err(|error| with_causes(&error));
+        let contents = bytes.clone();
+        let upload = move || {
+            store
+                .write_piece(&object, contents)
+                .map_err(|error| with_causes(&error))
+        };
         match thread::Builder::new().name("snapshot-piece".to_owned()).spawn(upload) {
-            Ok(thread) => queue.running.push_back((epoch, thread)),
+            Ok(thread) => queue.running.push_back(Upload {
+                epoch,
+                thread,
+                _bytes: bytes,
+            }),
             Err(error) => queue.error = Some(format!("failed to start the upload of {path}: {error}")),
         }
         path
@@ -130,7 +151,7 @@ impl Uploads {
     pub(crate) fn are_durable(&self, epoch: u64) -> bool {
         let mut queue = self.queue();
         queue.settle(UPLOADS_MAX);
-        queue.error.is_none() && queue.running.iter().all(|(pending, _)| *pending > epoch)
+        queue.error.is_none() && queue.running.iter().all(|upload| upload.epoch > epoch)
     }
 
     pub(crate) fn error(&self) -> Option<String> {

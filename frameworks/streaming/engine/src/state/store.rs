@@ -12,13 +12,16 @@
 //! ```
 
 use std::fmt;
+use std::fs::File;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _, PutPayload, WriteMultipart};
+use object_store::{GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt as _, PutPayload, WriteMultipart};
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
@@ -210,10 +213,9 @@ impl Store {
             let read = async {
                 let options = GetOptions::new().with_range(Some(range));
                 let object = self.objects.get_opts(&Path::from(&*path), options).await?;
-                let mut chunks = match self.directory {
-                    // Read a file in one piece: its stream has small chunks, each read by a separate Tokio task.
-                    Some(_) => stream::once(object.bytes()).boxed(),
-                    None => object.into_stream(),
+                let mut chunks = match object.payload {
+                    GetResultPayload::File(file, _) => stream::iter([read_range(file, object.range)]).boxed(),
+                    GetResultPayload::Stream(chunks) => chunks,
                 };
                 while let Some(chunk) = chunks.try_next().await? {
                     download.receive(&chunk);
@@ -393,6 +395,19 @@ impl Store {
         let result = self.runtime.block_on(put);
         result.map(drop).map_err(|source| object_error("write", path, source))
     }
+}
+
+/// Reads on the calling thread. mimalloc would keep up to 100 freed buffers that another thread has allocated.
+fn read_range(mut file: File, range: Range<u64>) -> object_store::Result<Bytes> {
+    let length = range.end - range.start;
+    let mut bytes = Vec::with_capacity(length as usize);
+    file.seek(SeekFrom::Start(range.start))
+        .and_then(|_| file.take(length).read_to_end(&mut bytes))
+        .map_err(|error| object_store::Error::Generic {
+            store: "directory",
+            source: error.into(),
+        })?;
+    Ok(bytes.into())
 }
 
 /// The path of the object with a worker's parts for an epoch.
