@@ -118,6 +118,7 @@ pub(super) struct ScriptFacts {
     /// The first step that emits nothing until the job is drained, unless the script declares that as intended.
     pub(super) blocking_step: Option<String>,
     /// The options of a stored script that would change its results in Flink.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ignored_options: Option<String>,
     /// True if a sink's staged output needs a cleanup.
     pub(super) needs_cleanup: bool,

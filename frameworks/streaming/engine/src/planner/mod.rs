@@ -142,7 +142,11 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
 /// Plans a script that ends with a query. Also returns the node that produces the query's rows.
 pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result<(Plan, usize), SqlError> {
     on_planner_thread(script, || {
-        let (script, _) = parse_checked(script, Mode::New)?;
+        let (script, ignored) = parse_checked(script, Mode::New)?;
+        // The scheduler does not know the queries of a Rust job, so it cannot warn.
+        for option in ignored {
+            tracing::warn!(reason = option.message, "a query has an option that is ignored");
+        }
         let queries = script.statements.iter().filter_map(|statement| match statement {
             parse::Statement::Query(_, at) => Some(*at),
             _ => None,
