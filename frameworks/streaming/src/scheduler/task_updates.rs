@@ -26,6 +26,8 @@ pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
     let lost = |fault| Some(TaskEvent::Lost(Failure::new(fault, text.clone())));
     match outcome {
         Outcome::Succeeded => Some(TaskEvent::Done),
+        // The worker has used its grace period for a savepoint. This update can overtake the commit entry.
+        Outcome::Killed | Outcome::Interrupted(_) if status.exit_status == Some(0) => Some(TaskEvent::Done),
         // `NoRoom` makes the job look for new resources.
         Outcome::NeverRan => Some(TaskEvent::NoRoom),
         // A member of a gang that was never placed has no agent that could be lost.
