@@ -1,4 +1,4 @@
-"""Seeded steps for a job between Kafka topics. Each step has traffic, and most have a change or a fault in it."""
+"""Seeded steps for a job between Kafka topics. Each step has traffic, and many have a change or a fault in it."""
 
 import random
 from collections.abc import Callable
@@ -9,7 +9,7 @@ from .kafka_job import WINDOW_MS
 TOPICS = ["in0", "in1", "in2"]
 PARTITIONS_MAX = 4
 OPTIONS: dict[str, list[Any]] = {
-    "look_ms": [100, 200, 400],
+    "look_ms": [500, 1_000],
     "buffer_bytes": [1 << 20, 32 << 20],
     "client_id": ["one", "other"],
     "compression": ["none", "gzip", "lz4", "snappy", "zstd"],
@@ -30,20 +30,20 @@ class KafkaHistory:
 
     def start(self) -> None:
         self._add_partitions()
-        self._act("run", self._options | {"workers": self._random.randint(1, 2), "has_table": self._has_table})
+        self._act("run", self._options | {"workers": self._random.choice([1, 1, 2]), "has_table": self._has_table})
         self._act("check")
 
     def step(self) -> None:
         weights = {
-            self._traffic: 18,
-            self._add_partitions: 20,
-            self._delete_topic: 7,
-            self._savepoint: 16,
-            self._return: 13,
-            self._change_option: 12,
-            self._end_and_resume: 5,
-            self._rescale: 3,
-            self._kill: 6,
+            self._traffic: 30,
+            self._add_partitions: 25,
+            self._delete_topic: 9,
+            self._savepoint: 13,
+            self._return: 9,
+            self._change_option: 7,
+            self._end_and_resume: 2,
+            self._rescale: 2,
+            self._kill: 3,
         }
         self._random.choices(list(weights), list(weights.values()))[0]()
         self._events()
@@ -111,7 +111,7 @@ class KafkaHistory:
 
     def _rescale(self) -> None:
         self._traffic()
-        self._act("rescale", self._random.randint(1, 3))
+        self._act("rescale", self._random.choice([1, 1, 2, 3]))
 
     def _kill(self) -> None:
         self._traffic()

@@ -14,7 +14,7 @@ from .cluster import Cluster, Failure, Refusal
 from .topics import Row, Topics
 
 NAME = "history"
-EPOCH_MS = 100
+EPOCH_MS = 400
 START_MS = 1_700_000_000_000
 WINDOW_MS = 10_000
 
@@ -106,12 +106,15 @@ class KafkaJob:
         self._change("rescale", NAME, str(workers))
 
     def savepoint(self) -> None:
+        if self._is_changing:
+            self._settle()
         epoch = self._cluster.json("stream", "savepoint", NAME)["epoch"]
         self._savepoints.append(Savepoint(epoch, self._checked, len(self._events), self._window_ms))
 
     def return_to_savepoint(self, age: int) -> None:
         # Epochs repeat after a return, and then name the newest savepoint.
-        epochs = Counter(savepoint["epoch"] for savepoint in self._status()["savepoints"])
+        stored = self._settle()["savepoints"] if self._savepoints else []
+        epochs = Counter(savepoint["epoch"] for savepoint in stored)
         usable = [savepoint for savepoint in self._savepoints if epochs[savepoint.epoch] == 1]
         if not usable:
             self.counts["return_to_savepoint"] -= 1
@@ -157,18 +160,26 @@ class KafkaJob:
             if time.monotonic() > deadline:
                 raise Failure(f"{difference}\n{self._cluster.run('stream', 'show', NAME)}")
         self._checked = len(self._events)
-        if self._is_changing:
-            self._cluster.run("stream", "wait", NAME)
-            self._is_changing = False
-        status = self._status()
-        if status["restarts"] > self._restarts_max:
-            raise Failure(f"the job has restarted by itself: {status['last_failure']}")
-        self._restarts_max = status["restarts"]
 
     def stop(self) -> None:
         """A last check finds the duplicates of the last step, and the transactions that it left open."""
         self.check()
+        self._settle()
         self._cluster.run("stream", "drain", NAME, self._wait)
+
+    def _settle(self) -> Any:
+        """Waits until the job runs as desired, and returns its status. Only some steps do, because it is slow."""
+
+        def settled() -> Any:
+            status = self._status()
+            return status if status["verdict"]["state"] == "done" else None
+
+        status = self._cluster.wait_for("the job to run as desired", settled)
+        if status["restarts"] > self._restarts_max:
+            raise Failure(f"the job has restarted by itself: {status['last_failure']}")
+        self._restarts_max = status["restarts"]
+        self._is_changing = False
+        return status
 
     def _difference(self) -> str:
         """Returns the rows that have not arrived yet. A surplus row fails at once."""

@@ -31,7 +31,7 @@ class Topics:
         for sink, partitions in SINKS.items():
             self.resize(sink, partitions)
 
-        reading = {"isolation.level": "read_committed", "enable.auto.commit": False, "fetch.wait.max.ms": 100}
+        reading = {"isolation.level": "read_committed", "enable.auto.commit": False, "fetch.wait.max.ms": 300}
         self._consumer = Consumer(self._config | reading | {"group.id": self.prefix})
         assigned = [(self.prefix + sink, number) for sink, count in SINKS.items() for number in range(count)]
         self._consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for topic, number in assigned])
