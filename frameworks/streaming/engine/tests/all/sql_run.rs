@@ -76,6 +76,11 @@ impl Running {
         });
     }
 
+    /// Waits until a sink has committed this many rows. A later run has another sink, which could not commit them.
+    pub(crate) fn wait_for_commits(&self, sink: &str, rows: usize) {
+        self.wait("committed rows", |_| self.memories[sink].rows().len() >= rows);
+    }
+
     /// Waits for the job to finish, and returns the sorted rows of each sink.
     pub(crate) fn end(self) -> BTreeMap<String, Vec<String>> {
         assert_eq!(self.job.join().unwrap(), Outcome::Finished);

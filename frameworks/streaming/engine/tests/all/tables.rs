@@ -130,7 +130,7 @@ fn a_job_that_is_stopped_while_it_reads_its_table_goes_on_with_that() {
     let script = declared(dir.path(), "", "") + NAMES;
     let store = tempfile::tempdir().unwrap();
     let running = start(&script, 1, Some(store.path()));
-    running.wait_for("out.join", 1_000);
+    running.wait_for_commits("out", 1_000);
     let committed = running.handle.committed();
     running.wait("a snapshot of all", |handle| handle.committed() > committed + 1);
     running.stop();
