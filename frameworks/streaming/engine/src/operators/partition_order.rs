@@ -178,6 +178,19 @@ mod tests {
     const STORED: &[u8] = b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0";
 
     #[test]
+    fn a_key_expires_after_a_generation_without_a_record() {
+        let mut order = PartitionOrder::new(vec![0], 1);
+        for generation in 1..4 {
+            assert!(order.admit(0, 0, 0) && order.admit(generation, 0, 0));
+            order.generation_start -= GENERATION;
+            let mut writer = Writer::new(false, generation, 0..KEY_GROUPS);
+            order.snapshot(&mut writer).unwrap();
+            assert!(writer.is_base());
+            assert_eq!(order.state_entries(), 2);
+        }
+    }
+
+    #[test]
     fn a_stored_origin_supersedes_only_older_records_of_other_partitions() {
         let mut order = PartitionOrder::new(vec![0], 1);
         assert!(order.admit(1, 2, 3));

@@ -201,7 +201,8 @@ fn source_files(directory: &Path) -> Vec<PathBuf> {
 #[test]
 fn every_operator_with_state_has_a_case() {
     // A combiner is empty after each epoch, and a sink stores only its open transactions.
-    let mut covered: BTreeSet<String> = ["Combine", "SinkOperator"].map(str::to_owned).into();
+    // `PartitionOrder` needs Kafka, and has its own test of expiry.
+    let mut covered: BTreeSet<String> = ["Combine", "PartitionOrder", "SinkOperator"].map(str::to_owned).into();
     let type_name = |text: &str| text.chars().take_while(char::is_ascii_alphanumeric).collect::<String>();
     for case in cases::all() {
         let mut driver = Driver::new(&case);
