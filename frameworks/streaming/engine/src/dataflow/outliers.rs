@@ -4,6 +4,8 @@
 //! only if the next rows of its split confirm the jump. The horizon follows the data, not only the clock, because
 //! replays and generated data have times of their own.
 
+use std::time::Duration;
+
 use crate::batch::{BEGINNING, EventTime};
 
 /// The lead over the clock that is taken for clock skew.
@@ -14,6 +16,8 @@ const STEP_MS: i64 = 31 * 86_400_000;
 pub(super) const CONFIRMING_ROWS: usize = 3;
 /// The consecutive rows that confirm any jump. A shorter run may be one batch of a device with a wrong clock.
 const UNCONDITIONAL_ROWS: usize = 10_000;
+/// The pause of a split that confirms a jump within the past. Sparse data has no further row to confirm it.
+const CONFIRMING_PAUSE: Duration = Duration::from_secs(30);
 
 /// The times against which a row is judged.
 #[derive(Debug, Clone, Copy)]
@@ -84,14 +88,14 @@ impl Jump {
         (self.rows >= needed).then_some(candidate)
     }
 
-    /// Returns the event time to accept for a pending jump, when the split has no further row.
-    pub(super) fn at_end(&mut self, baseline: Baseline) -> Option<EventTime> {
-        if self.last <= baseline.horizon() || !baseline.is_future(self.last) {
-            self.rows = 0;
-            return Some(self.last);
+    /// Returns the event time to accept for a pending jump, when the split has had no further row for `pause`.
+    pub(super) fn at_end(&mut self, baseline: Baseline, pause: Duration) -> Option<EventTime> {
+        let is_confirmed = pause >= CONFIRMING_PAUSE && !baseline.is_future(self.last);
+        if self.last > baseline.horizon() && !is_confirmed {
+            return None;
         }
-        // A split whose writer has a wrong clock must not hold back the others.
-        (self.rows >= CONFIRMING_ROWS).then_some(baseline.accepted)
+        self.rows = 0;
+        Some(self.last)
     }
 }
 
@@ -115,7 +119,7 @@ mod tests {
                 .accepted
                 .max(jump.observe(*time, baseline).unwrap_or(BEGINNING));
         }
-        let at_end = jump.is_pending().then(|| jump.at_end(baseline));
+        let at_end = jump.is_pending().then(|| jump.at_end(baseline, CONFIRMING_PAUSE));
         at_end.flatten().unwrap_or(baseline.accepted)
     }
 
@@ -127,6 +131,22 @@ mod tests {
         assert_eq!(accepted(&[-3 * YEAR, -YEAR, 1 - 3 * YEAR]), 1 - 3 * YEAR);
         assert_eq!(accepted(&[YEAR, YEAR + HOUR, 70 * YEAR]), YEAR + HOUR);
         assert_eq!(accepted(&[-YEAR, 0, 1, 70 * YEAR]), 1);
+    }
+
+    #[test]
+    fn an_unconfirmed_jump_leaves_its_split_at_its_own_time() {
+        let baseline = Baseline {
+            accepted: -YEAR,
+            clock: 0,
+            delay_ms: 0,
+        };
+        let mut jump = Jump::default();
+        assert_eq!(jump.observe(0, baseline), None);
+        assert_eq!(jump.at_end(baseline, CONFIRMING_PAUSE / 2), None);
+
+        let mut jump = Jump::default();
+        assert!((0..5).all(|_| jump.observe(YEAR, baseline).is_none()));
+        assert_eq!(jump.at_end(baseline, Duration::MAX), None);
     }
 
     #[test]

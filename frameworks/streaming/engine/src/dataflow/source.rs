@@ -163,6 +163,8 @@ impl SourceVertex {
         };
         let mut event_time = event_times.map(|times| WatermarkGenerator::new(times, dependencies.triggers.clone()));
         if let Some(watermark) = &mut event_time {
+            let mut resets = shared.migration.resets.iter();
+            watermark.may_start_in_future = !resets.any(|reset| reset.source == name && reset.to.is_none());
             restored
                 .values()
                 .for_each(|checkpoint| watermark.restore(checkpoint.max_event_time));

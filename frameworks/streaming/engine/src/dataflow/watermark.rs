@@ -70,6 +70,8 @@ pub(super) struct WatermarkGenerator {
     unlisted: Option<(EventTime, Instant)>,
     /// The number of rows that had an event time.
     rows: usize,
+    /// False after a reset of the watermark alone, whose cause may be a writer that still sends future dates.
+    pub(super) may_start_in_future: bool,
 }
 
 impl WatermarkGenerator {
@@ -83,6 +85,7 @@ impl WatermarkGenerator {
             stalled: None,
             unlisted: None,
             rows: 0,
+            may_start_in_future: true,
         }
     }
 
@@ -135,6 +138,7 @@ impl WatermarkGenerator {
     fn baseline(&self) -> Baseline {
         let delay_ms = self.strategy.delay_ms;
         let accepted = match self.coverage.max_watermark.max(self.global_progress.max_watermark) {
+            BEGINNING if !self.may_start_in_future => self.coverage.earliest.min(now_ms()),
             // The first rows show the time of the data, which may be in the future.
             BEGINNING if self.rows >= CONFIRMING_ROWS => self.coverage.earliest,
             BEGINNING => BEGINNING,
@@ -165,8 +169,10 @@ impl WatermarkGenerator {
         if !split.is_finished() && split.idle_since.is_none() {
             return;
         }
+        let idle_since = split.idle_since.filter(|_| !split.is_finished());
+        let pause = || idle_since.map_or(Duration::MAX, |since| since.elapsed());
         if split.jump.is_pending()
-            && let Some(time) = split.jump.at_end(self.baseline())
+            && let Some(time) = split.jump.at_end(self.baseline(), pause())
         {
             self.accept(split, time, time);
         }

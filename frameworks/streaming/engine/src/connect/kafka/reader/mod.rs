@@ -374,7 +374,9 @@ impl Reader {
             }
         }
         let mut offsets = BTreeMap::new();
-        for (time, splits) in lookups {
+        for (time, mut splits) in lookups {
+            // Brokers reject a request that names a partition twice.
+            splits.dedup();
             for (split, offset) in self.connection.offsets(&splits, time).await {
                 offsets.insert((time, split), offset);
             }
