@@ -192,7 +192,19 @@ async fn a_worker_builds_restores_and_rewrites_a_snapshot_of_half_its_memory() -
     }
 
     for workers in [2, 1] {
-        stream(&jobs, 0, &format!("rescale numbers {workers} --wait 60")).await?;
+        stream(&jobs, 0, &format!("rescale numbers {workers}")).await?;
+        // On busy cores, the restore takes longer than one command may.
+        for _ in 0..10 {
+            if jobs
+                .command(&["wait", "numbers", "--within", "30s"])
+                .await?
+                .status
+                .success()
+            {
+                break;
+            }
+        }
+        stream(&jobs, 0, "wait numbers --within 30s").await?;
     }
     let ratio = snapshot_bytes(3).await? as f64 / MEMORY_BYTES as f64;
     bench::print("streaming-state", "snapshot.of_memory", ratio, "ratio", 1);
