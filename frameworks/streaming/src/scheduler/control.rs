@@ -272,7 +272,8 @@ impl Streaming {
     /// Drafts a change for the job's latest snapshot.
     ///
     /// A review is about one snapshot. If the running attempt could replace that by one of another script, the attempt
-    /// is fenced. If it commits first, the draft is repeated.
+    /// is fenced. If it commits first, the draft is repeated. A job with short epochs could win that race forever, so
+    /// the second fence accepts any snapshot, and the draft is then repeated for that one.
     async fn final_draft(
         &mut self,
         context: &mut Context<Message>,
@@ -280,6 +281,7 @@ impl Streaming {
         plans: &mut Plans,
     ) -> Result<Draft, RequestError> {
         let name = &request.name;
+        let mut has_lost_race = false;
         loop {
             let mut current = self.jobs.get(name).map(|job| job.before_change(self.now()));
             let mut reviewed = None;
@@ -304,11 +306,15 @@ impl Streaming {
                 return Ok(draft);
             };
             let manifest = reviewed.0.manifest.clone();
-            let next = |entry: &CommitEntry| (entry.manifest == manifest).then(|| entry.fenced());
+            let next = |entry: &CommitEntry| (has_lost_race || entry.manifest == manifest).then(|| entry.fenced());
             if let Ok(fenced) = self.store.fence_older_attempts(name, Some(reviewed), next).await? {
+                let is_reviewed = fenced.0.manifest == manifest;
                 self.commit_entries.insert(name.clone(), fenced);
-                return Ok(draft);
+                if is_reviewed {
+                    return Ok(draft);
+                }
             }
+            has_lost_race = true;
         }
     }
 
