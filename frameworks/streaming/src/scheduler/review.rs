@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::admission::Findings;
 use super::lineage::{Lineage, Migration};
-use super::record::{Millis, Record, StartPoint};
+use super::record::{Millis, Outcome, Record, StartPoint};
 use super::script::{self, Plans};
 use crate::assignment::{CommitEntry, Program};
 
@@ -187,6 +187,10 @@ impl Proposal<'_> {
         self.review_reloads(plan.as_deref(), has_consent, &mut reloads, &mut review)?;
 
         let mut resets = continued.map(|migration| migration.resets.clone()).unwrap_or_default();
+        if matches!(self.before.outcome, Some(Outcome::Failed(_) | Outcome::Cancelled)) {
+            // They have failed with the job, and may be the cause.
+            resets.clear();
+        }
         // If the running attempt committed an earlier reset now, the next one would repeat it.
         review.needs_fence |= !resets.is_empty();
         if let Some(reset) = self.reset {

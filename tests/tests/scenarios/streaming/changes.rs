@@ -276,6 +276,9 @@ async fn late_rows_and_a_blocked_drain_are_reported_and_repaired() -> anyhow::Re
     stream(&jobs, 5, "reset job s --to latest").await?;
     let unknown = stream(&jobs, 1, "reset job s --to earliest --partition x --wait 60").await?;
     ensure!(unknown.contains("no partition x"), "{unknown}");
+    // A stopped job has no version to return to. Its failed reset must not outlast the next change.
+    stream(&jobs, 0, "stop job --wait 60").await?;
+    stream(&jobs, 1, "reset job s --to earliest --partition x --wait 120").await?;
     stream(
         &jobs,
         0,
