@@ -199,6 +199,9 @@ impl Job {
 
     /// How long the change may stay in its present situation. `None` while it makes progress, or harms nothing.
     fn deadline_ms(&self) -> Option<Millis> {
+        if self.is_held {
+            return None;
+        }
         if self.record.wish != DesiredState::Run {
             return self.ending_deadline_ms();
         }
@@ -250,7 +253,7 @@ impl Job {
         let is_slow = |problem: &WorkerProblem| {
             matches!(
                 problem.place.as_str(),
-                "masters" | "restore" | "snapshots" | "manifests"
+                "masters" | "restore" | "snapshots" | "manifests" | PIECES_PLACE
             )
         };
         let has_cause = !self.problems().all(is_slow) || self.shortfall.is_some();

@@ -76,6 +76,17 @@ fn a_blocked_change_has_a_deadline_and_a_slow_one_has_none() {
 }
 
 #[test]
+fn a_change_has_no_deadline_while_its_job_is_held() {
+    let mut script = Script::working("workers: 1");
+    script.requests(0, Action::Restart(None));
+    script.happens(0, "stopped");
+    script.job.is_held = true;
+    assert!(!script.is_rolled_back_at(0) && !script.is_rolled_back_at(60_000));
+    script.job.is_held = false;
+    assert!(!script.is_rolled_back_at(60_000) && script.is_rolled_back_at(90_000));
+}
+
+#[test]
 fn an_update_without_room_is_withdrawn_while_the_old_workers_run() {
     let mut script = Script::working("cpus: 1");
     let larger = JobSpec {
