@@ -41,6 +41,9 @@ pub(super) struct Coordinator {
     committing: bool,
     /// The epochs of requested savepoints. The first snapshot at or after each one is retained.
     savepoints: Vec<u64>,
+    /// The epochs of the savepoints of earlier attempts. Epochs repeat after a return to a savepoint, but users name a
+    /// savepoint by its epoch, so a new one avoids these.
+    taken_epochs: Vec<u64>,
     stopping: Option<Stop>,
     /// Workers finish once they have published the first snapshot at or after this epoch.
     final_epoch: u64,
@@ -61,6 +64,7 @@ impl Coordinator {
             complete: None,
             committing: false,
             savepoints: Vec::new(),
+            taken_epochs: Vec::from_iter(assignment.begin.savepoints.iter().map(|savepoint| savepoint.epoch)),
             stopping: None,
             final_epoch: LAST,
             ended: vec![None; workers],
@@ -96,8 +100,14 @@ impl Coordinator {
             return Vec::new();
         };
         self.committing = true;
-        let savepoint = self.savepoints.iter().any(|epoch| *epoch <= manifest.epoch);
+        let savepoint = self.is_savepoint(manifest.epoch);
         vec![Effect::Commit { manifest, savepoint }]
+    }
+
+    /// Returns true if the snapshot that is being committed serves a request. A stop cannot wait for a later one.
+    pub(super) fn is_savepoint(&self, epoch: u64) -> bool {
+        let is_usable = !self.taken_epochs.contains(&epoch) || epoch >= self.final_epoch;
+        is_usable && self.savepoints.iter().any(|wanted| *wanted <= epoch)
     }
 
     /// Records that the pending commit has succeeded.
@@ -107,7 +117,9 @@ impl Coordinator {
             self.final_epoch = self.final_epoch.max(epoch);
         }
         self.committed = epoch;
-        self.savepoints.retain(|wanted| *wanted > epoch);
+        if self.is_savepoint(epoch) {
+            self.savepoints.retain(|wanted| *wanted > epoch);
+        }
         let mut effects = vec![Effect::Broadcast(FromCoordinator::Committed(epoch))];
         effects.extend(self.commit());
         effects
@@ -122,6 +134,9 @@ impl Coordinator {
     fn end_epochs(&mut self) -> u64 {
         let furthest = self.committed.saturating_add(self.epochs_in_flight_max);
         self.last_ended_epoch = furthest.max(self.last_ended_epoch).saturating_add(1);
+        while self.last_ended_epoch < LAST && self.taken_epochs.contains(&self.last_ended_epoch) {
+            self.last_ended_epoch += 1;
+        }
         self.savepoints.push(self.last_ended_epoch);
         self.last_ended_epoch
     }
@@ -274,5 +289,18 @@ mod tests {
         let mut coordinator = coordinator(1, LAST);
         assert_eq!(written(&mut coordinator, 0, 1), []);
         assert_eq!(commits(&written(&mut coordinator, 0, LAST)), [(LAST, false)]);
+    }
+
+    #[test]
+    fn a_savepoint_avoids_the_epochs_of_earlier_ones() {
+        let (next, _) = coordinator(1, 6).savepoint();
+        let mut coordinator = coordinator(1, 6);
+        coordinator.taken_epochs = vec![next, next + 2];
+        assert_eq!(coordinator.savepoint().0, next + 1);
+
+        // A slow commit can skip the requested epoch.
+        assert!(!coordinator.is_savepoint(next + 2));
+        coordinator.on_committed(next + 2);
+        assert!(coordinator.is_savepoint(next + 3));
     }
 }

@@ -130,6 +130,7 @@ impl Leader {
             new_bytes: snapshot.new_bytes,
         });
         let newest = self.savepoints.iter().rfind(|savepoint| savepoint.epoch == epoch);
+        let newest = newest.filter(|_| self.coordinator.is_savepoint(epoch));
         for (wanted, reply) in std::mem::take(&mut self.pending_savepoints) {
             match newest {
                 Some(savepoint) if wanted <= epoch => drop(reply.send(Ok(savepoint.clone()))),
