@@ -478,11 +478,10 @@ async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()>
     site.wait_for_holds(&[]).await?;
     for name in ["same", "updated", "added"] {
         site.wait_for_output(name).await?;
-        let numbers = site.numbers(name)?;
-        ensure!(
-            numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]),
-            "{name}: {numbers:?}"
-        );
+        // A listing can miss a file that is published meanwhile, and have a later one.
+        let is_exact = async || Ok(site.numbers(name)?.windows(2).all(|pair| pair[0] + 1 == pair[1]));
+        let waited = until("output without gaps or repeats", is_exact).await;
+        waited.with_context(|| format!("{name}: {:?}", site.numbers(name)))?;
     }
     site.stop().await
 }

@@ -29,7 +29,7 @@ fn kill(job: &mut Job) {
 
 /// Bounds the input beyond what the job can have read, and returns the number of rows.
 fn bound(job: &mut Job) -> u64 {
-    let end = bids(&job.rows()) + 40_000;
+    let end = bids(&job.rows()) + 160_000;
     (job.bids.rows, job.bids.rate) = (Some(end), None);
     end
 }
