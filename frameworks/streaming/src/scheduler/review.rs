@@ -279,8 +279,8 @@ impl Proposal<'_> {
             Some(plan) => review_reset(plan, reset),
             None => Err("the job is a program, or has no snapshot yet".to_owned()),
         };
-        let accepted = "a source of a SQL job, with a position or a watermark to reset";
-        let update = reviewed.map_err(|why| Rejection::new("source", format!("cannot be reset: {why}"), accepted))?;
+        let accepted = "see `proffer stream reset --help`";
+        let update = reviewed.map_err(|why| Rejection::new("reset", format!("is invalid: {why}"), accepted))?;
         if review.update.insert(update).loses_state() && !self.allow_state_loss {
             review.refuse(format!(
                 "`{}` was not changed, because the steps that wait for the watermark would start empty; to accept \

@@ -252,11 +252,13 @@ async fn late_rows_and_a_blocked_drain_are_reported_and_repaired() -> anyhow::Re
     })
     .await?;
 
-    let reset = remedy(&warning, "proffer stream reset")?
-        .replace("proffer stream ", "")
-        .replace("SOURCE", "s");
-    ensure!(stream(&jobs, 5, &reset).await?.contains("--allow-state-loss"));
-    stream(&jobs, 0, &format!("{reset} --allow-state-loss --wait 60")).await?;
+    let reset = remedy(&warning, "proffer stream reset")?.replace("proffer stream ", "");
+    ensure!(
+        stream(&jobs, 5, "reset job s --watermark")
+            .await?
+            .contains("--allow-state-loss")
+    );
+    stream(&jobs, 0, &format!("{reset} --wait 60")).await?;
     append(30..41)?;
     until("a window", async || has("windows", 10)).await?;
     until("the whole total", async || has("totals", 32)).await?;

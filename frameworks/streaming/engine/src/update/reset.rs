@@ -31,7 +31,13 @@ pub fn review_reset(plan: &Plan, reset: &SourceReset) -> Result<Update, String> 
         Some(_) => return Err("only Kafka partitions can be moved, and files only to `earliest`".to_owned()),
     }
     let analysis = Analysis::new(Some(plan), plan, &[]);
-    Ok(analysis.with_resets(plan, std::slice::from_ref(reset)).report())
+    let mut update = analysis.with_resets(plan, std::slice::from_ref(reset)).report();
+    if let Some(step) = update.steps.iter_mut().find(|step| step.name == *name)
+        && let Some(to) = &reset.to
+    {
+        step.reason = format!("its position moves to {to}");
+    }
+    Ok(update)
 }
 
 fn check_kafka_position(to: &str, reset: &SourceReset) -> Result<(), String> {

@@ -1,6 +1,6 @@
 //! The warning about a step that drops most of its rows as late.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Job;
 use crate::report::Vertex;
@@ -62,12 +62,29 @@ impl Job {
     pub(in crate::scheduler) fn late_rows_warning(&self) -> Option<String> {
         let (percent, step) = self.active()?.late_rows.worst()?;
         let name = self.record.name();
+        let source = leading_source(&self.status()?.vertices, step).unwrap_or("SOURCE");
         Some(format!(
             "{percent} % of the recent rows of step {step} were late; `proffer stream show {name} --partitions` lists \
              the watermarks. Raise the watermark's delay or, if it is ahead of the data, run \
-             `proffer stream reset {name} SOURCE --watermark`"
+             `proffer stream reset {name} {source} --watermark --allow-state-loss`, which empties its open windows"
         ))
     }
+}
+
+/// The source with the highest watermark among those that feed a step. Each step is listed after its inputs.
+fn leading_source<'a>(steps: &'a [Vertex], step: &str) -> Option<&'a str> {
+    let mut upstream = BTreeSet::from([step.to_owned()]);
+    for step in steps.iter().rev() {
+        if upstream.contains(&step.name) {
+            upstream.extend(step.inputs.iter().cloned());
+        }
+    }
+    let sources = steps
+        .iter()
+        .filter(|step| step.inputs.is_empty() && upstream.contains(&step.name));
+    sources
+        .max_by_key(|source| source.watermark_ms)
+        .map(|source| source.name.as_str())
 }
 
 #[cfg(test)]

@@ -164,7 +164,11 @@ struct KafkaSource {
 
 impl Source for KafkaSource {
     fn seek(&mut self, splits: &[&str], to: &str) -> Result<BTreeMap<String, Vec<u8>>, ConnectError> {
-        seek(&self.config.settings, splits, to)
+        let existing = splits
+            .iter()
+            .copied()
+            .filter(|split| self.initial_splits.contains(*split));
+        seek(&self.config.settings, &Vec::from_iter(existing), to)
     }
 
     fn begun(&mut self, splits: &[&str]) {

@@ -146,7 +146,7 @@ fn a_reset_moves_the_selected_partitions() {
         let kafka = Kafka::start(&[("t", 2)]);
         let store = tempfile::tempdir().unwrap();
         let run = |resume: Resume| {
-            let plan = sql::plan(&counts(&kafka, "topic = 't'")).unwrap();
+            let plan = sql::plan(&counts(&kafka, "topic = 't,gone', lost = 'skip'")).unwrap();
             let mut local = Local::new("job", 1);
             local.store = Some(store.path().to_owned());
             let handle = Handle::default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Instant;
 
-use super::{BACKOFF, QueueHandle, QueuePoll, ReaderHandle, START_TIMEOUT, Settings, Start};
+use super::{BACKOFF, QueueHandle, QueuePoll, ReaderHandle, START_TIMEOUT, Settings, Start, Topics, parse_split};
 use crate::connect::kafka::position::Position;
 use crate::connect::{ConnectError, Waker};
 
@@ -19,8 +19,10 @@ pub(in crate::connect::kafka) fn seek(
         Err(_) if to == "latest" => Start::Latest,
         Err(_) => Start::Earliest,
     };
+    let topics = splits.iter().filter_map(|split| Some(parse_split(split)?.0.to_owned()));
     // A bounded reader also looks up the end offsets, and one that skips reports deleted partitions.
     let settings = Settings {
+        topics: Topics::Named(topics.collect()),
         bounded: true,
         skip_lost: true,
         ..settings.clone()
