@@ -114,7 +114,16 @@ impl Site {
     }
 
     pub(super) async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        Ok(http::ask(&self.masters, &self.control, "GET", path, "").await?.1)
+        // The scheduler responds with 503 while busy masters do not identify the caller.
+        let mut response = (0, Value::Null);
+        until("an available scheduler", async || {
+            response = http::ask(&self.masters, &self.control, "GET", path, "").await?;
+            Ok(response.0 != 503)
+        })
+        .await?;
+        let (status, body) = response;
+        anyhow::ensure!(status == 200, "{path}: {status} {body}");
+        Ok(body)
     }
 
     pub(super) async fn running(&mut self) -> anyhow::Result<Vec<Task>> {
