@@ -28,8 +28,6 @@ const HARMLESS: &[&str] = &[
     "properties.key.", "properties.value.",
     // They only configure `sink.partition-commit.policy.kind` and `json.map-null-key.mode`.
     "sink.partition-commit.", "partition.time-extractor.", "json.map-null-key.literal",
-    // A malformed record is always counted, and goes to the dead letters.
-    "json.ignore-parse-errors", "csv.ignore-parse-errors",
     // The presentation of the same values.
     "json.encode.decimal-as-plain-number", "print-identifier", "standard-error",
 ];
@@ -39,7 +37,7 @@ const HARMLESS: &[&str] = &[
 const CHECKED: &[&str] = &[
     "scan.watermark.", "sink.partitioner", "partition.", "source.path.regex-pattern", "properties.group.id",
     "json.timestamp-format.standard", "json.map-null-key.", "json.encode.", "json.fail-on-missing-field",
-    "csv.allow-comments", "byte-delimiter", "update-mode",
+    "csv.allow-comments", "byte-delimiter", "update-mode", "json.ignore-parse-errors", "csv.ignore-parse-errors",
 ];
 
 /// Settings of deployment, fault tolerance, performance and the SQL client.
@@ -148,6 +146,10 @@ fn option_remedy(option: &Setting, table: &Declaration, role: Role) -> Option<&'
             is_source || !may_have_timestamps(table),
             "replace it by timestamps = 'iso', by pattern.COLUMN = 'yyyy-MM-dd HH:mm:ss.SSS', or by \
              timestamps = 'milliseconds'",
+        ),
+        "json.ignore-parse-errors" | "csv.ignore-parse-errors" => (
+            !is_source || is_any(&["true"]),
+            "remove it: a malformed record never fails a job, and dead_letter keeps it",
         ),
         "json.map-null-key.mode" => (is_source || is_any(&["FAIL"]), REMOVE),
         "json.encode.ignore-null-fields" => (is_source || is_any(&["false"]), "remove it: NULL is written as null"),

@@ -400,8 +400,18 @@ pub(super) fn changed_options<'a>(old: &'a SourceSpec, new: &'a SourceSpec) -> i
         Impact::Address => !is_captured(new) && !new.has_option("connector", "kafka"),
         // A split that has ended is not opened again.
         Impact::End => capabilities::has_end(&old.options),
-        Impact::Rows | Impact::Keys | Impact::Location | Impact::Start => true,
+        Impact::Location => !only_drops_topics(old, new),
+        Impact::Rows | Impact::Keys | Impact::Start => true,
     })
+}
+
+/// Returns true if a stream names only topics that it has read before. A TABLE would keep the rows of the others.
+fn only_drops_topics(old: &SourceSpec, new: &SourceSpec) -> bool {
+    let Some((before, after)) = old.options.get("topic").zip(new.options.get("topic")) else {
+        return false;
+    };
+    let was_read = |topic: &str| before.split(',').any(|name| name.trim() == topic.trim());
+    new.primary_key.is_empty() && after.split(',').all(was_read)
 }
 
 /// The meanings of a node's columns. Those of a join are the columns that it stores.

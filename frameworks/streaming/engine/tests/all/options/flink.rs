@@ -43,6 +43,7 @@ fn settings_and_options_of_files_are_refused_unless_they_are_exact() {
         (&source, ", 'scan.watermark.idle-timeout' = 'soon'", ", 'scan.watermark.idle-timeout' = '30 s'"),
         (&source, ", 'scan.watermark.unknown' = '1'", ", 'scan.watermark.alignment.group' = 'a'"),
         (&source, ", 'byte-delimiter' = '0'", ", 'json.timestamp-format.standard' = 'SQL'"),
+        (&source, ", 'json.ignore-parse-errors' = 'false'", ", 'json.ignore-parse-errors' = 'true'"),
         (&partitioned, "'path' = '/data/'", "'path' = '/data/**/*'"),
         (&sink, ", 'json.timestamp-format.standard' = 'ISO-8601'", ", timestamps = 'iso'"),
         (&sink, ", 'json.timestamp-format.standard' = 'SQL'", ", pattern.at = 'yyyy-MM-dd HH:mm:ss.SSS'"),

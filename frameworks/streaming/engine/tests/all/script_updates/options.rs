@@ -35,7 +35,7 @@ fn only_a_harmless_change_is_kept_without_consent() {
 
     let old = "
         CREATE SOURCE s (n INT) WITH (connector = 'files', path = '/s/*');
-        CREATE SOURCE k (n INT) WITH (connector = 'kafka', brokers = 'a:1', topic = 'k');
+        CREATE SOURCE k (n INT) WITH (connector = 'kafka', brokers = 'a:1', topic = 'j,k');
         CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (connector = 'files', path = '/t', format = 'debezium');
         CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s UNION ALL SELECT n FROM k;
         CREATE VIEW v AS SELECT n, COUNT(*) AS c FROM t GROUP BY n;
@@ -48,13 +48,15 @@ fn only_a_harmless_change_is_kept_without_consent() {
         ("'/s/*'", "'/s/*', bounded = true", "s", "keep"),
         ("'a:1'", "'c:1', lost = 'skip', group = 'g'", "k", "keep"),
         (
-            "'k'",
-            "'k', sasl = 'plain', sasl.user = 'u', sasl.password_env = 'P'",
+            "'j,k'",
+            "'j,k', sasl = 'plain', sasl.user = 'u', sasl.password_env = 'P'",
             "k",
             "keep",
         ),
-        ("'k'", "'k', isolation = 'read_uncommitted'", "k", "keep!"),
-        ("'k'", "'k', start = 'latest'", "k", "start empty!"),
+        ("'j,k'", "'j,k', isolation = 'read_uncommitted'", "k", "keep!"),
+        ("'j,k'", "'j,k', start = 'latest'", "k", "start empty!"),
+        ("'j,k'", "'k'", "k", "keep"),
+        ("'j,k'", "'k,l'", "k", "keep!"),
         ("'/t'", "'/t', skip_rows = 1", "t", "rebuild!"),
         ("'o'", "'o', compression = 'lz4'", "keyed", "keep"),
         ("'o'", "'o', timestamps = 'iso'", "keyed", "rebuild"),
