@@ -279,16 +279,30 @@ impl Store {
     ) -> Result<Result<(CommitEntry, u64), CommitEntry>, StoreError> {
         let key = snapshot_key(self.id(name));
         let (mut current, mut version) = cached.unwrap_or_default();
+        let mut checked_attempt = None;
         loop {
             let Some(updated) = next(&current) else {
                 return Ok(Err(current));
             };
-            match self
-                .keys
-                .compare_and_set_shared(&key, version, encode(&updated))
-                .await?
-            {
-                Outcome::Done { version } => return Ok(Ok((updated, version))),
+            // The checks of the lease take two more round trips, in which a busy job would always commit again. So a retry
+            // checks only after its write, unless the attempt has changed, as it does when another scheduler writes.
+            let outcome = if checked_attempt.replace(current.attempt) == Some(current.attempt) {
+                let written = self.state().compare_and_set(&*key, version, encode(&updated)).await;
+                let outcome = written.map_err(state_error("set", &key))?.settle(&encode(&updated));
+                if matches!(outcome, Outcome::Done { .. }) {
+                    self.keys.check().await?;
+                }
+                outcome
+            } else {
+                self.keys
+                    .compare_and_set_shared(&key, version, encode(&updated))
+                    .await?
+            };
+            match outcome {
+                Outcome::Done { version } => {
+                    self.cache_commit_entry(name, &updated, version);
+                    return Ok(Ok((updated, version)));
+                }
                 Outcome::Conflict { present } | Outcome::Unknown { present } => {
                     (current, version) = match present {
                         // The masters were restored from a backup, so this scheduler's entry is the newer one.
