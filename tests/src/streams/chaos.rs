@@ -213,7 +213,12 @@ impl ChaosRun {
             None => seen(&out)?,
         };
         self.compare(&name, bids, &seen)?;
-        self.streams.ask("DELETE", &path, "").await?;
+        // A removal that timed out is repeated, and may then find no job.
+        if let Err(error) = self.streams.ask("DELETE", &path, "").await
+            && !error.to_string().contains("status 404")
+        {
+            return Err(error);
+        }
         for directory in [out, input].iter().filter(|directory| directory.exists()) {
             fs::remove_dir_all(directory)?;
         }

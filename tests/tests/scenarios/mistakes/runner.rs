@@ -112,7 +112,13 @@ async fn make<W: Workload>(site: &mut Site, workload: &mut W, case: &Case, kill:
             site.replace_scheduler().await?;
         }
     }
-    let output = command.wait_with_output().await?;
+    let mut output = command.wait_with_output().await?;
+    // A command that starts slowly finds no scheduler, and has sent nothing.
+    if kill == Some(Step::Admission)
+        && String::from_utf8_lossy(&output.stderr).contains("no scheduler of the framework")
+    {
+        output = site.spawn(&line)?.wait_with_output().await?;
+    }
     let error = String::from_utf8_lossy(&output.stderr);
     let code = if outcome == Outcome::Refused { 5 } else { 1 };
     ensure!(
