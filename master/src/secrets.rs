@@ -9,12 +9,13 @@ use proffer_identity::{Authority, Purpose};
 use proffer_master_core::Master;
 use proffer_proto::internal::link::master_message::Body;
 use proffer_proto::internal::link::{Launch, MasterMessage};
+use proffer_proto::internal::restore::LABEL_KEY;
 use proffer_proto::secrets::{NAMESPACE, SEALED, in_executor, in_task, name_of, of};
 use proffer_proto::state::{Call, call};
 use proffer_proto::v1::Secret;
 
 /// Encrypts the value of a write to the secrets namespace. The core rejects unencrypted values there. A value that is
-/// stored again keeps its nonce, so that it restarts no service.
+/// stored again keeps its nonce, so that it restarts no service. Also fills in a scheduler's [`LABEL_KEY`].
 pub fn seal(authority: Option<&Authority>, call: &mut Call) {
     if call.namespace == NAMESPACE
         && let Some(call::Body::Put(put)) = &mut call.body
@@ -24,6 +25,12 @@ pub fn seal(authority: Option<&Authority>, call: &mut Call) {
             .derive(Purpose::Secrets)
             .seal_deterministically(&put.key, &put.value);
         put.value = [SEALED, &sealed[..]].concat().into();
+    } else if let Some(call::Body::Put(put)) = &mut call.body
+        && put.key == LABEL_KEY
+        && let Some(authority) = authority
+    {
+        let key = authority.derive(Purpose::Secrets).for_labels(&call.namespace);
+        put.value = key.to_vec().into();
     }
 }
 

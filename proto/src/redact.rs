@@ -6,6 +6,7 @@
 
 use std::net::SocketAddr;
 
+use crate::internal::restore::{LAUNCH_LABEL, SECRETS_LABEL};
 use crate::v1::task_status::Reason;
 use crate::{secrets, v1};
 
@@ -132,7 +133,7 @@ pub fn task(task: &mut v1::Task) {
     if let Some(labels) = labels {
         labels
             .labels
-            .retain(|label| label.key != crate::internal::restore::LAUNCH_LABEL);
+            .retain(|label| label.key != LAUNCH_LABEL && label.key != SECRETS_LABEL);
     }
     statuses.iter_mut().for_each(status);
     container.as_deref_mut().into_iter().for_each(redact_container);

@@ -16,6 +16,7 @@
 //! for you.
 
 mod comparison;
+mod lost_secrets;
 
 pub use self::comparison::Restore;
 pub use crate::write_cache::{KeyVersions, WriteCache};

@@ -4,6 +4,7 @@
 //! any version.
 
 mod certificate;
+mod label_key;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,6 +15,7 @@ use uuid::Uuid;
 
 use crate::spec::{CERTIFICATE_WEIGHT, GeneratedKind};
 pub(crate) use certificate::Subject;
+pub(crate) use label_key::LabelKey;
 
 /// The maximum [weight](GeneratedKind::weight) of the values that one service accumulates over all its versions.
 const STORED_MAX: usize = 256;
@@ -109,6 +111,11 @@ impl GeneratedValues {
         for (name, kind) in declared {
             self.0.entry(name.clone()).or_insert_with(|| generate(*kind));
         }
+    }
+
+    /// Returns true if all values of `other` are among these.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        other.0.iter().all(|(name, value)| self.0.get(name) == Some(value))
     }
 
     /// Adds the values of `other` whose names are new.

@@ -18,6 +18,7 @@ use proffer_sdk::state::StateError;
 
 use crate::action_locks::ActionLocks;
 use crate::claims::Ledger;
+use crate::generated::LabelKey;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
@@ -240,6 +241,14 @@ impl Store {
         match self {
             Self::Directory(_) => None,
             Self::Masters(replicated) => Some(replicated.fenced_store()),
+        }
+    }
+
+    /// A local directory has no such key, because a restore of the masters does not affect it.
+    pub(crate) fn label_key(&self) -> Option<&LabelKey> {
+        match self {
+            Self::Directory(_) => None,
+            Self::Masters(replicated) => replicated.label_key.as_ref(),
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use proffer_proto::internal::restore::DIFFERENCE;
 use proffer_proto::permissions::ADMINISTRATOR;
+use proffer_proto::secrets;
 use proffer_proto::v1::{AgentId, FrameworkId, Offer, TaskStatus};
 use proffer_units::unix_time;
 use tokio::time::Instant;
@@ -20,6 +21,7 @@ use crate::operator::{AccessClient, OperatorClient};
 use crate::outcome::Outcome;
 use crate::restore::Restore;
 use crate::scheduler::Scheduler;
+use crate::state::State;
 
 /// The time after an election in which running agents reconnect, including those that the backup lacks.
 const RECONNECT_PERIOD: Duration = Duration::from_secs(10);
@@ -33,6 +35,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 pub(super) struct RestoreWatch {
     store: FencedStore,
     operator: OperatorClient,
+    secrets: State,
     polled_at: Instant,
 }
 
@@ -44,6 +47,7 @@ impl<S: Scheduler> Driver<S> {
         self.restores = Some(RestoreWatch {
             store: store.clone(),
             operator: OperatorClient::new(self.options.masters.clone()),
+            secrets: State::of(self.options.masters.clone(), secrets::NAMESPACE),
             polled_at: Instant::now(),
         });
         self.with_store(store)
@@ -162,11 +166,13 @@ impl<S: Scheduler> Driver<S> {
         if let Some(framework_id) = &self.context.framework_id {
             surveyed = restore.survey(&mut watch.operator, framework_id).await;
         }
+        let refreshed = restore.lost_secrets.refresh(&watch.secrets).await;
         // A survey that has failed may still have added agents.
         if restore.has_news || restore.has_holds() {
             self.compare(store.state().namespace()).await;
         }
         surveyed?;
+        refreshed?;
 
         if let Some(restore) = &mut self.context.restore {
             restore.save(&store).await?;
@@ -243,8 +249,13 @@ impl<S: Scheduler> Driver<S> {
 
     /// Declines the offers of agents that are not compared yet, and returns the others.
     pub(super) async fn usable_offers(&mut self, offers: Vec<Offer>) -> Vec<Offer> {
-        if self.context.restore.is_none() {
+        let Some((watch, restore)) = self.restores.as_ref().zip(self.context.restore.as_ref()) else {
             return offers;
+        };
+        // A workload that was submitted since the last comparison may use an outdated secret.
+        if !restore.lost_secrets.is_empty() {
+            let store = watch.store.clone();
+            self.compare(store.state().namespace()).await;
         }
         let mut usable = Vec::new();
         for offer in offers {

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use proffer_proto::internal::restore::{ACCEPTED_PREFIX, DIFFERENCE, MARK_ALIAS, Mark};
+use proffer_proto::permissions::{covers, shell_word};
+use proffer_proto::secrets::role_of;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::subject::Condition;
 use proffer_proto::v1::{AgentId, FrameworkId, TaskId, TaskState, TaskStatus};
 use proffer_units::unix_time;
 use serde::{Deserialize, Serialize};
 
+use super::lost_secrets::LostSecrets;
 use crate::calls::CallError;
 use crate::fenced_store::{FencedStore, StoreError};
 use crate::operator::{MissingReason, OperatorClient, TaskQuery, TaskRecord};
@@ -40,6 +43,7 @@ pub struct Restore {
     tasks: BTreeMap<TaskId, TaskRecord>,
     /// The ids of the agents that this process need not ask.
     surveyed: BTreeSet<String>,
+    pub(crate) lost_secrets: LostSecrets,
     /// True if tasks or decisions were added since the last comparison.
     pub(crate) has_news: bool,
 }
@@ -57,7 +61,11 @@ struct Progress {
     differences: BTreeMap<String, Hold>,
     /// The workloads that wait for missing agents.
     doubts: BTreeMap<String, Hold>,
+    /// The workloads that wait until a secret is stored again.
+    secrets: BTreeMap<String, Hold>,
     resolved: BTreeSet<String>,
+    /// The resolved workloads for which an operator has accepted the backup.
+    accepted: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -67,8 +75,12 @@ struct Hold {
 }
 
 impl Progress {
+    fn holds(&self) -> [&BTreeMap<String, Hold>; 3] {
+        [&self.secrets, &self.differences, &self.doubts]
+    }
+
     fn has_holds(&self) -> bool {
-        !self.differences.is_empty() || !self.doubts.is_empty()
+        self.holds().iter().any(|holds| !holds.is_empty())
     }
 }
 
@@ -144,23 +156,47 @@ impl Restore {
         }
     }
 
+    /// Holds a workload if the backup has an earlier value of one of its secrets than a task has got. The hold lasts
+    /// while every comparison repeats this call, until the secret is stored again or the backup is accepted.
+    #[doc(hidden)]
+    pub fn hold_for_secrets<'a>(&mut self, name: &str, role: &str, secrets: impl IntoIterator<Item = &'a str>) {
+        // A team must not learn about another one's secrets.
+        let is_usable = |secret: &&str| role_of(secret).is_some_and(|owner| covers(owner, role));
+        let lost = secrets.into_iter().filter(|secret| self.lost_secrets.contains(secret));
+        let commands = lost
+            .filter(is_usable)
+            .map(|secret| format!("`proffer secret put {}`", shell_word(secret)));
+        let commands = Vec::from_iter(BTreeSet::from_iter(commands)).join(" and ");
+        if commands.is_empty() || self.progress.accepted.contains(name) {
+            return;
+        }
+        let hold = Hold {
+            role: role.to_owned(),
+            reason: format!(
+                "A secret has changed after the backup. Store its current value with {commands}. With the backup, new \
+                 tasks get the earlier value."
+            ),
+        };
+        self.progress.secrets.insert(name.to_owned(), hold);
+    }
+
     /// Returns true if the scheduler must neither start nor stop the tasks of this workload.
     pub fn is_held(&self, name: &str) -> bool {
-        self.progress.differences.contains_key(name) || self.progress.doubts.contains_key(name)
+        self.progress.holds().iter().any(|holds| holds.contains_key(name))
     }
 
     /// The names of the held workloads.
     pub fn held(&self) -> BTreeSet<String> {
         self.progress
-            .differences
-            .keys()
-            .chain(self.progress.doubts.keys())
+            .holds()
+            .into_iter()
+            .flat_map(BTreeMap::keys)
             .cloned()
             .collect()
     }
 
     /// Records that a workload's stored state is valid, for example because its owner has submitted it again. It is not
-    /// held again.
+    /// held again, except for an outdated secret.
     pub fn resolve(&mut self, name: &str) {
         self.progress.differences.remove(name);
         self.progress.doubts.remove(name);
@@ -213,6 +249,7 @@ impl Restore {
             earlier_doubts: None,
             tasks: BTreeMap::new(),
             surveyed,
+            lost_secrets: LostSecrets::default(),
             has_news: true,
         }
     }
@@ -265,6 +302,7 @@ impl Restore {
                 Some(MissingReason::TooOld) => {}
                 Some(_) => continue,
             }
+            page.tasks.iter().for_each(|record| self.lost_secrets.add(record));
             let recorded = page.tasks.into_iter().filter(|record| record.role.is_some());
             self.tasks
                 .extend(recorded.map(|record| (record.task.task_id.clone(), record)));
@@ -286,6 +324,15 @@ impl Restore {
     }
 
     pub(crate) fn begin_comparison(&mut self) {
+        self.progress.secrets.clear();
+        // A secret has a hold of its own, because a later workload may use it.
+        for (secret, role) in self.lost_secrets.with_roles() {
+            let name = format!("secret:{secret}");
+            if self.progress.accepted.contains(&name) {
+                self.lost_secrets.remove(&secret);
+            }
+            self.hold_for_secrets(&name, &role, [secret.as_str()]);
+        }
         let doubts = std::mem::take(&mut self.progress.doubts);
         self.earlier_doubts = self.saved.is_some().then_some(doubts);
     }
@@ -297,6 +344,7 @@ impl Restore {
         for key in &keys {
             if let Some(name) = key.name.strip_prefix(&prefix).filter(|_| key.version > self.version) {
                 self.resolve(name);
+                self.progress.accepted.insert(name.to_owned());
             }
         }
         Ok(keys.into_iter().map(|key| key.name).collect())
@@ -315,14 +363,21 @@ impl Restore {
 
     /// The holds as they are published.
     pub(crate) fn subjects(&self, framework: &str, namespace: &str) -> Vec<Subject> {
-        let holds = BTreeMap::from_iter(self.progress.doubts.iter().chain(&self.progress.differences));
+        let mut holds = self.progress.doubts.clone();
+        holds.extend(self.progress.differences.clone());
+        for (name, secret) in &self.progress.secrets {
+            holds
+                .entry(name.clone())
+                .and_modify(|hold| hold.reason = format!("{} {}", secret.reason, hold.reason))
+                .or_insert_with(|| secret.clone());
+        }
         let subjects = holds.into_iter().map(|(name, hold)| Subject {
             kind: DIFFERENCE.to_owned(),
             name: format!("{framework}/{name}"),
-            role: Some(hold.role.clone()),
+            role: Some(hold.role),
             condition: Some(Condition::Bad.into()),
             finding: Some(DIFFERENCE.to_owned()),
-            reason: Some(hold.reason.clone()),
+            reason: Some(hold.reason),
             details: Some(serde_json::json!(namespace).to_string()),
             ..Subject::default()
         });
@@ -353,7 +408,7 @@ fn system_time(unix_ms: i64) -> SystemTime {
 mod tests {
     use super::*;
 
-    const STORED: &str = r#"{"restored_ms":20,"backup_ms":10,"is_repaired":false,"compared":["a1"],"differences":{"db":{"role":"web","reason":"Newer."}},"doubts":{"pay":{"role":"lab","reason":"Late."}},"resolved":["old"]}"#;
+    const STORED: &str = r#"{"restored_ms":20,"backup_ms":10,"is_repaired":false,"compared":["a1"],"differences":{"db":{"role":"web","reason":"Newer."}},"doubts":{"pay":{"role":"lab","reason":"Late."}},"secrets":{"app":{"role":"web","reason":"Outdated."}},"resolved":["old"],"accepted":["old"]}"#;
 
     fn restore(restored_ms: i64) -> Restore {
         let agents = ["a1", "a2"].map(|id| (id.to_owned(), format!("host-{id}"))).into();

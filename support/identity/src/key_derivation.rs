@@ -41,8 +41,15 @@ impl Key {
         Self(provider::derive(root, purpose.label()))
     }
 
-    pub(crate) fn from_secret(secret: &[u8], label: &[u8]) -> Self {
+    /// Derives a key from a random secret.
+    pub fn from_secret(secret: &[u8], label: &[u8]) -> Self {
         Self(provider::derive(secret, label))
+    }
+
+    /// Derives the secret with which the scheduler of a namespace encrypts labels. The prefix separates it from all other
+    /// uses of this key.
+    pub fn for_labels(&self, namespace: &str) -> [u8; 32] {
+        provider::derive(&self.0, format!("labels of {namespace}").as_bytes())
     }
 
     /// Computes an HMAC.

@@ -178,16 +178,19 @@ impl Queue {
         results
     }
 
-    /// Holds the `at_most_once` work that a missing agent may have done, and applies all holds.
+    /// Holds the work with an outdated secret, and the `at_most_once` work that a missing agent may have done. Then
+    /// applies all holds.
     pub(crate) fn update_holds(&mut self, restore: &mut Restore) {
         for (_, run) in self.unfinished() {
+            let name = run_name(&run.spec.job_id(), run.record.number);
+            restore.hold_for_secrets(&name, run.spec.role(), run.spec.secrets());
             let mut steps = run.spec.steps.iter().zip(&run.steps);
             if steps.any(|(spec, progress)| spec.at_most_once && progress.waiting() > 0) {
-                let name = run_name(&run.spec.job_id(), run.record.number);
                 restore.hold_for_missing_agents(&name, run.spec.role(), MAY_HAVE_RUN);
             }
         }
         for (job, schedule) in &self.schedules {
+            restore.hold_for_secrets(&job.to_string(), schedule.spec.role(), schedule.spec.secrets());
             if schedule.is_due(millis(restore.time())) && schedule.spec.steps.iter().any(|step| step.at_most_once) {
                 restore.hold_for_missing_agents(&job.to_string(), schedule.spec.role(), MAY_HAVE_RUN);
             }

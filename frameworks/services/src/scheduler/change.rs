@@ -260,7 +260,7 @@ impl Services {
                 proxy_labels::renumber(&before.claimed, &before.current.spec, &versions.current.spec, sequence);
         }
         versions.current.author.clone_from(&request.author);
-        versions.generated = self.generated_values(id);
+        versions.generated = self.latest_generated_values(context, &versions.current.spec);
         versions.generated.create_missing(&versions.current.spec.generated);
 
         let version = versions.current.version;

@@ -248,6 +248,7 @@ impl Services {
         let mut built: HashMap<&str, (usize, usize)> = HashMap::new();
         let mut round_bytes = 0;
         let checksum = service.spec.instance_checksum();
+        let generated = self.seal_generated_values(service);
         let tasks: Vec<_> = launches
             .iter()
             .map(|(_, launch)| {
@@ -255,7 +256,7 @@ impl Services {
                 if *count > 1 && *total > LAUNCH_BYTES_MAX || round_bytes > ROUND_BYTES_MAX {
                     return None;
                 }
-                let label = LaunchLabel::new(service, self.versions.get(&service.spec.id), checksum, launch);
+                let label = LaunchLabel::new(service, generated.clone(), checksum, launch);
                 let ((task, bytes), addresses) = values.with_context(launch, |context| {
                     (
                         task::build(spec, context, &label),

@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Message, Request, RequestError, Services};
 use crate::agent_metadata::AgentMetadata;
+use crate::generated::GeneratedValues;
 use crate::plan::{Input, InstanceId, Launch, LaunchedSidecar, Phase, PortAssignment, ReadinessGates, Service};
+use crate::spec::ServiceSpec;
 use crate::versions::{Change, Versions};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -26,13 +28,13 @@ pub(super) struct LaunchLabel {
     gates: ReadinessGates,
     ports: Vec<PortAssignment>,
     sidecars: Vec<LaunchedSidecar>,
-    /// The version with which a watched secret last changed.
+    /// The generated values, encrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    secrets_changed_in: Option<u64>,
+    generated: Option<String>,
 }
 
 impl LaunchLabel {
-    pub(super) fn new(service: &Service, versions: Option<&Versions>, checksum: u32, launch: &Launch) -> Self {
+    pub(super) fn new(service: &Service, generated: Option<String>, checksum: u32, launch: &Launch) -> Self {
         Self {
             version: service.version,
             checksum,
@@ -40,7 +42,7 @@ impl LaunchLabel {
             gates: launch.gates,
             ports: launch.ports.clone(),
             sidecars: launch.sidecars.clone(),
-            secrets_changed_in: versions.and_then(|versions| versions.secrets_changed_in),
+            generated,
         }
     }
 }
@@ -56,7 +58,6 @@ struct Reported {
 enum Difference {
     Created,
     Updated,
-    SecretChanged,
     Scaled,
     Stopped,
 }
@@ -70,12 +71,6 @@ impl Difference {
                 "The service has tasks of a version that the backup lacks. {SUBMIT} The backup starts its own version, \
                  on the present volumes."
             ),
-            Self::SecretChanged => {
-                "A secret of the service has changed after the backup. Store its current value with \
-                `proffer secret put NAME`, and then run `proffer service run FILE`. With the backup, new tasks get the \
-                earlier value."
-                    .to_owned()
-            }
             Self::Scaled => {
                 format!("The service was scaled after the backup. {SUBMIT} The backup has the earlier size.")
             }
@@ -98,11 +93,13 @@ impl Services {
                 self.version_counters.record(id, label.version);
             }
             if let Some(difference) = self.difference_from_backup(restore, newest, tasks, &known) {
-                restore.hold(
-                    id,
-                    newest.record.role.as_deref().unwrap_or_default(),
-                    difference.reason(id),
-                );
+                let role = newest.record.role.as_deref().unwrap_or_default();
+                let mut reason = difference.reason(id);
+                let has_values = newest.label.as_ref().is_some_and(|label| label.generated.is_some());
+                if has_values && self.generated_values_of(newest, role).is_none() {
+                    reason.push_str(" Generated values that the backup lacks cannot be decrypted, and will be new.");
+                }
+                restore.hold(id, role, reason);
             }
             if let Some(service) = self.plan.services().get(id).filter(|service| !service.removed) {
                 let checksum = service.spec.instance_checksum();
@@ -113,6 +110,9 @@ impl Services {
             }
         }
         for (id, service) in self.plan.services() {
+            if !service.removed {
+                restore.hold_for_secrets(id, self.role_of(service), service.spec.secrets());
+            }
             if self.may_start_empty(restore, service, reported.get(id).map_or(&[], Vec::as_slice)) {
                 let risk = "They may have its data, and with the backup an instance can start with empty volumes.";
                 restore.hold_for_missing_agents(id, self.role_of(service), risk);
@@ -126,6 +126,44 @@ impl Services {
             self.step(context, Input::Frozen(restore.held()));
         }
         self.run_deferred_effects(context).await;
+    }
+
+    pub(super) fn seal_generated_values(&self, service: &Service) -> Option<String> {
+        let values = self.generated_values(&service.spec.id);
+        self.store
+            .label_key()?
+            .seal(self.role_of(service), &service.spec, values)
+    }
+
+    fn generated_values_of(&self, task: &Reported, role: &str) -> Option<GeneratedValues> {
+        let sealed = task.label.as_ref()?.generated.as_ref()?;
+        self.store.label_key()?.open(role, &task.instance.service, sealed)
+    }
+
+    /// Returns the stored values of a service, and those that only its tasks have after a restore.
+    pub(super) fn latest_generated_values(
+        &self,
+        context: &mut Context<Message>,
+        spec: &ServiceSpec,
+    ) -> GeneratedValues {
+        let mut stored = self.generated_values(&spec.id);
+        let Some(restore) = context.restore() else {
+            return stored;
+        };
+        let tasks = latest_tasks(restore).remove(&spec.id).unwrap_or_default();
+        let given = newest(&tasks).and_then(|task| self.generated_values_of(task, spec.role_or(self.roles.own())));
+        let Some(mut given) = given.filter(|given| given.check(&spec.generated).is_ok()) else {
+            return stored;
+        };
+        if restore.is_held(&spec.id) {
+            given.inherit(&stored);
+            return given;
+        }
+        // The volumes outlast a decision for the backup, and their data still needs the values.
+        if spec.is_stateful() {
+            stored.inherit(&given);
+        }
+        stored
     }
 
     async fn adopt_launches(&mut self, context: &mut Context<Message>, restore: &Restore, launches: Vec<Launch>) {
@@ -161,8 +199,10 @@ impl Services {
         let checksum = service.spec.instance_checksum();
         let has_other_spec = |task: &Reported| task.label.as_ref().is_none_or(|label| label.checksum != checksum);
         let later = newest.label.as_ref().filter(|label| label.version > service.version);
-        if later.is_some_and(|label| label.secrets_changed_in > Some(service.version)) && !has_other_spec(newest) {
-            return Some(Difference::SecretChanged);
+        // A service that was removed and created again from the same file differs only in its generated values.
+        let given = self.generated_values_of(newest, self.role_of(service));
+        if given.is_some_and(|given| !self.generated_values(&service.spec.id).includes(&given)) {
+            return Some(Difference::Updated);
         }
         if later.is_some() && has_other_spec(newest)
             || tasks.iter().any(|task| is_unknown(task) && has_other_spec(task))
@@ -344,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_recorded_label_opens_whole() {
-        let text = r#"{"version":3,"checksum":7,"instances":2,"gates":{"health":true,"readiness":false},"ports":[{"name":"http","port":31000}],"sidecars":[{"name":"tail"}],"secrets_changed_in":2}"#;
+        let text = r#"{"version":3,"checksum":7,"instances":2,"gates":{"health":true,"readiness":false},"ports":[{"name":"http","port":31000}],"sidecars":[{"name":"tail"}],"generated":"AAAA"}"#;
         let label: LaunchLabel = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&label).unwrap(), text);
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use proffer_proto::internal::restore;
 use proffer_proto::{Rejection, permissions, secrets};
 use proffer_sdk::state::{State, StateError};
 use proffer_sdk::{Masters, internal};
@@ -23,9 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The timeout of a request to the masters.
 const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The length of the nonce with which an encrypted value begins.
-const NONCE_BYTES: usize = 12;
 
 /// Creates a client for the masters' secrets. It sees their versions, but cannot decrypt them.
 pub(super) fn secrets_client(masters: Masters) -> State {
@@ -184,14 +182,11 @@ pub(super) async fn secret_versions_of(client: &State, names: Vec<&str>) -> Resu
 async fn secret_version(client: &State, name: &str) -> Result<SecretVersion, RequestError> {
     match client.get(name).await {
         Ok(entry) => {
-            let sealed = entry
-                .as_ref()
-                .and_then(|entry| entry.value.strip_prefix(secrets::SEALED));
-            let nonce = sealed.and_then(|sealed| sealed.get(..NONCE_BYTES));
+            let stored = entry.map(|entry| restore::SecretVersion::new(entry.version, &entry.value));
             Ok(SecretVersion {
                 name: name.to_owned(),
-                version: entry.as_ref().map_or(0, |entry| entry.version),
-                nonce: nonce.map(|nonce| nonce.iter().map(|byte| format!("{byte:02x}")).collect()),
+                version: stored.as_ref().map_or(0, |stored| stored.version),
+                nonce: stored.and_then(|stored| stored.nonce),
             })
         }
         Err(StateError::Rejected(reason) | StateError::Unsupported(reason)) => {

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 
 use futures_util::future::try_join_all;
+use proffer_proto::internal::restore::LABEL_KEY;
 use proffer_sdk::Masters;
 use proffer_sdk::fenced_store::{FencedStore, Layout};
 use proffer_sdk::leadership::Fence;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::action_locks::ActionLocks;
 use crate::claims::Ledger;
+use crate::generated::LabelKey;
 use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
 use crate::versions::{Version, Versions};
@@ -71,6 +73,7 @@ struct StoredService {
 #[derive(Debug)]
 pub struct Replicated {
     store: FencedStore,
+    pub(super) label_key: Option<LabelKey>,
     capacity: Capacity,
     write_behind: WriteBehind,
     /// The number of the overflow version (the one under a `past/` key), by service id.
@@ -124,6 +127,9 @@ impl Replicated {
         let unused: Vec<_> = past.into_keys().map(|key| (key, None)).collect();
         store.write(&unused).await?;
         let replicated = Self {
+            label_key: LabelKey::load(store.state())
+                .await
+                .map_err(state_error("read", LABEL_KEY))?,
             capacity: store.state().capacity().await,
             write_behind: WriteBehind::start(store.clone()),
             store,

@@ -79,6 +79,10 @@ impl Streaming {
             }
         }
 
+        for (name, job) in self.jobs.iter().filter(|(_, job)| !job.has_ended()) {
+            restore.hold_for_secrets(name, self.role_of(job.record()), job.record().spec().secrets());
+        }
+
         let mut changed = Vec::new();
         for (name, job) in &mut self.jobs {
             if job.is_held != restore.is_held(name) {

@@ -298,6 +298,8 @@ fn secrets_are_managed_by_those_who_may_run_in_their_role() {
         ("anna", &put("a/staging/key"), "ok"),
         ("anna", &put("password"), "key"),
         ("services", &put("all/ca"), "forbidden"),
+        ("services", &delete("all/ca"), "forbidden"),
+        ("services", &get("all/ca"), "ok"),
         ("nobody", &get("a/password"), "Unauthenticated"),
     ]);
     for caller in ["anna", "rita"] {

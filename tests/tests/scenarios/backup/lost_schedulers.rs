@@ -75,7 +75,7 @@ impl Site {
 
     async fn put_secret(&mut self, value: &str) -> anyhow::Result<()> {
         self.write("word", value)?;
-        let mut put = self.cluster.administrator()?.command(&["secret", "put", "web/word"]);
+        let mut put = self.cluster.administrator()?.command(&["secret", "put", "all/word"]);
         let output = put
             .stdin(std::fs::File::open(self.shared.join("word"))?)
             .output()
@@ -210,6 +210,7 @@ impl Site {
 
 const SERVICES: &str = "services --role=web";
 const JOBS: &str = "jobs --role=lab --work-dir=DIR/uploads";
+const SECRET: &str = "env: {WORD: '{{secret.all/word}}'}";
 const VOLUME: &str = "volumes: [{persistent: {size: 16}, path: data}]\nports: [{name: client}]";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -293,25 +294,104 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
-async fn a_service_whose_secret_is_newer_than_the_backup_is_held() -> anyhow::Result<()> {
+async fn no_service_returns_to_the_secret_of_the_backup() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_secret", SERVICES, "service ls").await?;
     site.put_secret("one").await?;
-    let watching = "env: {WORD: '{{secret.web/word}}'}\non_secret_change: restart";
-    site.deploy("app", "$WORD", watching).await?;
+    let watching = format!("{SECRET}\non_secret_change: restart");
+    site.deploy("watching", "$WORD", &watching).await?;
+    site.deploy("plain", "$WORD", SECRET).await?;
+    site.deploy("updated", "old-$WORD", SECRET).await?;
     site.run("masters backup DIR/backup").await?;
     site.put_secret("two").await?;
-    site.wait_for_words("app", "one two").await?;
-    site.run("service wait app").await?;
+    site.run("service restart plain --wait 30").await?;
+    site.deploy("updated", "new-$WORD", SECRET).await?;
+    site.wait_for_words("watching", "one two").await?;
+    site.run("service wait watching").await?;
 
     site.restore().await?;
-    site.wait_for_holds(&["services/app"]).await?;
+    let held = [
+        "services/plain",
+        "services/secret:all/word",
+        "services/updated",
+        "services/watching",
+    ];
+    site.wait_for_holds(&held).await?;
+    site.follow("services/updated", "service run", "DIR/updated-new-$WORD.yaml")
+        .await?;
+    until("the end of the first difference", async || {
+        Ok(site
+            .holds()
+            .await?
+            .values()
+            .all(|reason| !reason.contains("service run")))
+    })
+    .await?;
+    site.restart().await?;
+    site.wait_for_holds(&held).await?;
+    site.refuses("service restart updated").await?;
+    ensure!(
+        site.holds()
+            .await?
+            .values()
+            .all(|reason| reason.contains("`proffer secret put all/word`"))
+    );
+
     site.put_secret("two").await?;
-    site.follow("services/app", "service run", "DIR/app-$WORD.yaml --wait 30")
+    site.wait_for_holds(&[]).await?;
+    for (id, words) in [("plain", "one two two"), ("updated", "old-one new-two new-two")] {
+        site.run(&format!("service restart {id} --wait 30")).await?;
+        site.wait_for_words(id, words).await?;
+    }
+    site.wait_for_words("watching", "one two two").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_new_run_gets_the_secret_of_the_backup_only_after_a_decision() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_job_secret", JOBS, "job ls").await?;
+    site.put_secret("one").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.put_secret("two").await?;
+    site.write(
+        "say.yaml",
+        &format!("name: say\ncpus: 0.1\nmem: 32\ncommand: echo $WORD >> DIR/say\n{SECRET}"),
+    )?;
+    site.run("job run DIR/say.yaml").await?;
+    site.run("job wait say.1 --within 30").await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["jobs/secret:all/word"]).await?;
+    site.run("job run DIR/say.yaml").await?;
+    site.wait_for_holds(&["jobs/lab/say.2", "jobs/secret:all/word"]).await?;
+    ensure!(site.words("say") == "two");
+    site.follow("jobs/secret:all/word", "masters accept-backup", "").await?;
+    site.wait_for_words("say", "two one").await?;
+    site.wait_for_holds(&[]).await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_service_that_the_backup_lacks_keeps_its_generated_values() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_password", SERVICES, "service ls").await?;
+    let generated = "generated: {word: password, tls: certificate}\nenv: {WORD: '{{generated.word}}'}";
+    site.deploy("db", "$WORD", &format!("{VOLUME}\n{generated}")).await?;
+    let word = site.run("service generated db word").await?.trim().to_owned();
+    let authority = site.run("service generated db tls").await?;
+    ensure!(!site.run("tasks --json").await?.contains(&word));
+
+    site.restore().await?;
+    site.wait_for_holds(&["services/db"]).await?;
+    site.follow("services/db", "service run", "DIR/db-$WORD.yaml --wait 30")
         .await?;
     site.wait_for_holds(&[]).await?;
-    site.run("service restart app --wait 30").await?;
-    until("a new task", async || Ok(site.words("app").starts_with("one two two"))).await?;
+    site.run("service restart db --wait 30").await?;
+    site.wait_for_words("db", &format!("{word} {word}")).await?;
+    ensure!(site.run("service generated db tls").await? == authority);
     site.stop().await
 }
 

@@ -38,10 +38,10 @@ pub(crate) fn authorize_state_call(step: &Step<'_>, caller: &Caller, call: &stat
         Body::Delete(delete) => Keys::One(&delete.key),
         Body::List(_) => Keys::Many,
     };
-    match call.namespace == NAMESPACE {
-        true => secrets::may_use(&step.registry.access, caller, keys),
-        false => may_use(step, caller, right, &call.namespace, keys),
+    if call.namespace == NAMESPACE {
+        return secrets::may_use(&step.registry.access, caller, right, keys);
     }
+    may_use(step, caller, right, &call.namespace, keys)
 }
 
 /// Checks a watch. Its stream ends when the caller loses the permission.

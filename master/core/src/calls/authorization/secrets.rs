@@ -2,6 +2,7 @@
 
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
+use proffer_proto::internal::restore::{SecretVersion, SecretVersions, label_secrets};
 use proffer_proto::permissions::shell_word;
 use proffer_proto::secrets::{NAMESPACE, in_executor, in_task, name_of, role_of};
 use proffer_proto::v1::{ExecutorInfo, Secret, TaskInfo};
@@ -16,12 +17,13 @@ use crate::state::registry::Access;
 use crate::state::step::Step;
 
 /// Authorizes a call about secrets. A denial does not reveal whether the secret exists. Listings are filtered by
-/// [`is_managed_by`].
-pub(super) fn may_use(access: &Access, caller: &Caller, keys: Keys<'_>) -> Result<(), Answer> {
+/// [`is_visible_to`].
+pub(super) fn may_use(access: &Access, caller: &Caller, right: Right, keys: Keys<'_>) -> Result<(), Answer> {
     let permissions = Permissions::of(access, caller);
     let need = match (keys, permissions) {
         _ if permissions.has(Right::Admin) => return Ok(()),
         (Keys::One(name), _) if is_managed_by(permissions, name) => return Ok(()),
+        (Keys::One(name), _) if right == Right::Read && is_visible_to(permissions, name) => return Ok(()),
         (Keys::One(name), Permissions::Of(_)) => match role_of(name) {
             Some(ALL) => RequiredPermission::Cluster(Right::Admin),
             Some(role) => return Err(forbidden(caller, Right::Run, role)),
@@ -32,9 +34,14 @@ pub(super) fn may_use(access: &Access, caller: &Caller, keys: Keys<'_>) -> Resul
     permit(access, caller, need).map_err(Answer::from)
 }
 
-/// Returns true if the caller may store, list and remove a secret. That requires the `run` permission for the secret's
+/// Returns true if the caller may list a secret and see its version. A scheduler for all roles sees `all/NAME` too.
+pub(crate) fn is_visible_to(permissions: Permissions<'_>, name: &str) -> bool {
+    permissions.has(Right::Admin) || role_of(name).is_some_and(|role| permissions.may(Right::Run, role))
+}
+
+/// Returns true if the caller may store and remove a secret. That requires the `run` permission for the secret's
 /// role, or the `admin` permission.
-pub(crate) fn is_managed_by(permissions: Permissions<'_>, name: &str) -> bool {
+fn is_managed_by(permissions: Permissions<'_>, name: &str) -> bool {
     permissions.has(Right::Admin) || role_of(name).is_some_and(|role| role != ALL && permissions.may(Right::Run, role))
 }
 
@@ -44,11 +51,18 @@ pub(crate) fn invalid_name(name: &str) -> Rejection {
     Rejection::new("key", format!("is {name:?}"), accepted)
 }
 
-/// Checks that a task in this role may use the secrets that it names.
+/// Checks that a task in this role may use the secrets that it names, and records their versions in it.
 pub(crate) fn check_task(step: &Step<'_>, role: &str, task: &mut TaskInfo) -> Result<(), Rejection> {
     let mut checked = Ok(());
-    in_task(task, &mut |secret| check(step, role, secret, &mut checked));
-    checked
+    let mut versions = SecretVersions::new();
+    in_task(task, &mut |secret| {
+        check(step, role, secret, &mut checked);
+        versions.extend(name_of(secret).into_iter().filter_map(|name| {
+            let stored = step.registry.state.get(NAMESPACE, name)?;
+            Some((name.to_owned(), SecretVersion::new(stored.version, &stored.value)))
+        }));
+    });
+    checked.map(|()| label_secrets(task, &versions))
 }
 
 /// Like `check_task`, for an executor.

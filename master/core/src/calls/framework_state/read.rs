@@ -10,7 +10,7 @@ use proffer_proto::{secrets, state as wire};
 use super::{limits, respond, to_wire, watch};
 use crate::calls::LeaderState;
 use crate::calls::authorization::Permissions;
-use crate::calls::authorization::secrets::is_managed_by;
+use crate::calls::authorization::secrets::is_visible_to;
 use crate::state::caller::Caller;
 use crate::state::effect::{Answer, Effect};
 use crate::state::input::{ReadId, RequestId, StreamId};
@@ -112,7 +112,7 @@ fn list(step: &mut Step<'_>, request: RequestId, caller: &Caller, namespace: &st
     let state = &step.registry.state;
     let permissions = Permissions::of(&step.registry.access, caller);
     for (key, entry) in state.range(namespace, list.prefix(), list.after.as_deref()) {
-        if namespace == secrets::NAMESPACE && !is_managed_by(permissions, key) {
+        if namespace == secrets::NAMESPACE && !is_visible_to(permissions, key) {
             continue;
         }
         let mut entry = to_wire(key, entry);
