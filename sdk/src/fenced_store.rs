@@ -277,10 +277,36 @@ impl FencedStore {
         version: u64,
         value: impl Into<Bytes>,
     ) -> Result<Outcome, StoreError> {
-        let value = value.into();
+        self.compare_and_set_contended(key, version, value, |_| None).await
+    }
+
+    /// Like [`FencedStore::compare_and_set_shared`], for a key that a task writes often. After a conflict, `retry` gets
+    /// the stored entry, and returns the value to try in its place, or `None` to give up.
+    ///
+    /// The lease is not checked between the tries, because the task would write again meanwhile. So `retry` must give
+    /// up if another scheduler may have written the key.
+    ///
+    /// # Errors
+    /// Another scheduler is active, or a request to the masters fails.
+    pub async fn compare_and_set_contended(
+        &self,
+        key: &str,
+        mut version: u64,
+        value: impl Into<Bytes>,
+        mut retry: impl FnMut(&Entry) -> Option<Bytes>,
+    ) -> Result<Outcome, StoreError> {
+        let mut value = value.into();
         self.check().await?;
-        let outcome = self.state.compare_and_set(key, version, value.clone()).await;
-        let outcome = outcome.map_err(failed("set", key))?.settle(&value);
+        let outcome = loop {
+            let outcome = self.state.compare_and_set(key, version, value.clone()).await;
+            let outcome = outcome.map_err(failed("set", key))?.settle(&value);
+            let Outcome::Conflict { present: Some(entry) } = &outcome else {
+                break outcome;
+            };
+            let Some(next) = retry(entry) else { break outcome };
+            version = entry.version;
+            value = next;
+        };
         self.check().await?;
         if let Outcome::Done { version } = outcome {
             self.cache.record_write(key, value, version);

@@ -279,30 +279,26 @@ impl Store {
     ) -> Result<Result<(CommitEntry, u64), CommitEntry>, StoreError> {
         let key = snapshot_key(self.id(name));
         let (mut current, mut version) = cached.unwrap_or_default();
-        let mut checked_attempt = None;
         loop {
-            let Some(updated) = next(&current) else {
+            let Some(mut updated) = next(&current) else {
                 return Ok(Err(current));
             };
-            // The checks of the lease take two more round trips, in which a busy job would always commit again. So a retry
-            // checks only after its write, unless the attempt has changed, as it does when another scheduler writes.
-            let outcome = if checked_attempt.replace(current.attempt) == Some(current.attempt) {
-                let written = self.state().compare_and_set(&*key, version, encode(&updated)).await;
-                let outcome = written.map_err(state_error("set", &key))?.settle(&encode(&updated));
-                if matches!(outcome, Outcome::Done { .. }) {
-                    self.keys.check().await?;
+            let value = encode(&updated);
+            // A commit keeps the attempt, and a scheduler's write changes it.
+            let after_commit = |entry: &Entry| {
+                let stored: CommitEntry = parse(entry).ok()?;
+                if entry.version < version || stored.attempt != current.attempt {
+                    return None;
                 }
-                outcome
-            } else {
-                self.keys
-                    .compare_and_set_shared(&key, version, encode(&updated))
-                    .await?
+                updated = next(&stored)?;
+                Some(encode(&updated).into())
             };
+            let outcome = self
+                .keys
+                .compare_and_set_contended(&key, version, value, after_commit)
+                .await?;
             match outcome {
-                Outcome::Done { version } => {
-                    self.cache_commit_entry(name, &updated, version);
-                    return Ok(Ok((updated, version)));
-                }
+                Outcome::Done { version } => return Ok(Ok((updated, version))),
                 Outcome::Conflict { present } | Outcome::Unknown { present } => {
                     (current, version) = match present {
                         // The masters were restored from a backup, so this scheduler's entry is the newer one.
@@ -440,6 +436,37 @@ mod tests {
             assert_eq!(contents().await, before);
             new.save(&changed).await.unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn a_job_that_commits_every_two_round_trips_is_fenced_at_its_last_commit() {
+        let master = FakeMaster::start().await;
+        let (store, _) = open(&master, &WriteCache::default()).await;
+        let key = snapshot_key("clicks");
+        let commit_until_fenced = async {
+            let mut entry = CommitEntry::default();
+            let mut version = 0;
+            for epoch in 1..200 {
+                entry.epoch = epoch;
+                match store
+                    .state()
+                    .compare_and_set(&*key, version, encode(&entry))
+                    .await
+                    .unwrap()
+                {
+                    Outcome::Done { version: written } => version = written,
+                    _ => return epoch - 1,
+                }
+                store.state().get(&key).await.unwrap();
+            }
+            panic!("the job was never fenced");
+        };
+
+        let fence = store.fence_older_attempts("clicks", None, |entry| Some(entry.fenced()));
+        let (committed, fenced) = tokio::join!(commit_until_fenced, fence);
+        let fenced = fenced.unwrap().unwrap();
+        assert_eq!(fenced.0.epoch, committed);
+        assert_eq!(read_commit_entry(store.state(), "clicks").await.unwrap(), fenced);
     }
 
     #[test]
