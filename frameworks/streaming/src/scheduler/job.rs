@@ -150,7 +150,7 @@ pub struct Job {
     status: Option<Box<Status>>,
     diagnostics: Diagnostics,
     commit_entry: CommitEntry,
-    /// The manifest of a savepoint that was taken only for a rescale or move, and can be dropped.
+    /// The manifest of a savepoint that was taken only for an update, a rescale or a move, and can be dropped.
     temporary_savepoint: Option<String>,
 }
 
@@ -226,6 +226,8 @@ struct Stopping {
     mode: Stop,
     since: Millis,
     requested_at: Millis,
+    /// The latest snapshot before the request. It may be a user's savepoint.
+    earlier_manifest: Option<String>,
     /// The placements of the next attempt.
     next: Option<Vec<Placement>>,
 }
@@ -521,6 +523,7 @@ impl Job {
         self.stage = Stage::Ended;
         self.interrupted_at = None;
         self.published_at = None;
+        self.temporary_savepoint = None;
         self.record.outcome = Some(outcome);
         self.record.ended_ms = Some(now);
         effects.push(Effect::Keep);

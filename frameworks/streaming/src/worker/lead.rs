@@ -12,6 +12,7 @@ use super::commit::{CommitRequest, Committer};
 use super::control_messages::{ToCoordinator, WorkerMetrics};
 use super::coordinator::{Coordinator, Effect};
 use super::event_loop::Input;
+use super::http_api::conflict;
 use super::{problem_reporter, snapshots};
 use crate::assignment::{Assignment, Savepoint};
 use crate::report::{Snapshot, Stop};
@@ -131,8 +132,14 @@ impl Leader {
         });
         let newest = self.savepoints.iter().rfind(|savepoint| savepoint.epoch == epoch);
         let newest = newest.filter(|_| self.coordinator.is_savepoint(epoch));
+        // The scheduler may drop the savepoint of a stop when the job continues.
+        let is_temporary =
+            self.coordinator.stopping() == Some(Stop::Savepoint) && epoch >= self.coordinator.final_epoch();
         for (wanted, reply) in std::mem::take(&mut self.pending_savepoints) {
             match newest {
+                _ if is_temporary => {
+                    drop(reply.send(Err(conflict("the job is stopping; take the savepoint when it runs"))))
+                }
                 Some(savepoint) if wanted <= epoch => drop(reply.send(Ok(savepoint.clone()))),
                 _ => self.pending_savepoints.push((wanted, reply)),
             }

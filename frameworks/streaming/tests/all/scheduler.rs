@@ -506,9 +506,12 @@ async fn a_job_scales_up_after_a_savepoint_when_there_is_capacity() {
         .write(|current| {
             (current.epoch, current.manifest) = (last.epoch, Some(last.manifest.clone()));
             current.savepoints.push(last);
-            current.ended = Some(Ended::Savepoint);
         })
         .await;
+    cluster
+        .wait("the last savepoint", |job| job.savepoints.len() == 2)
+        .await;
+    cluster.write(|current| current.ended = Some(Ended::Savepoint)).await;
     let second = cluster.launched().await;
     let told = assignment(&second[2]);
     assert_eq!(

@@ -264,6 +264,7 @@ impl Job {
                 mode,
                 since: now,
                 requested_at: now,
+                earlier_manifest: self.commit_entry.manifest.clone(),
                 next,
             });
             effects.push(Effect::Stop(mode));

@@ -96,9 +96,6 @@ impl Job {
     pub fn on_commit(&mut self, now: Millis, commit_entry: CommitEntry, effects: &mut Vec<Effect>) {
         let attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let is_current_attempt = commit_entry.attempt == attempt;
-        let newest = commit_entry.savepoints.last();
-        let newest = newest.filter(|newest| !self.commit_entry.savepoints.contains(newest));
-        let new_savepoint = newest.map(|savepoint| savepoint.manifest.clone());
         // After a failover, the first entry may still have the snapshot from which the attempt starts.
         let is_inherited = commit_entry
             .manifest
@@ -131,7 +128,11 @@ impl Job {
                 let Stage::Active(active) = &mut self.stage else { return };
                 let stopping = active.stopping.take();
                 let since = stopping.as_ref().map_or(now, |stopping| stopping.since);
-                self.temporary_savepoint = new_savepoint;
+                // A worker commits the savepoint and then its end, and the scheduler may see one write or both.
+                let earlier = stopping
+                    .as_ref()
+                    .and_then(|stopping| stopping.earlier_manifest.as_ref());
+                self.temporary_savepoint = self.commit_entry.manifest.clone().filter(|last| Some(last) != earlier);
                 self.interrupted_at.get_or_insert(since);
                 self.kill(effects);
                 self.enter_waiting(now, now, stopping.and_then(|stopping| stopping.next));
