@@ -80,11 +80,14 @@ impl Plan {
             if let Kind::TableJoin { .. } | Kind::VersionJoin { .. } = &node.kind {
                 graph.mark_lookup_join(&node.name);
             }
-            if let Kind::Source(spec) = &node.kind
-                && spec.watermark.is_none()
-                && !spec.primary_key.is_empty()
-            {
+            let Kind::Source(spec) = &node.kind else { continue };
+            if spec.watermark.is_none() && !spec.primary_key.is_empty() {
                 graph.exclude_from_watermark(&node.name);
+            }
+            if partition_order::applies_to(spec) {
+                graph
+                    .ignoring_watermark
+                    .insert(partition_order::vertex_name(&node.name));
             }
         }
         Ok(graph)
@@ -202,8 +205,11 @@ impl Lowering<'_> {
                 self.outputs_by_node.insert(index, OutputPort { vertex, port });
             }
             any_join!(_, _, _, _) => {
-                let (join, routes) = self.join(node);
-                self.vertex(index, node, routes.map(Route::ByKey).into(), join, &[]);
+                let (join, [left_keys, right_keys]) = self.join(node);
+                let left = self.edge(node.inputs[0], Route::ByKey(left_keys));
+                let versions = self.versions_input(node, &right_keys);
+                let right = versions.unwrap_or_else(|| self.edge(node.inputs[1], Route::ByKey(right_keys)));
+                self.add(index, operator_vertex(node, vec![left, right], vec![join]));
             }
             Kind::TopN {
                 partition,
@@ -375,10 +381,11 @@ impl Lowering<'_> {
             Some(_) => deletions::records(spec, &node.schema),
             None => (columns, Arc::clone(&node.schema), Vec::new()),
         };
-        let origin_column = partition_order::applies_to(spec).then(|| columns.wanted().fields().len());
-        let (columns, read_schema) = match origin_column {
-            Some(_) => partition_order::with_origin(&columns, &schema),
-            None => (columns, Arc::clone(&schema)),
+        let is_ordered = partition_order::applies_to(spec);
+        let (columns, read_schema) = if is_ordered {
+            partition_order::with_origin(spec, &columns, &schema)
+        } else {
+            (columns, Arc::clone(&schema))
         };
         // Internal columns come before the computed ones.
         let internal = read_schema.fields().len() - node.schema.fields().len();
@@ -410,9 +417,9 @@ impl Lowering<'_> {
             },
         };
         self.add(index, vertex);
-        if let Some(origin_column) = origin_column {
+        if is_ordered {
             let keys = spec.primary_key.iter().copied().map(shift).collect();
-            self.order_partitions(index, keys, origin_column, &schema);
+            self.order_partitions(index, spec, keys, &schema);
         }
         if let Some(deletes) = deletes {
             self.tables.insert(index, (self.vertices.len() - 1, deletes));

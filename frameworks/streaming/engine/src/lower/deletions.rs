@@ -41,17 +41,22 @@ pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, Schema
     (columns, Arc::new(Schema::new(fields)), head)
 }
 
+/// Returns the operators that drop the deletes of the source `node`, and their column in `schema`.
+pub(super) fn without_deletes(node: &Node, schema: &SchemaRef, deletes: usize) -> Vec<Box<dyn Operator>> {
+    let is_deletion = Expr::column(schema, deletes);
+    let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
+    let columns = (0..schema.fields().len()).filter(|column| *column != deletes);
+    let columns = columns.map(|column| Expr::column(schema, column)).collect();
+    let filter = Box::new(Filter(is_row.expect("the deletion flag is comparable with FALSE")));
+    let project = Box::new(Project::new(columns, Arc::clone(&node.schema)));
+    vec![filter, project]
+}
+
 impl Lowering<'_> {
     /// Adds a vertex that drops the deletes, for consumers that read the table as an append-only stream.
     pub(super) fn drop_deletes(&mut self, index: usize, node: &Node, schema: &SchemaRef, deletes: usize) {
-        let is_deletion = Expr::column(schema, deletes);
-        let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
-        let columns = (0..schema.fields().len()).filter(|column| *column != deletes);
-        let columns = columns.map(|column| Expr::column(schema, column)).collect();
-        let filter = Box::new(Filter(is_row.expect("the deletion flag is comparable with FALSE")));
-        let project = Box::new(Project::new(columns, Arc::clone(&node.schema)));
         let inputs = vec![Edge::forward(self.outputs_by_node[&index].vertex)];
-        let mut vertex = operator_vertex(node, inputs, vec![filter, project]);
+        let mut vertex = operator_vertex(node, inputs, without_deletes(node, schema, deletes));
         vertex.name.push_str("/rows");
         self.add(index, vertex);
     }

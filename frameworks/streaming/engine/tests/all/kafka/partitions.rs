@@ -73,7 +73,7 @@ fn a_skipped_partition_holds_nothing_back_leaves_the_state_and_may_return() {
     let running = start(&skipping, 1, Some(store.path()));
     running.wait_for("s", 3);
     kafka.broker.delete_topic("a");
-    running.wait_for("out", 1);
+    running.wait_for_commits("out", 1);
     kafka.broker.create_topic("a", 1);
     kafka.write([event("a", 0, 5)]);
     running.wait_for("s", 4);
@@ -130,6 +130,68 @@ fn a_key_that_moved_keeps_its_newest_record_after_a_restart() {
     let running = start(&script, 2, Some(store.path()));
     running.wait_for("t", 4);
     assert_eq!(left(&running.drain()), ["3 8"]);
+}
+
+#[test]
+#[ignore = "run by .ci/run engine"]
+fn a_key_that_moved_keeps_its_newest_row_and_its_versions_in_each_kind_of_table() {
+    for format in ["json", "debezium"] {
+        let kafka = Kafka::start(&[("t", 2), ("s", 1)]);
+        let connection = format!("connector = 'kafka', brokers = '{}'", kafka.broker.bootstrap_servers());
+        let script = format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, v INT, kafka_timestamp TIMESTAMP, at AS FLOOR(kafka_timestamp TO SECOND),
+                             WATERMARK FOR at AS at - INTERVAL '1' HOUR)
+             WITH ({connection}, topic = 't', format = '{format}');
+             CREATE SOURCE s (id INT, at TIMESTAMP, WATERMARK FOR at AS at - INTERVAL '1' HOUR) WITH ({connection}, topic = 's');
+             CREATE SINK newest WITH (connector = 'print') AS SELECT id, SUM(v) AS v FROM t GROUP BY id;
+             CREATE SINK joined WITH (connector = 'print') AS
+             SELECT s.id, s.at, t.v FROM s JOIN t FOR SYSTEM_TIME AS OF s.at ON s.id = t.id"
+        );
+        let row = |id: i32, partition, time: i64| {
+            let row = format!(r#"{{"id":{id},"v":{time}}}"#);
+            let record = match format {
+                "json" => Record::new("t", row).key(id.to_string()),
+                _ => Record::new("t", format!(r#"{{"op":"u","after":{row}}}"#)).key(format!(r#"{{"id":{id}}}"#)),
+            };
+            record.partition(partition).timestamp(time)
+        };
+
+        // The new partition is read first. Key 1 is updated, 2 deleted, 3 created again, and 4 updated within a second.
+        kafka.write([
+            row(1, 1, 3_000),
+            row(2, 1, 3_000).without_value(),
+            row(3, 1, 3_000),
+            row(4, 1, 3_900),
+        ]);
+        let running = start(&script, 2, None);
+        running.wait("the new partition", |handle| {
+            handle
+                .metrics()
+                .iter()
+                .any(|(name, step)| name == "t/order" && step.rows_in == 4)
+        });
+        kafka.write([
+            row(1, 0, 1_000),
+            row(2, 0, 1_000),
+            row(3, 0, 1_000).without_value(),
+            row(4, 0, 3_100),
+        ]);
+        for at in [2_000, 5_000] {
+            kafka.write([1, 2, 3, 4].map(|id| Record::new("s", format!(r#"{{"id":{id},"at":{at}}}"#))));
+        }
+
+        running.handle.drain();
+        let sinks = running.end();
+        assert_eq!(left(&sinks["newest"]), ["1 3000", "3 3000", "4 3900"], "{format}");
+        let joined = [
+            "1 2000 1000",
+            "1 5000 3000",
+            "2 2000 1000",
+            "3 5000 3000",
+            "4 5000 3900",
+        ];
+        assert_eq!(sinks["joined"], joined, "{format}");
+    }
 }
 
 #[test]
