@@ -121,7 +121,10 @@ impl Pattern {
 
 fn walk(path: &Path, segments: &[Segment], result: &mut GlobMatches) {
     match segments.split_first() {
-        None => result.paths.extend(path.exists().then(|| path.to_owned())),
+        None => match fs::metadata(path) {
+            Ok(_) => result.paths.push(path.to_owned()),
+            Err(error) => record_error(path, &error, result),
+        },
         Some((Segment::Literal(name), rest)) => walk(&path.join(name), rest, result),
         Some((Segment::AnyDepth, rest)) => descend(path, rest, DEPTH_MAX, result),
         Some((Segment::Wildcard(pattern), rest)) => {
@@ -149,13 +152,16 @@ fn descend(directory: &Path, rest: &[Segment], depth: usize, result: &mut GlobMa
 
 /// Lists a directory. A missing one is empty.
 fn entries(directory: &Path, result: &mut GlobMatches) -> impl Iterator<Item = fs::DirEntry> + use<> {
-    let entries = fs::read_dir(directory).map_err(|error| {
-        if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
-            let with_path = io::Error::new(error.kind(), format!("{}: {error}", directory.display()));
-            result.error.get_or_insert(with_path);
-        }
-    });
+    let entries = fs::read_dir(directory).map_err(|error| record_error(directory, &error, result));
     entries.into_iter().flatten().flatten()
+}
+
+/// Keeps the first error that may hide a match.
+fn record_error(path: &Path, error: &io::Error, result: &mut GlobMatches) {
+    if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
+        let with_path = io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        result.error.get_or_insert(with_path);
+    }
 }
 
 /// The suffix of a file that `hadoop fs -put` is still copying.

@@ -285,7 +285,11 @@ impl Split for ParquetRows {
             // Reopen after an error.
             None => match self.source_file.open_cursor()? {
                 Some(file) => self.open_reader(file)?,
-                None if !self.source_file.bounded => return Ok(Progress::End),
+                None if !self.source_file.bounded => {
+                    let error = self.source_file.vanished_error(&format!("{} rows", self.rows));
+                    tracing::warn!(%error, "stopped reading a file that no longer exists");
+                    return Ok(Progress::End);
+                }
                 None => return Err(self.source_file.vanished_error(&format!("{} rows", self.rows))),
             },
         };

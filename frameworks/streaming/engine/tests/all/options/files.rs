@@ -215,3 +215,34 @@ fn only_a_bounded_source_finishes() {
     });
     assert_eq!(followed.unwrap(), "1 2");
 }
+
+#[test]
+fn a_directory_that_cannot_be_listed_is_a_problem_until_it_is_repaired() {
+    for name in ["*.csv", "1.csv"] {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().display();
+        let add = |partition: &str| {
+            fs::create_dir(format!("{root}/{partition}")).unwrap();
+            fs::write(format!("{root}/{partition}/1.csv"), format!("{partition}\n")).unwrap();
+        };
+        add("a");
+        // A link to itself is unreadable even for root.
+        std::os::unix::fs::symlink("b", format!("{root}/b")).unwrap();
+        let source = format!("connector = 'files', format = 'csv', path = '{root}/*/{name}'");
+        let running = crate::sql_run::start(
+            &format!(
+                "CREATE SOURCE s (a VARCHAR) WITH ({source}); CREATE SINK o WITH (connector = 'print') AS SELECT a FROM s"
+            ),
+            1,
+            None,
+        );
+        let problem = || running.handle.problems().pop().and_then(|(_, problem)| problem);
+        assert!(wait("the problem", problem).contains(&format!("{root}/b")));
+        running.wait_for_commits("o", 1);
+
+        fs::remove_file(format!("{root}/b")).unwrap();
+        add("b");
+        running.wait("the recovery", |_| problem().is_none());
+        assert_eq!(running.drain(), ["a", "b"]);
+    }
+}
