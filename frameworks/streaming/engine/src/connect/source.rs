@@ -203,7 +203,7 @@ pub trait Split: fmt::Debug + Send {
     }
 
     /// Signals a drain: read the data that exists now, and nothing later. The split ends at the next
-    /// [`Progress::Waiting`]; one that never returns that must end by itself.
+    /// [`Progress::Waiting`]; one that never returns that must end by itself, with [`EndReason::Drained`].
     fn drain(&mut self) {}
 
     /// Signals that a committed snapshot covers everything up to `position`, which will not be read again. Called only
@@ -237,7 +237,7 @@ pub enum EndReason {
 }
 
 impl EndReason {
-    pub(super) fn drained_if(can_continue: bool) -> EndReason {
+    pub(crate) fn drained_if(can_continue: bool) -> EndReason {
         if can_continue {
             EndReason::Drained
         } else {

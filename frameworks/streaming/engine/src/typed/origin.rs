@@ -10,7 +10,9 @@ use super::record::{Rows, batches, schema};
 use super::timestamp::millis;
 use super::{JobError, Record, State};
 use crate::batch::RecordBatch;
-use crate::connect::{self, ConnectError, Discovered, OptionError, Progress, ReadResult, Source, SourceContext, Split};
+use crate::connect::{
+    self, ConnectError, Discovered, EndReason, OptionError, Progress, ReadResult, Source, SourceContext, Split,
+};
 use crate::dataflow::OpenSource;
 
 /// A source of records, with its bound on out-of-orderness.
@@ -294,6 +296,10 @@ impl<T, P: State, I: Records<T, P> + Send> Split for IteratorSplit<I, fn() -> (T
 
     fn has_caught_up(&self) -> bool {
         self.records.is_endless()
+    }
+
+    fn end_reason(&self) -> EndReason {
+        EndReason::drained_if(self.drained)
     }
 
     fn drain(&mut self) {

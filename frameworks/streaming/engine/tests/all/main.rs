@@ -3,6 +3,7 @@
 mod aggregates;
 mod alignment;
 mod changing_aggregates;
+mod drains;
 mod dropped_rows;
 mod event_time;
 mod files;

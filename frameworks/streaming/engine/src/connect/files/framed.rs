@@ -131,6 +131,8 @@ pub(super) trait Framing: fmt::Debug + Send {
 pub(super) struct FramedRecords {
     source_file: SourceFile,
     is_draining: bool,
+    /// The size of a followed file when the drain reached it.
+    drain_size: Option<u64>,
     /// `None` after the end.
     framing: Option<Box<dyn Framing>>,
     /// `None` after the end, and after an error.
@@ -153,6 +155,7 @@ impl FramedRecords {
             })?,
             source_file,
             is_draining: false,
+            drain_size: None,
             framing: Some(framing),
             input: None,
             idle: None,
@@ -182,6 +185,13 @@ impl FramedRecords {
         (input.size, input.is_final) = (input.file.size()?, self.source_file.bounded || self.is_draining);
         if input.size < self.position.offset {
             return Err(DecodeError::new("the file is shorter than the part that was already read").into());
+        }
+        // A writer that is faster than the job must not keep the drain from ending.
+        if self.is_draining
+            && !self.source_file.bounded
+            && self.position.offset > *self.drain_size.get_or_insert(input.size)
+        {
+            return Ok(Step::EndOfData);
         }
         if !input.is_final && self.idle.is_some_and(|(size, _)| size == input.size) {
             return Ok(Step::EndOfData);

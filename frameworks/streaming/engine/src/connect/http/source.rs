@@ -334,6 +334,11 @@ impl Split for RequestSplit {
         Ok(Progress::More)
     }
 
+    /// The queued requests are still read, and later ones get 503.
+    fn drain(&mut self) {
+        self.received.close();
+    }
+
     fn position(&self) -> Vec<u8> {
         self.read.to_le_bytes().to_vec()
     }

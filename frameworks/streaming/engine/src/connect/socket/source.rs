@@ -25,6 +25,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The capacity of the queue, in chunks.
 const CHUNKS_MAX: usize = 32;
 const BYTES_PER_READ: u64 = 1 << 20;
+/// The most that a drain reads. It covers the queue, and Linux's buffers at both ends of a connection.
+const DRAIN_BYTES_MAX: usize = 16 << 20;
 const CONNECTIONS_MAX: usize = 256;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -83,6 +85,7 @@ impl Source for SocketSource {
             last_error,
             open: HashMap::new(),
             buffered_connection: None,
+            drained_bytes: None,
             _background: Background::start("socket", receiver.run())?,
         }))
     }
@@ -193,6 +196,8 @@ struct Connections {
     open: HashMap<u64, Connection>,
     /// The connection that may still have buffered lines.
     buffered_connection: Option<u64>,
+    /// The bytes that were read since a drain began.
+    drained_bytes: Option<usize>,
     _background: Background,
 }
 
@@ -222,6 +227,7 @@ impl Connections {
                 self.open.insert(id, Connection { peer, reader });
             }
             Event::Bytes(id, bytes) => {
+                self.drained_bytes = self.drained_bytes.map(|count| count + bytes.len());
                 if let Some(connection) = self.open.get_mut(&id) {
                     result.bytes += bytes.len() as u64;
                     connection.reader.lines.put(&bytes);
@@ -252,6 +258,10 @@ impl Split for Connections {
             {
                 connection.reader.lines.shrink_buffer();
             }
+            if self.drained_bytes >= Some(DRAIN_BYTES_MAX) {
+                tracing::warn!("the drain of a socket source has reached its limit while data still arrives");
+                return Ok(Progress::Waiting);
+            }
             if result.bytes >= BYTES_PER_READ {
                 return Ok(Progress::More);
             }
@@ -264,6 +274,10 @@ impl Split for Connections {
                 }
             }
         }
+    }
+
+    fn drain(&mut self) {
+        self.drained_bytes = Some(0);
     }
 
     /// A socket cannot be replayed, so it has no position.
