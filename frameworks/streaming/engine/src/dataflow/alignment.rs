@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use arrow_array::{Array, RecordBatch};
 
-use super::alignment_board::{AlignmentBoard, Floor};
+use super::source_progress::{Floor, ProgressBoard};
 use crate::batch::{BEGINNING, EventTime};
 use crate::timestamp;
 
@@ -133,7 +133,7 @@ impl Aligner {
     }
 
     /// Publishes the backlog of the unfinished splits, and decides which of them pause.
-    pub(super) fn align(&mut self, mut paces: Vec<&mut Pace>, may_pause: bool, board: &AlignmentBoard, now: Instant) {
+    pub(super) fn align(&mut self, mut paces: Vec<&mut Pace>, may_pause: bool, board: &ProgressBoard, now: Instant) {
         for pace in &mut paces {
             if std::mem::take(&mut pace.is_paused) {
                 pace.stuck_since = None;

@@ -20,7 +20,6 @@ use timely::progress::frontier::MutableAntichain;
 use timely::worker::Worker;
 
 use super::Settings;
-use super::alignment_board::{AlignmentBoard, AlignmentUpdate};
 use super::async_stage::AsyncStage;
 use super::backpressure::{Credit, Gate};
 use super::batch_message::{self, BatchMessage};
@@ -90,20 +89,6 @@ pub(super) fn source_progress(worker: &mut Worker, dependencies: Vec<SourceDepen
     let receive = move |update| receiver.get().iter().for_each(|board| board.receive(update));
     let send = side_channel(worker, "progress", |update: &ProgressUpdate| update.to as u64, receive);
     Rc::clone(board.get_or_init(|| Rc::new(ProgressBoard::new(worker.index(), worker.peers(), dependencies, send))))
-}
-
-/// Builds the channel on which workers exchange the backlogs of their sources.
-pub(super) fn alignment(worker: &mut Worker, dependencies: Vec<SourceDependencies>) -> Rc<AlignmentBoard> {
-    let board: Rc<OnceCell<Rc<AlignmentBoard>>> = Rc::default();
-    let receiver = Rc::clone(&board);
-    let receive = move |update| receiver.get().iter().for_each(|board| board.receive(update));
-    let send = side_channel(
-        worker,
-        "alignment",
-        |update: &AlignmentUpdate| update.to as u64,
-        receive,
-    );
-    Rc::clone(board.get_or_init(|| Rc::new(AlignmentBoard::new(worker.index(), worker.peers(), dependencies, send))))
 }
 
 /// Builds the job's dataflow on this worker. Returns the activators of its sources.

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use proffer_errors::with_causes;
 
-use super::alignment_board::AlignmentBoard;
 use super::backpressure::{Credit, Gate};
 use super::dropped_rows::{DroppedRowCounters, DroppedRows};
 use super::former_sinks::FormerSinks;
@@ -47,7 +46,6 @@ pub(super) struct WorkerContext {
     /// The names of the sources that never hold back the watermark, such as lookup tables.
     pub(super) without_watermark: Rc<HashSet<String>>,
     pub(super) source_progress: Rc<ProgressBoard>,
-    pub(super) alignment: Rc<AlignmentBoard>,
     pub(super) migration: Rc<Migration>,
     /// Set by a source that waits for the end of the current epoch.
     pub(super) end_epoch_early: Rc<Cell<bool>>,

@@ -22,7 +22,6 @@
 //! to end it.
 
 mod alignment;
-mod alignment_board;
 mod allocator_tuning;
 mod async_stage;
 mod backpressure;
@@ -205,8 +204,7 @@ pub fn run(
         restore: Rc::new(RefCell::new(restore)),
         restored_epoch: restored,
         without_watermark: Rc::new(graph.without_watermark.clone()),
-        source_progress: build::source_progress(worker, dependencies.clone()),
-        alignment: build::alignment(worker, dependencies),
+        source_progress: build::source_progress(worker, dependencies),
         migration: Rc::new(std::mem::take(&mut graph.migration)),
         end_epoch_early: Rc::default(),
         meters: Rc::default(),
@@ -222,7 +220,7 @@ pub fn run(
     let built = build::build(worker, graph, settings, &shared);
     // The vertices have their state now.
     drop(shared.restore.take());
-    shared.alignment.attach(&shared.meters.borrow());
+    shared.source_progress.attach(&shared.meters.borrow());
     // Sources hold a clone of `shared`, so take them out to avoid a reference cycle.
     let sources = shared.sources.take();
     let activators = match built {
@@ -305,7 +303,7 @@ impl ControlLoop<'_> {
         (
             shared.epoch.get(),
             shared.read_limit.get(),
-            shared.source_progress.changes() + shared.alignment.changes(),
+            shared.source_progress.changes(),
         )
     }
 
@@ -345,7 +343,7 @@ impl ControlLoop<'_> {
             (self.shared.report_event)(Event::Snapshot(written));
         }
         self.commit();
-        self.shared.alignment.exchange();
+        self.shared.source_progress.exchange_backlogs();
         let are_metrics_due = self.metrics_reported_at.elapsed() >= METRICS_INTERVAL;
         let has_readiness_changed = (are_metrics_due || !self.readiness.is_working()) && self.update_readiness();
         if are_metrics_due || has_readiness_changed {

@@ -222,6 +222,12 @@ impl SourceVertex {
     ) -> Option<Duration> {
         let capabilities = capability.as_mut()?;
         let started_at = Instant::now();
+        // Another source may have finished and closed its windows, so a stop comes too late to interrupt the drain.
+        if self.is_drain_complete() {
+            self.finish();
+            *capability = None;
+            return None;
+        }
         if self.is_new && !self.has_discovered {
             // Even a paused source stores its first splits. After a restart, they would count as added later.
             self.discover_splits(started_at);
@@ -236,7 +242,10 @@ impl SourceVertex {
         match (self.phase, self.shared.read_limit.get()) {
             (Phase::Reloading, _) | (Phase::Running, ReadLimit::Unlimited) => {}
             (Phase::Running, ReadLimit::Drain) => self.drain(),
-            (Phase::Running, ReadLimit::Stop) => return Some(IDLE_BACKOFF_MAX),
+            (Phase::Running, ReadLimit::Stop) => {
+                self.draining = false;
+                return Some(IDLE_BACKOFF_MAX);
+            }
             (Phase::Paused, _) => {
                 if self.epoch == self.shared.restored_epoch + 1 {
                     self.shared.end_epoch_early.set(true);
@@ -308,7 +317,11 @@ impl SourceVertex {
     fn may_finish(&self) -> bool {
         let is_complete = |split: &SplitReader| split.end == Some(EndReason::Complete);
         let has_ended = self.has_fixed_splits && self.splits.iter().all(is_complete);
-        has_ended || self.draining && self.shared.source_progress.are_all_exhausted()
+        has_ended || self.is_drain_complete()
+    }
+
+    fn is_drain_complete(&self) -> bool {
+        self.draining && self.shared.source_progress.are_all_exhausted()
     }
 
     fn forget_vanished_splits(&mut self) {
@@ -338,7 +351,7 @@ impl SourceVertex {
         let may_pause = self.phase == Phase::Running && !self.dependencies.is_awaited;
         let unfinished = self.splits.iter_mut().filter(|split| !split.is_finished());
         let (paces, now) = (unfinished.map(|split| &mut split.pace).collect(), Instant::now());
-        aligner.align(paces, may_pause, &self.shared.alignment, now);
+        aligner.align(paces, may_pause, &self.shared.source_progress, now);
         if aligner.update_report(now) {
             let awaited = aligner.reported();
             self.report_pause(awaited);

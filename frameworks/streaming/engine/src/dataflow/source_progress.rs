@@ -6,11 +6,15 @@
 //! source that has been idle for longer than its option `idle_ms` also follows its *co-inputs*, the other sources that
 //! feed the same stateful operator.
 
+mod backlogs;
+
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::backlogs::Floor;
+use self::backlogs::{Backlogs, Report};
 use super::source_dependencies::SourceDependencies;
 use crate::batch::{BEGINNING, END, EventTime};
 
@@ -23,13 +27,10 @@ const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Activity {
     /// The source is reading, or may have unread input.
-    #[serde(rename = "Reads")]
     Reading,
     /// The source has nothing to read.
-    #[serde(rename = "Pauses")]
     Paused,
     /// The source has had nothing to read for longer than its idle timeout, so other sources need not wait for it.
-    #[serde(rename = "Rests")]
     Idle,
 }
 
@@ -39,7 +40,6 @@ pub(super) struct SourceProgress {
     pub(super) activity: Activity,
     pub(super) watermark: EventTime,
     /// The epoch (snapshot interval) in which the source had read all data that existed at the start of the job.
-    #[serde(rename = "present")]
     pub(super) caught_up_epoch: Option<u64>,
     /// The number of discovered splits that are assigned to the worker.
     pub(super) splits: usize,
@@ -54,14 +54,11 @@ pub(super) struct TimeCoverage {
     /// The earliest event time in the first batch of any split.
     pub(super) earliest: EventTime,
     /// The highest watermark of any split.
-    #[serde(rename = "reached")]
     pub(super) max_watermark: EventTime,
     /// The latest start of any split that was read to its end. The start of a split is the earliest event time in its
     /// first batch.
-    #[serde(rename = "landed_start")]
     pub(super) completed_start: EventTime,
     /// The highest watermark that a split had when it was first read to its end.
-    #[serde(rename = "landed")]
     pub(super) completed_watermark: EventTime,
 }
 
@@ -122,8 +119,13 @@ pub(super) struct ProgressUpdate {
     pub(super) to: usize,
     from: usize,
     source: usize,
-    #[serde(rename = "standing")]
-    progress: SourceProgress,
+    change: Change,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Change {
+    Progress(SourceProgress),
+    Backlog(Report),
 }
 
 pub(super) type SendUpdate = Box<dyn Fn(ProgressUpdate)>;
@@ -134,6 +136,7 @@ pub(super) struct ProgressBoard {
     peers: usize,
     sources: RefCell<Vec<SourceState>>,
     send: SendUpdate,
+    backlogs_due_at: Cell<Instant>,
     changes: Cell<u64>,
 }
 
@@ -147,6 +150,7 @@ struct SourceState {
     global_progress: GlobalProgress,
     /// When this worker last learned that some worker has a new split.
     discovered_at: Instant,
+    backlogs: Backlogs,
 }
 
 impl SourceState {
@@ -183,12 +187,14 @@ impl ProgressBoard {
             sent_at: vec![Instant::now(); peers],
             global_progress: GlobalProgress::NONE,
             discovered_at: Instant::now(),
+            backlogs: Backlogs::new(peers),
         };
         ProgressBoard {
             index,
             peers,
             sources: RefCell::new(dependencies.into_iter().map(state).collect()),
             send,
+            backlogs_due_at: Cell::new(Instant::now()),
             changes: Cell::new(0),
         }
     }
@@ -284,21 +290,28 @@ impl ProgressBoard {
             if urgent_fields(sent) != urgent_fields(progress) || (is_due && sent != progress) {
                 let state = &mut sources[source];
                 (state.sent[worker], state.sent_at[worker]) = (progress, now);
-                (self.send)(ProgressUpdate {
-                    to: worker,
-                    from: self.index,
-                    source,
-                    progress,
-                });
+                self.send_to(worker, source, Change::Progress(progress));
             }
         }
+    }
+
+    fn send_to(&self, to: usize, source: usize, change: Change) {
+        (self.send)(ProgressUpdate {
+            to,
+            from: self.index,
+            source,
+            change,
+        });
     }
 
     /// Applies an update from another worker.
     pub(super) fn receive(&self, update: ProgressUpdate) {
         let sources = &mut *self.sources.borrow_mut();
         if update.source < sources.len() && update.from < self.peers {
-            self.update(sources, update.source, update.from, update.progress);
+            match update.change {
+                Change::Progress(progress) => self.update(sources, update.source, update.from, progress),
+                Change::Backlog(report) => self.update_backlog(sources, update.source, update.from, report),
+            }
         }
     }
 
