@@ -3,6 +3,7 @@
 //! A column index refers to the schema of the node's input, unless stated otherwise.
 
 mod aggregate;
+mod annotations;
 mod automaton;
 mod changing;
 mod endless;
@@ -15,6 +16,7 @@ mod state_growth;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::aggregate::{Aggregate, Function, Order, Statistic};
+pub(crate) use self::annotations::Annotation;
 pub(crate) use self::automaton::{Automaton, Quantifier, Regex, State, VARIABLES_MAX, Variables};
 pub use self::changing::{ChangelogNode, Step};
 pub use self::endless::BlockingNode;

@@ -1,16 +1,12 @@
 //! Flink's options and settings that have no exact translation. One is accepted only if it is known to leave the
 //! results unchanged. In the lists, a name that ends with a dot or a hyphen is a prefix.
 
-use std::sync::Arc;
-
 use super::error::PlanError;
 use super::flink_options::{IDLE_TIMEOUT, PARTITIONED_BY, SESSION_IDLE_TIMEOUT, milliseconds, rename_legacy_options};
 use super::parse::{ColumnKind, Declaration, Script, Setting, Statement};
 use crate::options::Role;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Annotation, Plan};
 
-/// The metadata key in the output schema of a sink node, because the public struct `Plan` cannot get a new field.
-const METADATA_KEY: &str = "proffer.ignored_options";
 const REPORTED_MAX: usize = 10;
 const REMOVE: &str = "remove it";
 const DURATION: &str = "use a duration such as '30 s'";
@@ -50,6 +46,12 @@ const HARMLESS_SETTINGS: &[&str] = &[
     "table.optimizer.", "table.plan.", "table.planner", "table.exec.async-", "table.exec.deduplicate.",
     "table.exec.mini-batch.", "table.exec.rank.", "table.exec.resource.", "table.exec.simplify-",
     "table.exec.sink.keyed-shuffle", "table.exec.sink.upsert-materialize", "table.exec.spill-", "table.exec.uid.",
+    // Older names of these.
+    "high-availability", "restart-strategy", "table.exec.legacy-transformation-uids", "table.exec.topn-cache-size",
+    // Only Flink's batch mode reads them.
+    "table.exec.disabled-operators", "table.exec.shuffle-mode", "table.exec.sort.", "table.exec.window-agg.",
+    // A TABLE always applies its changes by key.
+    "table.exec.source.cdc-events-duplicate",
     // ksqlDB.
     "cache.max.bytes.buffering", "commit.interval.ms", "processing.guarantee", "ksql.streams.cache.",
     "ksql.streams.commit.", "ksql.streams.num.", "ksql.query.pull.",
@@ -213,21 +215,15 @@ fn is_listed(names: &[&str], key: &str) -> bool {
         .any(|name| key == *name || name.ends_with(['.', '-']) && key.starts_with(name))
 }
 
-/// Records the errors of an existing job in the first sink of its plan.
+/// Records the errors of an existing job in its plan.
 pub(super) fn attach(errors: &[PlanError], plan: &mut Plan) {
-    let sink = plan.nodes.iter_mut().find(|node| matches!(node.kind, Kind::Sink(_)));
-    if let Some(sink) = sink.filter(|_| !errors.is_empty()) {
+    if !errors.is_empty() {
         let messages = Vec::from_iter(errors.iter().map(|error| error.message.as_str()));
-        Arc::make_mut(&mut sink.schema)
-            .metadata
-            .insert(METADATA_KEY.to_owned(), messages.join(". "));
+        plan.annotate(Annotation::IgnoredOptions, messages.join(". "));
     }
 }
 
 /// Returns the warning about the options of an existing job that a new script may not have.
 pub fn ignored_options(plan: &Plan) -> Option<&str> {
-    plan.nodes
-        .iter()
-        .find_map(|node| node.schema.metadata.get(METADATA_KEY))
-        .map(String::as_str)
+    plan.annotation(Annotation::IgnoredOptions)
 }

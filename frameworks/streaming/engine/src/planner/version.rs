@@ -6,7 +6,6 @@
 //! version.
 
 use std::cell::Cell;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,12 +14,9 @@ use super::parse::Setting;
 use crate::capabilities::Connectors;
 use crate::expr::compat::{self, PlanVersion};
 use crate::expr::legacy;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Annotation, Plan};
 
 pub(super) const SETTING: &str = "planner_version";
-/// The metadata key of the [`PlanOrigin`] in the output schema of a sink node. It is stored there because the public
-/// struct `Plan` cannot get a new field, and because a sink has no output rows to affect.
-const ORIGIN_METADATA_KEY: &str = "proffer.origin";
 
 /// A script was planned with a different version than the job's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -148,15 +144,9 @@ fn record(script: PlanVersion) {
 }
 
 impl PlanOrigin {
-    /// Stores the origin in the first sink of a plan. A plan without a sink never runs, and needs no origin.
     pub(super) fn attach(&self, plan: &mut Plan) {
-        let Some(sink) = plan.nodes.iter_mut().find(|node| matches!(node.kind, Kind::Sink(_))) else {
-            return;
-        };
         let text = serde_json::to_string(self).expect("an origin has only strings and numbers");
-        Arc::make_mut(&mut sink.schema)
-            .metadata
-            .insert(ORIGIN_METADATA_KEY.to_owned(), text);
+        plan.annotate(Annotation::Origin, text);
     }
 
     pub(crate) fn without_credentials(self) -> Option<PlanOrigin> {
@@ -171,11 +161,7 @@ impl PlanOrigin {
     }
 
     pub(crate) fn of(plan: &Plan) -> Option<PlanOrigin> {
-        let text = plan
-            .nodes
-            .iter()
-            .find_map(|node| node.schema.metadata.get(ORIGIN_METADATA_KEY))?;
-        serde_json::from_str(text).ok()
+        serde_json::from_str(plan.annotation(Annotation::Origin)?).ok()
     }
 
     fn plan(&self, version: PlanVersion, connectors: &'static dyn Connectors) -> Option<Plan> {

@@ -54,10 +54,25 @@ fn settings_and_options_of_files_are_refused_unless_they_are_exact() {
         (&session, "SET 'table.exec.emit.early-fire.enabled' = 'true'", "SET 'table.exec.mini-batch.size' = '9'"),
         (&session, "SET 'table.exec.sink.not-null-enforcer' = 'DROP'", ""),
         (&session, "SET 'execution.savepoint.path' = '/a'", "SET 'execution.checkpointing.interval' = '1 s'"),
-        (&session, "SET 'unknown.setting' = '1'", ""),
+        (&session, "SET 'unknown.setting' = '1'", "SET 'table.exec.source.cdc-events-duplicate' = 'true'"),
+        (&session, "SET 'table.exec.legacy-cast-behaviour' = 'ENABLED'", "SET 'restart-strategy' = 'fixed-delay'"),
     ];
     for (script, option, remedy) in cases {
         check_refused(script, option, remedy);
+    }
+}
+
+#[test]
+fn csv_options_without_a_translation_are_refused() {
+    let files = "'connector' = 'filesystem', 'path' = '/data/', 'format' = 'csv'";
+    let names = "allow-trailing-comma array-element-delimiter empty-string-as-null escape-character \
+                 fail-on-missing-columns ignore-first-line ignore-trailing-unmappable trim-spaces \
+                 write-bigdecimal-in-scientific-notation";
+    for name in names.split(' ') {
+        let options = format!("{files}, 'csv.{name}' = 'true'");
+        for script in [script(&options, files), script(files, &options)] {
+            assert!(sql::plan(&script).unwrap_err().to_string().contains(name));
+        }
     }
 }
 
