@@ -112,14 +112,13 @@ class KafkaJob:
         self._savepoints.append(Savepoint(epoch, self._checked, len(self._events), self._window_ms))
 
     def return_to_savepoint(self, age: int) -> None:
-        # Epochs repeat after a return, and then name the newest savepoint.
-        stored = self._settle()["savepoints"] if self._savepoints else []
-        epochs = Counter(savepoint["epoch"] for savepoint in stored)
-        usable = [savepoint for savepoint in self._savepoints if epochs[savepoint.epoch] == 1]
-        if not usable:
+        if not self._savepoints:
             self.counts["return_to_savepoint"] -= 1
             return
-        savepoint = usable[-1 - age % len(usable)]
+        savepoint = self._savepoints[-1 - age % len(self._savepoints)]
+        epochs = [stored["epoch"] for stored in self._settle()["savepoints"]]
+        if epochs.count(savepoint.epoch) != 1:
+            raise Failure(f"the job has the savepoints {epochs}, and {savepoint.epoch} names none or several")
         self._change_with_consent("restart", NAME, f"--savepoint={savepoint.epoch}")
 
         for event in range(savepoint.checked, len(self._events)):

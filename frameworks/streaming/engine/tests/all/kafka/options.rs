@@ -120,7 +120,9 @@ fn a_changed_start_needs_consent_and_then_applies() {
 
     job.kill();
     kafka.write([Record::new("in", "3")]);
-    job.start(&script("latest"), 1);
+    job.start(&script("latest").replace("start =", "group = 'g', start ="), 1);
+    // A snapshot may precede the lookup of the latest offset.
+    job.wait_for(&Some(3), || kafka.broker.committed_offset("g", "in", 0));
     job.wait_for(&"212".to_owned(), written);
     kafka.write([Record::new("in", "4")]);
     job.wait_for(&"2124".to_owned(), written);
