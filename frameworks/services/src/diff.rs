@@ -77,10 +77,29 @@ pub fn details(difference: &Difference) -> Vec<FieldDiff> {
     let texts = [&difference.from, &difference.to].map(|value| value.as_str().or(value.is_null().then_some("")));
     let lines = match texts {
         [Some(from), Some(to)] if from.contains('\n') || to.contains('\n') => lines::unified(from, to),
+        [Some(from), Some(to)] if difference.field.starts_with("annotations.") => json_lines(from, to),
         _ => Vec::new(),
     };
     let difference = difference.clone();
     vec![FieldDiff { difference, lines }]
+}
+
+/// Lists the changed values if both texts are JSON objects, such as the records of an installed package.
+fn json_lines(from: &str, to: &str) -> Vec<String> {
+    let [Ok(from), Ok(to)] = [from, to].map(|text| serde_json::from_str(text).map(Value::Object)) else {
+        return Vec::new();
+    };
+    let mut all = Vec::new();
+    for FieldDiff { difference, lines } in compare_maps("", &from, &to).iter().flat_map(details) {
+        all.push(format!("@@ {} @@", difference.field));
+        for (sign, value) in [('-', difference.from), ('+', difference.to)] {
+            if lines.is_empty() && !value.is_null() {
+                all.push(format!("{sign}{value}"));
+            }
+        }
+        all.extend(lines);
+    }
+    all
 }
 
 /// The differences within a map that was added or removed, or within a list of maps. Other lists, such as `argv`,
@@ -131,6 +150,12 @@ mod tests {
                 "instances: 1 -> 2"
             ]
         );
+    }
+
+    #[test]
+    fn an_annotation_with_json_is_compared_by_value() {
+        let record = |mem: u32| format!(r#"command: a, annotations: {{r: '{{"same": 1, "set": {{"mem": {mem}}}}}'}}"#);
+        assert_eq!(diff(&record(1), &record(2)), ["annotations.r: @@ set.mem @@|-1|+2"]);
     }
 
     #[test]

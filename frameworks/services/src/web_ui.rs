@@ -251,6 +251,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> Subject {
     let health = match (is_degraded, is_rolling) {
         (_, true) if ready == 0 && update.outdated == 0 => summary(Condition::Changing, "starting", text),
         (_, true) => summary(Condition::Changing, "updating", text),
+        (true, false) if ready == 0 => summary(Condition::Bad, "down", text),
         (true, false) => summary(Condition::Troubled, "degraded", text),
         (false, false) if wanted == 0 => summary(Condition::Away, "no instances", format!("{id} is scaled to zero.")),
         (false, false) => summary(Condition::Good, "healthy", text),
@@ -369,6 +370,7 @@ mod tests {
             summary_of(&short),
             ("degraded", "web has 1 of 3 instances.", Some("service-short"))
         );
+        assert_eq!(published(&[false, false], 2, |_| {}).state(), "down");
         assert_eq!(short.parts[0].name, "1", "the worst comes first");
         let is_rolling = published(&[true], 2, |service| {
             service.update.state = UpdateState::Rolling;

@@ -23,7 +23,9 @@ pub(crate) fn report(report: &mut Status) {
 }
 
 pub(crate) fn redacted_error_text(name: &str) -> String {
-    format!("the error is redacted; to see it, run `proffer stream show {name}` with the `read` permission")
+    format!(
+        "the error is redacted in summaries; `proffer stream show {name}` prints it for callers who may read the job"
+    )
 }
 
 /// Redacts savepoint paths. They contain the job's secret id, with which another job of the same Unix user could access

@@ -451,7 +451,7 @@ fn summarize_running(job: &JobStatus, history: &JobHistory, migration: Option<&M
     }
     let text = match lag {
         ..=LAG_MAX_MS => format!("{name} is keeping up."),
-        _ => format!("{name} is {lag_text} behind, and catching up."),
+        _ => format!("{name} is processing events that are {lag_text} old."),
     };
     Subject {
         reason: bottleneck(report),

@@ -135,8 +135,8 @@ impl WorkloadAction {
                 format!("Restart {display_name}?"),
                 "Restart",
                 vec![
-                    format!("All {instances} are replaced in a rolling update."),
-                    "The service's minimum of ready instances is maintained.".to_owned(),
+                    format!("A rolling update replaces {instances}."),
+                    "An instance with volumes stops before its successor starts, so a service with only one is down meanwhile.".to_owned(),
                 ],
                 "Not needed.".to_owned(),
                 format!("proffer service restart {id}"),
@@ -165,7 +165,7 @@ impl WorkloadAction {
                 format!("Stop and remove {display_name}?"),
                 "Stop",
                 vec![
-                    format!("All {instances} are stopped."),
+                    format!("This stops {instances}."),
                     "The service and its version history are deleted.".to_owned(),
                 ],
                 "Run it again from its file.".to_owned(),

@@ -34,6 +34,7 @@ pub(super) fn list(view: &View<'_>) -> PageContent {
         });
     let title = limited.unwrap_or_else(|| match total {
         0 => "No roles".to_owned(),
+        1 => "1 role uses the cluster".to_owned(),
         total => format!("{} share the cluster", pluralize(total, "role")),
     });
     let empty_text = "Roles appear when a framework subscribes to them.";
