@@ -183,6 +183,9 @@ pub(crate) fn service_status(
         instances,
         retained_volumes: unused_sets.map(volume_location).collect(),
         pending: Vec::new(),
+        initializing: versions.is_some_and(Versions::is_initializing),
+        primary: versions.and_then(Versions::primary),
+        live_state: versions.map(|versions| versions.live_state.clone()).unwrap_or_default(),
         verdicts: Default::default(),
     }
 }

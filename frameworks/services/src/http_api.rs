@@ -20,6 +20,7 @@
 //! POST   /v1/services/{id}/instances/{index}/move/commit    with ?id=MOVE_ID, after the copy
 //! PUT    /v1/services/{id}/links/{target}    lets it resolve the address of a service of another role
 //! PUT    /v1/services/{id}/locks/{holder}    with ?action=NAME&exclusive=BOOL; GET only checks, DELETE releases
+//! POST   /v1/services/{id}/state       {"primary": 1}, or another change of the live state
 //! GET    /v1/claims                    the grants, and the claims that services use or roles keep
 //! DELETE /v1/claims/{kind}/{value}     releases a kept claim
 //! PUT    /v1/grants/{kind}/{value}     with ?role=ROLE, and &force=true to displace routes; DELETE revokes
@@ -122,6 +123,7 @@ pub(crate) fn router(remote: Remote) -> Router {
                 .get(action_locks::check)
                 .delete(action_locks::release),
         )
+        .route("/v1/services/{id}/state", post(change_state))
         .route("/v1/claims", get(claims::list))
         .route("/v1/claims/{kind}/{value}", delete(claims::release))
         .route(
@@ -262,6 +264,17 @@ async fn rollback(
             .await
         }
         Err(rejection) => rejected(&rejection),
+    }
+}
+
+async fn change_state(Authorized(remote): Authorized, Path(id): Path<String>, body: Bytes) -> Response {
+    let Ok(change) = serde_json::from_slice(&body) else {
+        let accepted = "a JSON object with one of `primary`, `detached`, `backed_up` and `restored`";
+        return rejected(&Rejection::new("", "is not a change of the live state", accepted));
+    };
+    match remote.change_live_state(id.clone(), change).await {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => failure_response(&remote, &id, error),
     }
 }
 

@@ -11,6 +11,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use proffer_proto::Rejection;
 use proffer_proto::internal::address::{self, IPV6_ATTRIBUTE};
+use proffer_proto::internal::secret_template::{self, Encoding, Piece};
+use proffer_proto::v1::Secret;
+use proffer_task_spec::secret_text;
 
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
 pub use held_addresses::{AddressSource, AddressUse};
@@ -27,6 +30,8 @@ pub type Member<'a> = (u32, &'a str, &'a [PortAssignment]);
 pub struct ServicePort {
     pub service: String,
     pub port: String,
+    /// True if only the primary is meant.
+    pub is_primary: bool,
 }
 
 /// The hosts and port numbers behind the ports of other services.
@@ -77,7 +82,7 @@ impl References {
             match placeholder {
                 Placeholder::Members(_) => self.members = true,
                 Placeholder::Peers(_) => self.peers = true,
-                Placeholder::Address { service, port, .. } => drop(self.services.insert(service_port(service, port))),
+                Placeholder::Address { named, .. } => drop(self.services.insert(named)),
                 Placeholder::Volumes(service) => drop(self.volumes.insert(service.to_owned())),
                 _ => {}
             }
@@ -90,9 +95,7 @@ enum Placeholder<'a> {
     Service,
     Version,
     Task,
-    Instance {
-        offset: u32,
-    },
+    Instance { offset: u32 },
     Instances,
     Host,
     BindAddress,
@@ -102,12 +105,9 @@ enum Placeholder<'a> {
     Peers(&'a str),
     Members(MemberFormat<'a>),
     Generated(&'a str),
+    Secret(&'a str, Encoding),
     Volumes(&'a str),
-    Address {
-        service: &'a str,
-        port: &'a str,
-        part: AddressPart,
-    },
+    Address { named: ServicePort, part: AddressPart },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,9 +161,18 @@ pub fn generated_names(template: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// The names in the `{{secret.ROLE/NAME}}` placeholders of a template.
+pub(crate) fn secret_names(template: &str) -> impl Iterator<Item = &str> {
+    placeholders(template).filter_map(|placeholder| match placeholder {
+        Placeholder::Secret(name, _) => Some(name),
+        _ => None,
+    })
+}
+
 fn accepted_placeholders(ports: &[&str]) -> String {
     let mut accepted = "{{service}}, {{version}}, {{task}}, {{instance}}, {{instance+N}}, {{instances}}, {{host}}, \
                         {{bind_address}}, {{agent}}, {{attribute.NAME}}, {{generated.NAME}}, {{service.NAME.PORT}}, \
+                        {{secret.ROLE/NAME}}, also with `| url` or `| json`, \
                         {{volumes.NAME}}, {{members \"FORMAT\" \"SEPARATOR\"}}"
         .to_owned();
     for port in ports {
@@ -179,19 +188,38 @@ fn accepted_placeholders(ports: &[&str]) -> String {
 
 /// Expands the placeholders. An invalid template is returned unchanged.
 pub fn fill(template: &str, context: &InstanceContext<'_>) -> String {
+    match expand(template, context).as_deref_mut() {
+        Some([Piece::Text(text)]) => std::mem::take(text),
+        _ => template.to_owned(),
+    }
+}
+
+/// Like [`fill`], for a template that may name secrets. The masters insert their values.
+pub(crate) fn fill_secret(template: &str, context: &InstanceContext<'_>) -> Secret {
+    let pieces = expand(template, context).unwrap_or_else(|| vec![Piece::Text(template.to_owned())]);
+    secret_template::to_secret(&pieces)
+}
+
+fn expand(template: &str, context: &InstanceContext<'_>) -> Option<Vec<Piece>> {
+    let mut pieces = Vec::new();
     let mut expanded = String::with_capacity(template.len());
     let mut parts = tokenize(template).peekable();
     while let Some(part) = parts.next() {
         match part {
             Ok(Part::Text(text)) => expanded.push_str(text),
+            Ok(Part::Value(Placeholder::Secret(name, encoding))) => {
+                pieces.push(Piece::Text(std::mem::take(&mut expanded)));
+                pieces.push(Piece::Secret(name.to_owned(), encoding));
+            }
             Ok(Part::Value(name)) => {
                 let precedes_colon = matches!(parts.peek(), Some(Ok(Part::Text(text))) if text.starts_with(':'));
                 push_value(&mut expanded, &name.value(context), precedes_colon);
             }
-            Err(_) => return template.to_owned(),
+            Err(_) => return None,
         }
     }
-    expanded
+    pieces.push(Piece::Text(expanded));
+    Some(pieces)
 }
 
 /// Appends a value. An IPv6 address before a colon gets brackets, so that `{{host}}:80` works with every host.
@@ -258,6 +286,9 @@ impl<'a> Placeholder<'a> {
                 Some(("attribute", name)) if !name.is_empty() => Self::Attribute(name),
                 Some(("generated", name)) if !name.is_empty() => Self::Generated(name),
                 Some(("volumes", name)) if is_name(name) => Self::Volumes(name),
+                Some(("secret", text)) => {
+                    secret_text::parse(text).map(|(name, encoding)| Self::Secret(name, encoding))?
+                }
                 Some(("port", name)) => Self::Port(name),
                 Some(("peers", name)) => Self::Peers(name),
                 Some(("service", path)) => Self::address(path)?,
@@ -269,16 +300,21 @@ impl<'a> Placeholder<'a> {
     }
 
     fn address(path: &'a str) -> Option<Self> {
-        let mut names = path.splitn(3, '.');
+        let mut names = path.split('.').peekable();
         let (service, port) = (names.next()?, names.next()?);
+        let is_primary = names.next_if_eq(&"primary").is_some();
         let part = match names.next() {
             None => AddressPart::List,
-            Some("all") => AddressPart::All,
+            Some("all") if !is_primary => AddressPart::All,
             Some("host") => AddressPart::FirstHost,
             Some("port") => AddressPart::FirstPort,
             Some(_) => return None,
         };
-        (is_name(service) && is_name(port)).then_some(Self::Address { service, port, part })
+        let named = ServicePort {
+            is_primary,
+            ..service_port(service, port)
+        };
+        (is_name(service) && is_name(port) && names.next().is_none()).then_some(Self::Address { named, part })
     }
 
     fn value(&self, context: &InstanceContext<'_>) -> String {
@@ -308,10 +344,11 @@ impl<'a> Placeholder<'a> {
                 context.peers.iter().filter_map(address).collect::<Vec<_>>().join(",")
             }
             Self::Members(format) => format.expand(context.peers),
+            Self::Secret(..) => unreachable!("only the masters have the values of secrets"),
             Self::Generated(name) => context.generated.get(*name).cloned().unwrap_or_default(),
             Self::Volumes(service) => context.volume_counts.get(*service).unwrap_or(&0).to_string(),
-            Self::Address { service, port, part } => {
-                let addresses = context.addresses.get(&service_port(service, port));
+            Self::Address { named, part } => {
+                let addresses = context.addresses.get(named);
                 part.of(addresses.map_or(&[], Vec::as_slice))
             }
         }
@@ -341,6 +378,7 @@ fn service_port(service: &str, port: &str) -> ServicePort {
     ServicePort {
         service: service.to_owned(),
         port: port.to_owned(),
+        is_primary: false,
     }
 }
 

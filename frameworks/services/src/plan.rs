@@ -91,6 +91,12 @@ pub enum Input {
     },
     /// The [`Gate`] with this serial number has passed. A gate is a command that must succeed before an instance stops.
     GatePassed { service: String, serial: u64 },
+    /// That gate has found that the new version cannot work.
+    GateRejected {
+        service: String,
+        serial: u64,
+        reason: String,
+    },
     /// The successor of this task has room.
     RoomSecured { service: String, task_id: String },
     /// An agent is killing or has killed this task, perhaps for a previous scheduler.
@@ -488,6 +494,16 @@ impl Plan {
             Input::GatePassed { service: id, serial } => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.pass_gate(serial);
+                    self.advance_rollout(now, &id, effects);
+                }
+            }
+            Input::GateRejected {
+                service: id,
+                serial,
+                reason,
+            } => {
+                if let Some(service) = self.services.get_mut(&id) {
+                    service.reject_update(serial, &reason);
                     self.advance_rollout(now, &id, effects);
                 }
             }

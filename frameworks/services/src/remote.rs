@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_control_api::changes::{ChangeState, Verdict};
+use proffer_control_api::services::StateChange;
 use proffer_proto::access::Right;
 use proffer_proto::permissions::ALL;
 use proffer_sdk::internal::{Permit, Permits, RequestError, RequestId};
@@ -413,6 +414,16 @@ impl Remote {
         let caller = self.caller.clone();
         self.requests
             .write(|services, context| Box::pin(async move { services.link(context, &caller, id, target).await }))
+            .await
+    }
+
+    /// Records the report of a package's action.
+    pub async fn change_live_state(&self, id: String, change: StateChange) -> Result<(), RequestError> {
+        let caller = self.caller.clone();
+        self.requests
+            .write(|services, context| {
+                Box::pin(async move { services.change_live_state(context, &caller, &id, change).await })
+            })
             .await
     }
 

@@ -46,6 +46,7 @@ pub(crate) mod installation_names;
 mod instance_requests;
 mod launching;
 mod links;
+mod live_state;
 mod load_sampling;
 mod maintenance;
 mod message;
@@ -139,6 +140,8 @@ pub struct Services {
     roles: Roles,
     admission: Admission,
     check_outputs: CheckOutputs,
+    /// The tasks whose last readiness check has passed as the primary.
+    primary_tasks: HashSet<String>,
     autoscalers: autoscaling::Autoscalers,
     refused_binds: refused_binds::RefusedBinds,
     commands: task_commands::TaskCommands,
@@ -247,6 +250,7 @@ impl Services {
             roles,
             admission,
             check_outputs: CheckOutputs::default(),
+            primary_tasks: HashSet::new(),
             autoscalers: HashMap::new(),
             refused_binds: Default::default(),
             commands: task_commands::TaskCommands::default(),
@@ -341,6 +345,7 @@ impl Services {
                 Effect::Forget(task_id) => {
                     self.placed.remove(&task_id);
                     self.draining.remove(&task_id);
+                    self.primary_tasks.remove(&task_id);
                     self.pending_kills.remove(&task_id);
                     if let Err(error) = self.store.forget(&task_id) {
                         tracing::warn!(
@@ -414,6 +419,7 @@ impl Scheduler for Services {
     }
 
     async fn restored(&mut self, context: &mut Context<Message>, restore: &mut Restore) {
+        self.doubt_live_states(restore);
         self.compare_with_agents(context, restore).await;
     }
 
@@ -484,7 +490,8 @@ impl Scheduler for Services {
         self.run_deferred_effects(context).await;
     }
 
-    async fn update(&mut self, context: &mut Context<Message>, status: TaskStatus) {
+    async fn update(&mut self, context: &mut Context<Message>, mut status: TaskStatus) {
+        self.take_primary_report(&mut status);
         self.record_latency(&status);
         self.check_outputs.record(&self.plan, &status);
         self.refused_binds.record(&status);
@@ -539,6 +546,7 @@ impl Scheduler for Services {
                 if context.is_connected() {
                     self.save_claims().await;
                     self.save_versions().await;
+                    self.follow_primaries(context).await;
                     for id in std::mem::take(&mut self.due_reverts) {
                         self.revert_if_due(context, &id).await;
                     }

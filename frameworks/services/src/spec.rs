@@ -59,6 +59,7 @@ pub use partition::Partition;
 pub use persistence::{Persistence, ScaleDown};
 pub use ports::{PORTS_MAX, PortClients, PortSpec};
 pub use preferences::{Affinity, AffinityTo, PREFERENCES_MAX, Spread};
+pub use proffer_task_spec::container_options::ContainerOptions;
 pub use proffer_task_spec::resources::{Limits, RESOURCES_MAX};
 pub use run::Run;
 pub(crate) use scaling::TOLERANCE;
@@ -91,6 +92,8 @@ pub struct ServiceSpec {
     /// The container image. Without one, the command runs on the agent's file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
+    #[serde(flatten)]
+    pub container: ContainerOptions,
     #[serde(flatten)]
     pub run: Run,
     /// Commands that run to completion, in order, before the main command.
@@ -295,6 +298,7 @@ impl ServiceSpec {
                 true => Run::Command(String::new()),
                 false => Run::read(&mut fields, image.as_ref()),
             },
+            container: ContainerOptions::read(&mut fields, image.is_some()),
             image,
             init: fields.list("init", InitStep::read),
             sidecars: fields.list("sidecars", Sidecar::read),
@@ -395,7 +399,7 @@ impl ServiceSpec {
             &self.port_mappings,
             &self.ports,
         ));
-        problems.push(env::validate(&self.env, &self.ports));
+        problems.push(env::validate(&self.env, self));
         for (field, map) in [("labels", &self.labels), ("annotations", &self.annotations)] {
             for (name, value) in map {
                 problems.push(check_text(&format!("{field}.{name}"), name, 1, 1024));
@@ -417,6 +421,7 @@ impl ServiceSpec {
                 break;
             }
             problems.push(placeholders::check(&field, text, &ports));
+            problems.push(watched_secrets::check_field(&field, text));
         }
         problems.push(constraints::validate(&self.constraints));
         problems.push(preferences::validate(&self.spread, &self.affinity));
@@ -473,6 +478,11 @@ impl ServiceSpec {
         std::iter::once(self.image.as_deref()).chain(sidecars)
     }
 
+    /// The container options of an instance's tasks.
+    pub fn containers(&self) -> impl Iterator<Item = &ContainerOptions> {
+        std::iter::once(&self.container).chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
+    }
+
     /// The user specified for a task with this image.
     pub(crate) fn user_of(&self, image: Option<&str>) -> Option<&str> {
         let on_host = self.host_user.as_deref().filter(|_| image.is_none());
@@ -497,8 +507,11 @@ impl ServiceSpec {
         Self {
             instances: 0,
             autoscale: None,
-            // Only the presence of `members` reaches the task, as a label.
-            members: self.members.as_ref().map(|_| MembersPolicy::default()),
+            // Only the presence of `members` and its `primary` are fixed at the launch.
+            members: self.members.as_ref().map(|members| MembersPolicy {
+                primary: members.primary,
+                ..MembersPolicy::default()
+            }),
             after_ready: Vec::new(),
             annotations: BTreeMap::new(),
             generated: BTreeMap::new(),

@@ -6,11 +6,13 @@
 //! run that definition are not replaced.
 
 mod changes;
+mod live_state;
 mod rollback;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_control_api::changes::ChangeLog;
+use proffer_control_api::services::LiveState;
 use serde::{Deserialize, Serialize};
 
 use crate::autoscaler::Decision;
@@ -91,6 +93,8 @@ pub struct Versions {
     /// The names of the `after_ready` steps that have succeeded.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub after_ready_done: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "LiveState::is_empty")]
+    pub live_state: LiveState,
     /// The last change of the number of instances by the autoscaler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autoscaled: Option<Decision>,
@@ -164,6 +168,7 @@ impl Versions {
             stop_requests: Vec::new(),
             after_ready_done: BTreeSet::new(),
             visible_services: BTreeMap::new(),
+            live_state: LiveState::default(),
             autoscaled: None,
             generated: GeneratedValues::default(),
             secret_versions: BTreeMap::new(),
@@ -211,6 +216,7 @@ impl Versions {
         let mut history = self.history.clone();
         history.push(self.current.clone());
         let mut changed = Self {
+            live_state: self.live_state_for(&spec),
             current: Version {
                 version,
                 instance_version,

@@ -81,6 +81,7 @@ impl Versions {
         self.secret_nonces.clear();
         self.secrets_changed_in = None;
         self.gap_before = None;
+        self.live_state = Default::default();
         self.history
             .retain(|past| caller.lists_in(past.spec.role_or(default_role)));
         for version in self.history.iter_mut().chain([&mut self.current]) {

@@ -2,6 +2,7 @@
 
 mod changes;
 mod history;
+mod live_state;
 mod spec;
 mod status;
 mod verdict;
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::changes::*;
 pub use self::history::*;
+pub use self::live_state::*;
 pub use self::spec::*;
 pub use self::status::*;
 

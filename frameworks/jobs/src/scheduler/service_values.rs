@@ -166,8 +166,19 @@ impl Service {
         if reference.is_generated {
             return Ok(self.generated[name].clone());
         }
-        let (name, part) = name.split_once('.').unwrap_or((name, ""));
-        let addresses = Vec::from_iter(self.status.ready().filter_map(|instance| {
+        let status = &self.status;
+        let (name, suffix) = name.split_once('.').unwrap_or((name, ""));
+        let part = suffix.trim_start_matches("primary").trim_start_matches('.');
+        let is_list = matches!(suffix, "" | "all");
+        let needs_primary = suffix.starts_with("primary") || !is_list && status.spec.members.primary;
+
+        let mut ready = Vec::from_iter(
+            status
+                .ready()
+                .filter(|instance| !needs_primary || Some(instance.index) == status.primary),
+        );
+        ready.sort_by_key(|instance| Some(instance.index) != status.primary);
+        let addresses = Vec::from_iter(ready.iter().filter_map(|instance| {
             let port = instance.ports.iter().find(|port| port.name == name)?;
             Some(match part {
                 "host" => instance.host_for_endpoints(),
@@ -176,8 +187,10 @@ impl Service {
             })
         }));
         match addresses.first() {
+            None if needs_primary => Err("it reports no ready primary".to_owned()),
             None => Err("it has no ready instance".to_owned()),
-            Some(_) if part.is_empty() => Ok(addresses.join(",")),
+            Some(_) if status.initializing => Err("its first after_ready steps have not succeeded yet".to_owned()),
+            Some(_) if is_list => Ok(addresses.join(",")),
             Some(first) => Ok(first.clone()),
         }
     }
@@ -244,4 +257,32 @@ async fn find_scheduler(operator: &mut OperatorClient, role: &str) -> Result<Fra
     let chosen = frameworks.into_iter().min_by_key(serves_all);
     let id = chosen.and_then(|framework| framework.framework_info.id);
     id.ok_or_else(|| format!("no scheduler named `{FRAMEWORK}` serves the role {role}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::spec::references::find;
+
+    #[test]
+    fn an_address_is_that_of_the_ready_primary_of_an_initialized_service() {
+        let instance = |index: u16| json!({"index": index, "ready": true, "host": format!("h{index}"), "ports": [{"name": "sql", "port": 50 + index}]});
+        let spec = json!({"ports": [{"name": "sql"}], "members": {"primary": true}});
+        let status = json!({"spec": spec, "primary": 1, "instances": [instance(0), instance(1)]});
+        let mut service = Service {
+            status: ServiceStatus::from_value(status).unwrap(),
+            generated: BTreeMap::new(),
+        };
+        let values = |service: &Service| {
+            let text = "{{service.db.sql.primary}} {{service.db.sql.primary.port}} {{service.db.sql.host}} {{service.db.sql.all}}";
+            Vec::from_iter(find(text).filter_map(|reference| service.value(&reference).ok()))
+        };
+        assert_eq!(values(&service), ["h1:51", "51", "h1", "h1:51,h0:50"]);
+        service.status.instances[1].ready = false;
+        assert_eq!(values(&service), ["h0:50"]);
+        service.status.initializing = true;
+        assert!(values(&service).is_empty());
+    }
 }

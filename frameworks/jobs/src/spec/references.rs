@@ -15,7 +15,7 @@ const PREFIX: &str = "service.";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reference {
     pub(crate) service: String,
-    /// The name of a port, optionally with `.host` or `.port`, or that of a generated value.
+    /// The name of a port, optionally with a suffix such as `.host`, or that of a generated value.
     pub(crate) name: String,
     pub(crate) is_generated: bool,
 }
@@ -58,9 +58,12 @@ impl Reference {
         let generated = rest.strip_prefix("generated.");
         let name = generated.unwrap_or(rest);
         let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-        let has_known_part = name
-            .split_once('.')
-            .is_none_or(|(_, part)| matches!(part, "host" | "port"));
+        let has_known_part = name.split_once('.').is_none_or(|(_, part)| {
+            matches!(
+                part,
+                "host" | "port" | "all" | "primary" | "primary.host" | "primary.port"
+            )
+        });
         (is_name && (generated.is_some() || has_known_part) && check_label("", service).is_ok()).then(|| Self {
             service: service.to_owned(),
             name: name.to_owned(),
@@ -83,7 +86,7 @@ pub(crate) fn check(field: &str, text: &str, is_public: bool) -> Result<(), Reje
         let Piece::Placeholder(name) = piece else { continue };
         let accepted = match Reference::parse(name) {
             None => {
-                "{{service.NAME.PORT}}, also with .host or .port, {{service.NAME.generated.KEY}}, or {{{{service. for the text {{service."
+                "{{service.NAME.PORT}}, also with .all, .primary, .host or .port, {{service.NAME.generated.KEY}}, or {{{{service. for the text {{service."
             }
             Some(reference) if reference.is_generated && is_public => {
                 "generated values in `env` and `files`, because the web UI and `ps` show a command"

@@ -62,6 +62,9 @@ pub struct Entry {
     /// True if DNS also has records for the instances that are not ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub publish_unready: bool,
+    /// The index of the instance that takes writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<u32>,
     /// Its instances, ordered by [`InstanceEntry::index`].
     pub instances: Vec<InstanceEntry>,
     /// The distinct IP addresses of the instances.
@@ -291,6 +294,7 @@ impl Entry {
             labels: status.spec.labels.clone(),
             ports: status.spec.ports.iter().map(|port| port.name.clone()).collect(),
             publish_unready: publishes_unready(status),
+            primary: status.primary,
             instances: discovered
                 .iter()
                 .map(|(instance, cached)| InstanceEntry::new(instance, cached))
@@ -338,6 +342,7 @@ impl Entry {
             && self.original.as_ref().map(|(filtered, _)| filtered) == filtered
             && original.claimed == status.claimed
             && self.role == status.role
+            && self.primary == status.primary
             && self.publish_unready == publishes_unready(status)
             && original.labels == status.spec.labels
             && self.ports.iter().eq(names())

@@ -5,7 +5,7 @@
 //! | `DOMAIN` | SOA, NS |
 //! | `ns.DOMAIN` | A, AAAA: this server |
 //! | `SERVICE.GROUP.DOMAIN` | A, AAAA: the hosts of the instances |
-//! | `N.SERVICE.GROUP.DOMAIN` | A, AAAA: the host of one instance |
+//! | `N.SERVICE.GROUP.DOMAIN` | A, AAAA: the host of one instance. `N` is its index, or `primary` |
 //! | `_PORT._tcp.SERVICE.GROUP.DOMAIN`, `_PORT._tcp.N.SERVICE.GROUP.DOMAIN` | SRV: port and host of the instances, or of one; the same with `_udp` |
 //!
 //! `GROUP` is the service's role in reverse order (`eng/web` becomes `web.eng`), or `default` for `*`.
@@ -228,9 +228,12 @@ fn service_records<'a>(id: &'a str, entry: &'a Entry, rest: &[&str]) -> Option<V
     }
 }
 
-/// Finds an instance by its index in canonical decimal form.
+/// Finds an instance by its index in canonical decimal form, or by the label `primary`.
 fn find_instance<'a>(entry: &'a Entry, index: &str) -> Option<&'a InstanceEntry> {
-    let number = index.parse::<u32>().ok().filter(|number| number.to_string() == index)?;
+    let number = match index {
+        "primary" => entry.primary?,
+        _ => index.parse::<u32>().ok().filter(|number| number.to_string() == index)?,
+    };
     let position = entry
         .instances
         .binary_search_by_key(&number, |instance| instance.index)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proffer_control_api::openapi::Description;
 use proffer_control_api::services::{
     Accepted, ClaimsChanged, Comparison, History, InstanceAccepted, Linked, ListedClaim, Preview, ServiceStatus, Spec,
-    StoredSpec,
+    StateChange, StoredSpec,
 };
 use schemars::JsonSchema;
 use serde_json::{Map, Value};
@@ -94,6 +94,8 @@ fn the_description_is_current() {
     api.route("GET /v1/services/{id}/locks/{holder}", "check_lock", "Checks that a lock could be taken")
         .required::<String>("action").optional::<bool>("exclusive").returns_nothing(204);
     api.route("DELETE /v1/services/{id}/locks/{holder}", "release_lock", "Releases a lock").returns_nothing(204);
+    api.route("POST /v1/services/{id}/state", "change_live_state", "Records a promotion, a detachment or a backup")
+        .body::<StateChange>().returns_nothing(204);
     api.route("GET /v1/claims", "list_claims", "Lists grants and claims").returns::<Vec<ListedClaim>>(200);
     api.route("DELETE /v1/claims/{kind}/{value}", "release_claim", "Releases a claim").returns::<ClaimsChanged>(200);
     api.route("PUT /v1/grants/{kind}/{value}", "grant_claim", "Restricts a claim to a role")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{AddressPart, InstanceContext, Placeholder, References, SERVICE_ADDRESSES_MAX, ServicePort, service_port};
+use super::{AddressPart, InstanceContext, Placeholder, References, SERVICE_ADDRESSES_MAX, ServicePort};
 
 /// A placeholder that expands to addresses. Its text is the key under which a launch stores them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,17 @@ pub enum AddressSource {
 impl fmt::Display for AddressSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Service(ServicePort { service, port }) => write!(f, "service.{service}.{port}"),
+            Self::Service(ServicePort {
+                service,
+                port,
+                is_primary,
+            }) => {
+                write!(
+                    f,
+                    "service.{service}.{port}{}",
+                    if *is_primary { ".primary" } else { "" }
+                )
+            }
             Self::Peers(port) => write!(f, "peers.{port}"),
         }
     }
@@ -50,9 +60,7 @@ impl References {
     pub(super) fn hold(&mut self, placeholder: &Placeholder<'_>) {
         let (source, part) = match placeholder {
             Placeholder::Peers(port) => (AddressSource::Peers((*port).to_owned()), AddressPart::List),
-            Placeholder::Address { service, port, part } => {
-                (AddressSource::Service(service_port(service, port)), *part)
-            }
+            Placeholder::Address { named, part } => (AddressSource::Service(named.clone()), *part),
             _ => return,
         };
         let used = match part {

@@ -160,6 +160,9 @@ pub struct ReadinessGates {
     /// True if the readiness command can pass with a warning.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub warnings: bool,
+    /// True if the readiness command can pass as the primary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub primary: bool,
 }
 
 impl ReadinessGates {
@@ -168,6 +171,7 @@ impl ReadinessGates {
             health: spec.health.is_some(),
             readiness: spec.readiness.is_some(),
             warnings: spec.readiness.as_ref().is_some_and(|check| check.warnings),
+            primary: spec.reports_primary(),
         }
     }
 

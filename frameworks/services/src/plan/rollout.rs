@@ -46,8 +46,8 @@ pub struct Rollout {
     pub canary: Option<Canary>,
     /// The observation period of the new version; `None` if none is needed, as for the last stable version.
     pub min_ready: Option<MinReady>,
-    /// The reason why the version failed its observation period. [`Rollout::evaluate`] takes it and fails the update.
-    failure: Option<String>,
+    /// The reason why the version failed its observation or its gate. [`Rollout::evaluate`] takes it and fails the update.
+    pub(super) failure: Option<String>,
     suspect: SuspectAgent,
     /// True if the canary replaces old instances, because it has found no room beside them.
     pub(super) is_canary_in_place: bool,

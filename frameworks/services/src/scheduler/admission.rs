@@ -203,7 +203,7 @@ impl Services {
     /// Finds a placeholder whose service or port does not exist.
     fn unknown_reference(&self, after: &Versions, companions: &[String]) -> Option<Rejection> {
         let spec = &after.current.spec;
-        let exists = |ServicePort { service, port }: &ServicePort| {
+        let exists = |ServicePort { service, port, .. }: &ServicePort| {
             self.versions.get(service).is_some_and(|target| {
                 let role = target.current.spec.role_or(self.roles.own());
                 let is_linked = after.visible_services.get(service).is_some_and(|linked| linked == role);
@@ -211,7 +211,7 @@ impl Services {
             })
         };
         let mut references = spec.references().services.into_iter();
-        let ServicePort { service, port } =
+        let ServicePort { service, port, .. } =
             references.find(|named| !companions.contains(&named.service) && !exists(named))?;
         Some(Rejection::new(
             format!("{{{{service.{service}.{port}}}}}"),

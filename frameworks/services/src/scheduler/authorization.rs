@@ -37,12 +37,16 @@ impl Services {
     /// Checks that the caller may change or remove an existing service. A service that the caller may not list is
     /// reported as unknown.
     pub(super) fn require_run(&self, caller: &Caller, id: &str) -> Result<(), RequestError> {
+        self.require(caller, Right::Run, id)
+    }
+
+    pub(super) fn require(&self, caller: &Caller, right: Right, id: &str) -> Result<(), RequestError> {
         let role = self
             .owner(id)
             .filter(|role| self.versions.contains_key(id) && caller.lists_in(role));
         let role = role.ok_or_else(|| unknown_service(id))?;
         caller.record_change(id, role);
-        Ok(caller.require(Right::Run, role)?)
+        Ok(caller.require(right, role)?)
     }
 
     /// Authorizes a change. Returns the change with its defaults filled in, and the service's stored versions, if it

@@ -211,6 +211,9 @@ impl Services {
         let (Some(versions), Some(service)) = (self.versions.get(id), self.plan.services().get(id)) else {
             return false;
         };
+        if versions.revert_ignores_roles() {
+            return false;
+        }
         // Only a failed move between roles is undone. A later update must not put the service into a role that its
         // author may lack.
         let role = |version: Option<&Version>| version.map(|version| version.spec.role_or(self.roles.own()).to_owned());

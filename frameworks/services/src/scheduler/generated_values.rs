@@ -39,6 +39,7 @@ impl Services {
         names.extend(self.agent_addresses.get(&launch.agent.agent_id).cloned());
         if let Some(domain) = &self.dns_domain {
             let name = service_name(&service.spec.id, self.role_of(service), domain);
+            names.push(format!("primary.{name}"));
             names.extend([format!("{}.{name}", launch.instance.index), name]);
         }
         Subject {

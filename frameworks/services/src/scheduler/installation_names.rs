@@ -36,9 +36,12 @@ pub(crate) fn installation_of(spec: &ServiceSpec) -> Option<&str> {
     (rest.is_empty() || rest.starts_with('-')).then_some(name)
 }
 
-/// Rejects a rollback that changes the options of a replicated installation. They include live state, such as which
-/// server is the primary.
+/// Rejects a rollback that changes the options of a replicated installation. They may say which server is the primary,
+/// unless both versions leave that to the live state.
 pub(super) fn check_installation_rollback(current: &ServiceSpec, restored: &ServiceSpec) -> Result<(), Rejection> {
+    if current.reports_primary() && restored.reports_primary() {
+        return Ok(());
+    }
     let is_replicated = current.is_stateful() && current.instances > 1;
     let changes_options = current.annotations.get(LABEL) != restored.annotations.get(LABEL);
     let Some(name) = installation_of(current).filter(|_| is_replicated && changes_options) else {

@@ -78,6 +78,9 @@ impl Services {
             stop_requests: requests.clone(),
             ..stored.clone()
         };
+        if matches!(change, InstanceChange::Reset { .. }) && service.spec.reports_primary() {
+            updated.live_state.primary = Some(updated.base);
+        }
         if change == InstanceChange::CancelReplace {
             let cancelled = Verdict::new(ChangeState::Superseded, "the replacement was cancelled");
             updated.decide_changes(|subject| (subject.index() == Some(index)).then(|| cancelled.clone()));

@@ -224,6 +224,11 @@ impl Services {
         {
             spec.to_mut().env.insert("QUORUM_LOST".to_owned(), "true".to_owned());
         }
+        if let Some(primary) = self.primary_of(service).filter(|_| service.spec.reports_primary()) {
+            spec.to_mut()
+                .env
+                .insert("PRIMARY_INDEX".to_owned(), primary.to_string());
+        }
         let spec = &*spec;
         let launches: Vec<_> = decisions
             .into_iter()

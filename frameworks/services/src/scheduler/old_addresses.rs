@@ -6,9 +6,11 @@
 //! reported if that restart would change its own address and so, through a cycle of references, outdate it again.
 //!
 //! With `{{service.NAME.PORT.all}}` an instance is also outdated if its list differs from the complete current one.
+//! For an instance that takes one address of a service with a primary, only that of the primary is valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_proto::internal::address;
 use proffer_sdk::Context;
 
 use super::references::address_of;
@@ -77,7 +79,7 @@ impl Services {
         unrecorded: &mut BTreeMap<String, Launch>,
     ) -> OldAddresses {
         let mut found = OldAddresses::new();
-        let Some(valid) = self.valid_addresses(service, source) else {
+        let Some(valid) = self.valid_addresses(service, source, used) else {
             return found;
         };
         let valid: BTreeSet<&str> = valid.iter().map(|address| used.part_of(address)).collect();
@@ -99,7 +101,8 @@ impl Services {
             };
             let has_valid = held.iter().any(|address| valid.contains(used.part_of(address)));
             let old_address = match &complete {
-                Some(complete) => (held != complete).then(|| held.join(",")),
+                // A promotion changes only the order.
+                Some(complete) => (BTreeSet::from_iter(held) != BTreeSet::from_iter(complete)).then(|| held.join(",")),
                 None => held.first().filter(|_| !has_valid).cloned(),
             };
             if let Some(address) = old_address {
@@ -118,7 +121,7 @@ impl Services {
     }
 
     /// The valid addresses of a source. Returns `None` if they are not known yet, or if a restart would not help.
-    fn valid_addresses(&self, service: &Service, source: &AddressSource) -> Option<Vec<String>> {
+    fn valid_addresses(&self, service: &Service, source: &AddressSource, used: AddressUse) -> Option<Vec<String>> {
         let (target, port) = match source {
             AddressSource::Service(named) => (self.resolve(service, named).ok()?, &named.port),
             AddressSource::Peers(port) => {
@@ -130,6 +133,13 @@ impl Services {
                 (running.count() > 1 && !service.references().members).then_some((service, port))?
             }
         };
+        let takes_one = !matches!(used, AddressUse::List | AddressUse::All);
+        if target.spec.reports_primary()
+            && matches!(source, AddressSource::Service(named) if named.is_primary || takes_one)
+        {
+            let (host, port) = self.primary_address(target, port)?;
+            return Some(vec![address::join(&host, port)]);
+        }
         let slots = target.slots.values();
         if slots.clone().any(|slot| !slot.is_reconciled) {
             return None;
@@ -143,7 +153,7 @@ impl Services {
             Some((agent.hostname.clone(), assigned.port))
         });
         let all = on_hosts.chain(slots.filter_map(|slot| address_of(slot, port)));
-        Some(all.map(|(host, port)| format!("{host}:{port}")).collect())
+        Some(all.map(|(host, port)| address::join(&host, port)).collect())
     }
 
     /// The current list of a source, if each of its instances has an address and keeps it over restarts.
@@ -155,9 +165,9 @@ impl Services {
             .resolve(service, named)
             .ok()
             .filter(|target| keeps_addresses(target))?;
-        let addresses = self.addresses(target, &named.port);
+        let addresses = self.addresses(target, named);
         let is_complete = addresses.len() == SERVICE_ADDRESSES_MAX.min(target.desired() as usize);
-        is_complete.then(|| addresses.iter().map(|(host, port)| format!("{host}:{port}")).collect())
+        is_complete.then(|| addresses.iter().map(|(host, port)| address::join(host, port)).collect())
     }
 
     /// Returns true if a restart of `service` would in turn restart the instances behind `source`.

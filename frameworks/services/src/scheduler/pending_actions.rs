@@ -4,7 +4,7 @@
 //! A *gate* is a pre-stop check: a command that must succeed before a member is stopped.
 
 use super::Services;
-use super::task_commands::{Command, step_target};
+use super::task_commands::Command;
 use crate::catalogue::{ActionKind, PendingAction};
 use crate::plan::{InstanceId, Service, StopBlocker, StopCause};
 
@@ -65,9 +65,10 @@ impl Services {
     fn pending_step(&self, service: &Service) -> Option<PendingAction> {
         let name = &self.next_step(service).filter(|_| service.desired() > 0)?.name;
         let command = self.commands.steps.get(&service.spec.id);
-        let index = step_target(service).map(|launch| launch.instance.index);
+        let index = self.step_target(service).map(|launch| launch.instance.index);
         let state = match index {
             Some(_) => "has not succeeded yet",
+            None if service.spec.reports_primary() => "runs when the primary is ready",
             None => "runs when all instances are ready",
         };
         Some(PendingAction {

@@ -64,7 +64,7 @@ impl Services {
         };
         let addresses = references.services.iter().filter_map(|named| {
             let target = self.resolve(service, named).ok()?;
-            Some((named.clone(), self.addresses(target, &named.port)))
+            Some((named.clone(), self.addresses(target, named)))
         });
         let volume_counts = references.volumes.iter().map(|other| {
             let sets = self.plan.volume_sets().of_service(other);
@@ -94,6 +94,9 @@ impl Services {
         if target.spec.ports.iter().all(|port| port.name != named.port) {
             return Err("that service has no such port");
         }
+        if named.is_primary {
+            return self.check_primary(target, &named.port).map(|()| target);
+        }
         let has_port = |(_, slot): (u32, &Slot)| address_of(slot, &named.port).is_some();
         match target.serving() > 0 && serving(target).any(has_port) {
             true => Ok(target),
@@ -101,8 +104,43 @@ impl Services {
         }
     }
 
+    fn check_primary(&self, target: &Service, port: &str) -> Result<(), &'static str> {
+        let stored = self.versions.get(&target.spec.id).ok_or(NOT_VISIBLE)?;
+        if stored.primary().is_none() && !target.spec.reports_primary() {
+            return Err(
+                "that service reports no primary; an older installation needs `proffer package upgrade NAME --from PACKAGE`",
+            );
+        }
+        self.primary_address(target, port)
+            .ok_or("that service has no ready primary")?;
+        if stored.is_initializing() {
+            return Err("its first after_ready steps have not succeeded yet");
+        }
+        Ok(())
+    }
+
+    /// The address of the primary, while that is ready.
+    pub(super) fn primary_address(&self, target: &Service, port: &str) -> Option<(String, u16)> {
+        let index = self.primary_of(target)?;
+        address_of(
+            target.slots.get(&index).filter(|slot| target.serves(index, slot))?,
+            port,
+        )
+    }
+
+    /// The addresses behind a placeholder. That of a ready primary comes first.
+    pub(super) fn addresses(&self, target: &Service, named: &ServicePort) -> Vec<(String, u16)> {
+        let primary = self.primary_address(target, &named.port);
+        if named.is_primary {
+            return Vec::from_iter(primary);
+        }
+        let mut all = self.instance_addresses(target, &named.port);
+        all.sort_by_key(|address| Some(address) != primary.as_ref());
+        all
+    }
+
     /// The addresses of all instances if `target` keeps their addresses over restarts, otherwise of the ready ones.
-    pub(super) fn addresses(&self, target: &Service, port: &str) -> Vec<(String, u16)> {
+    fn instance_addresses(&self, target: &Service, port: &str) -> Vec<(String, u16)> {
         if !target.has_stable_identity() {
             let ready = serving(target).filter_map(|(_, slot)| address_of(slot, port));
             return ready.take(SERVICE_ADDRESSES_MAX).collect();
@@ -144,7 +182,7 @@ impl Services {
             return;
         };
         let address = self.missing_address(service).map(|(named, reason)| {
-            let ServicePort { service, port } = named;
+            let ServicePort { service, port, .. } = named;
             let link = format!(
                 "; for one of another role, run `proffer service link {} {service}`",
                 status.spec.id

@@ -29,6 +29,9 @@ const STEP_BACKOFF_MAX: Millis = 60_000;
 /// The size limit of the output that is kept of a failed attempt.
 const OUTPUT_BYTES_MAX: usize = 1024;
 
+/// The start of a line with which a failed gate rejects an update. The rest is the reason, and needs no `read`.
+const REJECTION_PREFIX: &str = "proffer-reject: ";
+
 /// The commands that have not succeeded yet, by service.
 #[derive(Debug, Default)]
 pub(super) struct TaskCommands {
@@ -142,14 +145,15 @@ impl Services {
                 let launch = service.slots.get(&gate.index).and_then(|slot| slot.task.as_ref());
                 if let Some((launch, template)) = launch.zip(members.gate.as_ref()).filter(|_| command.is_due(now)) {
                     let attempt = format!("gate/{}", uuid::Uuid::new_v4().simple());
-                    command.attempt = self.attempt(service, launch, attempt, template, members.gate_timeout_seconds);
+                    let line = format!("export STOP_CAUSE={}; {template}", serde_json::json!(gate.cause));
+                    command.attempt = self.attempt(service, launch, attempt, &line, members.gate_timeout_seconds);
                 }
                 has_failed |= command.poll(context, now, service);
                 commands.gates.insert(id.clone(), command);
             }
             if let Some(step) = self.next_step(service) {
                 let mut command = Command::resume(previous.steps.remove(id), step.clone(), STEP_BACKOFF_MAX);
-                if let Some(launch) = step_target(service).filter(|_| command.is_due(now)) {
+                if let Some(launch) = self.step_target(service).filter(|_| command.is_due(now)) {
                     let attempt = step_attempt_id(step, command.failures);
                     command.attempt = self.attempt(service, launch, attempt, &step.command, step.timeout_seconds);
                 }
@@ -184,6 +188,19 @@ impl Services {
         })
     }
 
+    /// The task in which `after_ready` steps run, once it is ready with the current version. That is the primary, or else
+    /// the first one when all are ready.
+    pub(super) fn step_target<'a>(&self, service: &'a Service) -> Option<&'a Launch> {
+        if !service.spec.reports_primary() {
+            return service.first_when_all_ready()?.task.as_ref();
+        }
+        let primary = self.primary_of(service).filter(|index| service.is_available(*index))?;
+        service.slots[&primary]
+            .task
+            .as_ref()
+            .filter(|task| task.version == service.instance_version)
+    }
+
     /// Handles the result of an attempt.
     pub(super) async fn on_command_result(
         &mut self,
@@ -205,6 +222,15 @@ impl Services {
             (Some(gate), _, Err(Failure { error, output })) => {
                 tracing::debug!(task_id, error, "gate failed");
                 gate.fail(now, error, &output);
+                let kept = gate.last_failure.as_ref().map_or("", |failure| &failure.output);
+                if let Some(reason) = kept.lines().find_map(|line| line.strip_prefix(REJECTION_PREFIX)) {
+                    let rejection = Input::GateRejected {
+                        service,
+                        serial: gate.key,
+                        reason: reason.to_owned(),
+                    };
+                    self.step(context, rejection);
+                }
             }
             (_, Some(step), Ok(())) => {
                 let name = step.key.name.clone();
@@ -221,6 +247,7 @@ impl Services {
             (None, None, _) => return,
         }
         self.run_commands(context);
+        self.update_address_waits(context);
         self.publish_and_arm_timer(context);
     }
 
@@ -246,11 +273,6 @@ impl Services {
             }
         }
     }
-}
-
-/// The task in which `after_ready` steps run: the first one, once all instances are ready with the current version.
-pub(super) fn step_target(service: &Service) -> Option<&Launch> {
-    service.first_when_all_ready()?.task.as_ref()
 }
 
 /// The id of an attempt of a step. The next scheduler derives the same ids, so that after a failover the agent reports

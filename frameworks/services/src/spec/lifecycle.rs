@@ -7,10 +7,10 @@ use proffer_proto::lifecycle::parse_signal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::ServiceSpec;
 use super::fields::{FieldReader, describe_value};
 use super::problems::Problems;
 use super::values::{check_count, check_label, check_range, check_text, check_unique};
+use super::{Probe, ServiceSpec};
 
 /// The maximum number of `after_ready` steps.
 pub const AFTER_READY_MAX: usize = 16;
@@ -32,6 +32,9 @@ pub struct MembersPolicy {
     /// The number of members, from the first, that vote in the quorum. By default all do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<u32>,
+    /// True if one member is the primary, and its readiness command reports that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub primary: bool,
 }
 
 /// The order in which members start.
@@ -82,6 +85,7 @@ impl Default for MembersPolicy {
             gate_timeout_seconds: 30.0,
             publish_unready: false,
             voters: None,
+            primary: false,
         }
     }
 }
@@ -95,6 +99,7 @@ impl MembersPolicy {
             gate_timeout_seconds: fields.seconds("gate_timeout_seconds", Self::default().gate_timeout_seconds),
             publish_unready: fields.optional("publish_unready", "true or false").unwrap_or_default(),
             voters: fields.optional("voters", "a non-negative integer"),
+            primary: fields.optional("primary", "true or false").unwrap_or_default(),
         };
         fields.finish(policy)
     }
@@ -140,6 +145,10 @@ fn unknown_signal(field: &str, value: &Value) -> Rejection {
 }
 
 impl ServiceSpec {
+    pub(crate) fn reports_primary(&self) -> bool {
+        self.members.as_ref().is_some_and(|members| members.primary)
+    }
+
     pub(super) fn validate_lifecycle(&self) -> Problems {
         let mut problems = Problems::default();
         if let Some(name) = self.stop_signal.as_deref().filter(|name| parse_signal(name).is_none()) {
@@ -154,6 +163,11 @@ impl ServiceSpec {
         }
         if let Some(members) = &self.members {
             problems.push(members.validate().within("members"));
+        }
+        let probe = self.readiness.as_ref().map(|check| &check.probe);
+        if self.reports_primary() && !matches!(probe, Some(Probe::Command(_))) {
+            let accepted = "false, or a readiness `command` that exits with 197 in the primary";
+            problems.push(Rejection::new("members.primary", "has no effect", accepted));
         }
         problems.push(check_count("after_ready", self.after_ready.len(), AFTER_READY_MAX));
         let mut names = BTreeSet::new();

@@ -109,6 +109,7 @@ async fn a_stored_ca_certifies_an_instance_under_the_names_of_its_present_agent(
         "-verify_hostname localhost -verify_ip 127.0.0.1",
         "-verify_hostname db.default.proffer",
         "-verify_hostname 0.db.default.proffer",
+        "-verify_hostname primary.db.default.proffer",
         // The years 1970 and 2100.
         "-attime 1",
         "-attime 4102444800",

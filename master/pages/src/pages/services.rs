@@ -69,6 +69,7 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
         Stat::new("Version", count(service.number("version")), version),
         Stat::new("Replaced", count(service.number("restarts")), "instances so far"),
     ];
+    stats.extend(view.extras.service.iter().flat_map(|status| live_stats(view, status)));
     stats.extend(usage_stats(view, service));
     let mut sections = vec![Section::new("figures", "", Body::Stats(stats))];
     let listed = service.instances.len() as u64;
@@ -96,6 +97,24 @@ pub(super) fn detail(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     }
     let heading = workloads::heading(view, service, Link::new("Services", "/ui/services"), actions);
     PageContent::new(heading, sections).into()
+}
+
+/// Returns the primary and the last backup, if the service has them.
+fn live_stats(view: &View<'_>, status: &ServiceStatus) -> Vec<Stat> {
+    let state = &status.live_state;
+    let primary = status
+        .instances
+        .iter()
+        .find(|instance| Some(instance.index) == state.primary);
+    let primary = primary.map(|instance| Stat::new("Primary", name(&status.name_of(instance)), name(&instance.host)));
+    let backup = state.last_backup.as_ref().map(|backup| {
+        Stat::new(
+            "Last backup",
+            clock(backup.at_ms.cast_signed(), view.now),
+            name(&backup.id),
+        )
+    });
+    primary.into_iter().chain(backup).collect()
 }
 
 /// Returns the latest sample of each measured task, by framework id and task id.

@@ -30,6 +30,13 @@ pub struct Outline {
     /// The kinds of the generated values, by name.
     pub generated: BTreeMap<String, Value>,
     pub autoscale: Option<Autoscale>,
+    pub members: Members,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct Members {
+    pub primary: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

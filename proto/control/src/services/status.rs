@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Spec;
+use super::{LiveState, Spec};
 use crate::changes::Verdicts;
 
 /// Milliseconds: a Unix timestamp or a duration.
@@ -70,6 +70,14 @@ pub struct ServiceStatus<S = Spec> {
     /// The postponed actions: stops, serial starts and `after_ready` steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<PendingAction>,
+    /// True until the service's first `after_ready` steps have succeeded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub initializing: bool,
+    /// The index of the instance that takes writes: the primary among members, or the only instance with volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary: Option<u32>,
+    #[serde(skip_serializing_if = "LiveState::is_empty")]
+    pub live_state: LiveState,
     #[serde(flatten)]
     pub verdicts: Verdicts,
 }

@@ -565,3 +565,53 @@ async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()>
     }
     site.stop().await
 }
+
+const PAIR_PACKAGE: &str = "
+name: db
+description: Two members
+options:
+  primary: {type: integer, default: 0}
+actions:
+  state:
+    description: fails with the live state
+    steps: ${{ fail('primary ' ~ primary ~ (' is verified' if state_verified else ' is in doubt')) }}
+";
+const PAIR: &str = "
+id: db
+command: exec sleep 1000
+instances: 2
+members: {primary: true}
+readiness: {command: exit $(cat DIR/code-$INSTANCE_INDEX), interval_seconds: 0.2}
+update: {min_ready_seconds: 0}
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_restore_does_not_revert_a_promotion() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_primary", SERVICES, "service ls").await?;
+    let wait_for_state = async |site: &Site, expected: &str| {
+        until(expected, async || {
+            let result = site.run("package run db state").await;
+            Ok(result.is_err_and(|error| error.to_string().contains(expected)))
+        })
+        .await
+    };
+    std::fs::create_dir(site.shared.join("pair"))?;
+    site.write("pair/package.yaml", PAIR_PACKAGE)?;
+    site.write("pair/db.yaml", PAIR)?;
+    site.write("code-0", "197")?;
+    site.write("code-1", "0")?;
+    site.run("package install DIR/pair --wait 30").await?;
+    wait_for_state(&site, "primary 0 is verified").await?;
+    site.run("masters backup DIR/backup").await?;
+
+    site.write("code-0", "1")?;
+    site.write("code-1", "197")?;
+    wait_for_state(&site, "primary 1 is verified").await?;
+    site.restore().await?;
+    wait_for_state(&site, "primary 1 is in doubt").await?;
+    site.write("code-0", "0")?;
+    wait_for_state(&site, "primary 1 is verified").await?;
+    site.stop().await
+}

@@ -76,6 +76,9 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         outage: None,
         retained_volumes: Vec::new(),
         pending: Vec::new(),
+        initializing: false,
+        primary: None,
+        live_state: Default::default(),
         verdicts: Default::default(),
     };
     Catalogue {

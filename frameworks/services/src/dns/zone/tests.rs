@@ -104,3 +104,27 @@ fn an_invalid_domain_error_names_the_flag() {
         "a.example"
     );
 }
+
+#[test]
+fn one_name_follows_the_ready_primary() {
+    let mut catalogue = web(&[true, true, false]);
+    let mut directory = Directory::new(6);
+    for (primary, answer) in [
+        (None, "no name"),
+        (Some(0), "10.0.0.1"),
+        (Some(1), "10.0.0.2"),
+        (Some(2), "no name"),
+    ] {
+        catalogue.services.get_mut("web").unwrap().primary = primary;
+        directory.update(&catalogue, &addresses());
+        assert_eq!(
+            said(
+                &zone("*"),
+                &directory.named,
+                "primary.web.default.proffer",
+                QueryType::A
+            ),
+            answer
+        );
+    }
+}

@@ -51,6 +51,7 @@ pub enum StopBlocker {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gate {
     pub index: u32,
+    pub cause: StopCause,
     /// Changes whenever earlier results become stale, for example because a peer lost readiness meanwhile.
     pub serial: u64,
     task_id: String,
@@ -163,6 +164,15 @@ impl Service {
     pub(in crate::plan) fn pass_gate(&mut self, serial: u64) {
         if let Some(gate) = self.stops.gate.as_mut().filter(|gate| gate.serial == serial) {
             gate.has_passed = true;
+        }
+    }
+
+    pub(in crate::plan) fn reject_update(&mut self, serial: u64, reason: &str) {
+        if self
+            .gate()
+            .is_some_and(|gate| gate.serial == serial && gate.cause == StopCause::Update)
+        {
+            self.rollout.failure = Some(format!("was rejected: {reason}"));
         }
     }
 
@@ -348,8 +358,8 @@ impl Service {
             .map(|(cause, index)| (index, cause, blocker(cause, index)))
             .collect();
         let next = queue.iter().find(|(.., blocker)| blocker.is_none());
+        let is_cleared = self.check_gate(now, next.map(|(index, cause, _)| (*index, *cause)));
         let next = next.map(|(index, ..)| *index);
-        let is_cleared = self.check_gate(now, next);
         if let Some(index) = next.filter(|_| is_cleared) {
             self.stop(index, effects);
             self.stops.was_stopping = true;
@@ -373,8 +383,9 @@ impl Service {
         Some(match () {
             () if !self.is_wanted(index) => StopCause::ScaleDown,
             () if self.stops.replacement(index).is_some() => StopCause::Replace,
-            () if self.stops.drained.contains_key(task_id) => StopCause::Drain,
+            // A gate that holds a drain must not hold the move that would end it.
             () if self.start_hold(index) == Some(StartHold::Move) => StopCause::Move,
+            () if self.stops.drained.contains_key(task_id) => StopCause::Drain,
             // A member with volumes cannot move, so it serves until its agent is drained.
             () if maintenance.is_some_and(|tasks| tasks.contains(task_id)) && !self.spec.is_stateful() => {
                 StopCause::Maintenance
@@ -426,9 +437,9 @@ impl Service {
     }
 
     /// Returns true if the next member needs no gate, or has passed it. Otherwise requests a run of the gate.
-    fn check_gate(&mut self, now: Millis, next: Option<u32>) -> bool {
+    fn check_gate(&mut self, now: Millis, next: Option<(u32, StopCause)>) -> bool {
         let previous = self.stops.gate.take();
-        let Some(index) = next else { return false };
+        let Some((index, cause)) = next else { return false };
         let has_gate = self.spec.members.as_ref().is_some_and(|members| members.gate.is_some());
         if !has_gate || self.stops.is_broken(now, index) || self.needs_list_for_quorum(index) {
             return true;
@@ -437,13 +448,16 @@ impl Service {
         let Some(task_id) = task_id(slot).filter(|_| matches!(slot.phase, Phase::Running { .. })) else {
             return false;
         };
-        self.stops.gate = match previous.filter(|gate| gate.task_id == *task_id && gate.version == self.version) {
+        let previous =
+            previous.filter(|gate| gate.task_id == *task_id && gate.version == self.version && gate.cause == cause);
+        self.stops.gate = match previous {
             Some(gate) if gate.has_passed => return true,
             Some(gate) => Some(gate),
             None => {
                 self.stops.gate_serial += 1;
                 Some(Gate {
                     index,
+                    cause,
                     serial: self.stops.gate_serial,
                     task_id: task_id.clone(),
                     version: self.version,
@@ -477,7 +491,7 @@ impl Service {
     }
 
     /// Returns true if a member is known to be ready, and is not stopping.
-    pub(super) fn is_available(&self, index: u32) -> bool {
+    pub(crate) fn is_available(&self, index: u32) -> bool {
         let slot = self.slots.get(&index);
         slot.is_some_and(|slot| slot.is_ready() && self.is_responsive(slot) && !is_stopping(slot))
     }

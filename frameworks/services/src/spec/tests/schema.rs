@@ -64,6 +64,8 @@ fn compiled() -> Value {
 /// A specification that uses the images' default commands.
 fn of_image() -> Value {
     json!({
+        "image_pull_secret": "eng/login", "capabilities": ["NET_RAW"], "rlimits": {"core": {"soft": 0, "hard": "unlimited"}},
+        "cpus": "500m", "mem": "512Mi", "kill_grace_seconds": "1m30s",
         "id": "web", "role": "eng/web", "host_user": "daemon", "image": "nginx:1", "arguments": ["x"], "sidecars": [{"name": "b", "image": "app", "arguments": ["x"]}],
     })
 }
@@ -77,7 +79,8 @@ fn side_by_side() -> Value {
 fn members() -> Value {
     json!({
         "id": "db", "command": "x", "limits": {"cpus": 2, "mem": "1GiB"}, "gpus": 1, "resources": {"licenses": 1},
-        "members": {"start": "serial", "gate": "x", "gate_timeout_seconds": 5, "publish_unready": true, "voters": 3},
+        "members": {"start": "serial", "gate": "x", "gate_timeout_seconds": 5, "publish_unready": true, "voters": 3, "primary": true},
+        "readiness": {"command": "x"},
         "stop_signal": "INT", "before_stop": "x", "after_ready": [{"name": "a", "command": "x", "timeout_seconds": 5}],
         "init": [{"name": "a", "command": "x", "once": "volume"}], "volumes": [{"persistent": {"size": "1 GB"}, "path": "data"}],
         "generated": {"id": "uuid"}, "on_secret_change": "restart", "on_address_change": "report",
@@ -154,6 +157,7 @@ const BEYOND: &[&str] = &[
     "at least `min`",
     "cannot exceed by",
     "the name of a signal",
+    "the name of a Linux capability",
     "a writable persistent volume",
 ];
 
