@@ -11,11 +11,11 @@ from cluster import ROOT, Cluster
 RELEASED = "5898703a"
 
 
-def released_package(cluster: Cluster, name: str) -> Path:
-    """Returns a directory with a built-in package as the last release had it."""
+def released_package(cluster: Cluster, name: str, release: str = RELEASED) -> Path:
+    """Returns a directory with a built-in package as a release had it."""
     directory = cluster.directory / f"released-{name}"
     directory.mkdir()
-    archive = subprocess.check_output(["git", "archive", f"{RELEASED}:frameworks/packages/builtin/{name}"], cwd=ROOT)
+    archive = subprocess.check_output(["git", "archive", f"{release}:frameworks/packages/builtin/{name}"], cwd=ROOT)
     subprocess.run(["tar", "x"], input=archive, cwd=directory, check=True)
     return directory
 

@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 from contextlib import contextmanager, suppress
+from urllib.parse import quote
 
 import pg8000.native
 import pytest
@@ -130,9 +131,7 @@ def test_a_released_installation_gets_backups_readiness_and_tls(start_site):
     released = released_package(site, "postgres")
     options = [f"--set={name}={value}" for name, value in (MEDIUM | {"home": HOME}).items()]
     site.run("package", "install", released, *options, "--wait", TIMEOUT)
-    site.run(
-        "service", "exec", "postgres", "--", "psql", "-d", "app", "-c", "create table notes as select 'old' as note"
-    )
+    Database(site).run("create table notes as select 'old' as note")
 
     package = ROOT / "frameworks/packages/builtin/postgres"
     with pytest.raises(RuntimeError, match="upgrade without `standby` first"):
@@ -193,6 +192,53 @@ def test_a_released_installation_gets_backups_readiness_and_tls(start_site):
     Database(site, tls=True).run("create table large as select generate_series(1, 500000)")
 
 
+def test_a_restore_from_a_shared_location_uses_its_own_wal(start_cluster):
+    dev = start_cluster(agents=1)
+    dev.env["PASSWORD"] = """it's "a" \\b $HOME é\n"""
+    dev.install("postgres", home=HOME, archive=True, **MEDIUM)
+    dev.install("postgres", "--name=staging", home=HOME, **SMALL)
+    with pytest.raises(RuntimeError, match="not reserved by PostgreSQL"):
+        dev.upgrade("postgres", users={"postgres": "data/shop-password"})
+    dev.follow(PAGE, "Users")
+    database = Database(dev)
+    location = dev.workspace / "backups"
+
+    def as_shop(statement):
+        address = dev.addresses("postgres", "sql")[0]
+        return database.run(statement, url=f"postgresql://shop:{quote(dev.env['PASSWORD'])}@{address}/shop")
+
+    def restore(*flags):
+        words = [dev.program, "package", "run", "postgres", "restore", "--from", location, "--set=overwrite=true"]
+        result = subprocess.run([*words, *flags], env=dev.env, capture_output=True, text=True, check=False)
+        assert result.returncode == 0, result.stderr
+        return result.stderr
+
+    as_shop("create table orders as select 1")
+    database.action("backup", "--to", location)
+    [base] = (path.name for path in location.iterdir())
+    as_shop("insert into orders values (2)")
+    database.action("archive", "--to", location)
+    Database(dev, "staging").action("backup", "--to", location)
+
+    # A restore does not bring back an old password.
+    dev.env["PASSWORD"] = "second"
+    dev.follow(PAGE, "Users")
+    assert as_shop("select count(*) from orders") == "2"
+    printed = restore("--backup", base)
+    assert "warning: this leaves out" in printed
+    assert "add --set time=latest" in printed
+    assert as_shop("select count(*) from orders") == "1"
+    for flags in [[], ["--backup", base, "--set=time=latest"]]:
+        as_shop("truncate orders")
+        printed = restore(*flags)
+        assert "warning" not in printed
+        assert as_shop("select count(*) from orders") == "2"
+
+    assert "run the action `backup` now" in printed
+    database.action("backup", "--to", location)
+    database.action("archive", "--to", location)
+
+
 def test_postgres_survives_the_loss_of_each_host_and_of_all(start_site):
     site = start_site(agents=4, images=[STAND_IN, EXPORTER])
     site.install("postgres", tls=True, metrics=True, archive=True, **MEDIUM)
@@ -204,7 +250,7 @@ def test_postgres_survives_the_loss_of_each_host_and_of_all(start_site):
     rarely = {
         "0 3 * * *": "0 3 29 2 *",
         "* * * * *": "0 4 29 2 *",
-        "--credential": f"--proffer {site.program} --credential",
+        "--schedule": f"--proffer {site.program} --schedule",
     }
     site.follow(BACKUPS, "Schedule both", rarely)
 
@@ -352,16 +398,114 @@ def test_a_promotion_fences_the_old_primary(start_site):
         assert database.run("select pg_is_in_recovery()", url=database.of_instance(0)) == "t"
         database.check(writer, "the old primary returns")
 
-    site.run("package", "upgrade", "postgres", "--set=primary=0")
-    site.run(*await_remedies(site, "postgres.1 is the primary")[0], "--wait", TIMEOUT)
-    site.run("package", "remove", "postgres", "--wait", TIMEOUT)
-    options = [f"--set={name}={value}" for name, value in MEDIUM.items()]
-    options += ["--set=home=/opt/postgresql-17", "--set=standby=true"]
-    site.run("package", "install", PACKAGES / "postgres", *options)
-    for remedy in await_remedies(site, "if postgres.1 was the last primary"):
-        site.run(*remedy)
-    site.wait_ready("postgres", 2)
+    # The servers find their roles without a record.
+    assert "--set primary=1" in site.run("package", "remove", "postgres", "--wait", TIMEOUT)
+    site.install("postgres", home="/opt/postgresql-17", standby=True, **MEDIUM)
+    database.wait_for_reason("the primary is postgres.1")
     assert database.run("select count(*) from shops") == "3"
+
+
+def tasks(site):
+    return [instance.task for instance in site.instances("postgres")]
+
+
+def test_a_single_server_stops_for_neither_a_typo_nor_a_drain(start_site):
+    site = start_site(agents=1)
+    site.install("postgres", home=HOME, **SMALL)
+    [server] = site.instances("postgres")
+    for name, value, reason in [
+        ("work_mem", "8mb", 'invalid value for parameter "work_mem"'),
+        ("wrok_mem", "8MB", "unrecognized configuration parameter"),
+        ("shared_preload_libraries", "missing", "could not access file"),
+        ("wal_level", "minimal", "WAL streaming"),
+    ]:
+        with pytest.raises(RuntimeError, match=f"was rejected: {reason}"):
+            site.upgrade("postgres", settings={name: value})
+
+    site.operator("agents", "drain", server.host, "--no-wait")
+    [remedy] = await_remedies(site, "has no standby")
+    assert tasks(site) == [server.task]
+    site.operator(*remedy[:-1], 3)
+    site.operator("agents", "reactivate", server.host)
+    site.wait_ready("postgres", 1, without=server.task)
+    assert Database(site).run("show work_mem") == "4MB"
+
+
+def test_clients_follow_the_primary_through_an_upgrade_rollbacks_and_drains(start_site):
+    site = start_site(agents=3)
+    options = [f"--set={name}={value}" for name, value in (MEDIUM | {"home": HOME, "standby": "true"}).items()]
+    site.run("package", "install", released_package(site, "postgres", "70313d35"), *options, "--wait", TIMEOUT)
+    database = Database(site)
+    old = tasks(site)
+    database.action("promote", "--set=instance=1")
+    site.wait_ready("postgres", 2, without=old[0])
+    site.upgrade("postgres", "--from", ROOT / "frameworks/packages/builtin/postgres")
+    database.wait_for_reason("the primary is postgres.1")
+    with pytest.raises(RuntimeError, match="package upgrade postgres"):
+        site.run("service", "rollback", "postgres", 1)
+
+    password = site.run("service", "generated", "postgres", "password").strip()
+    env = {"URL": "postgresql://postgres@{{service.postgres.sql.primary}}/app", "PGPASSWORD": password}
+    client = {"id": "client", "argv": ["sleep", "100000"], "env": env, "update": {"min_ready_seconds": 0}}
+    site.run("service", "run", "-", "--wait", TIMEOUT, stdin=json.dumps(client))
+    write = f"""{HOME}/bin/psql "$URL" -c 'create temporary table t ()'"""
+
+    def client_writes():
+        with suppress(RuntimeError):
+            return site.run("service", "exec", "client", "--", "sh", "-c", write)
+
+    with database.writer() as writer:
+        old = tasks(site)
+        with pytest.raises(RuntimeError, match="was rejected"):
+            site.upgrade("postgres", settings={"work_mem": "8mb"})
+        assert tasks(site) == old
+        site.upgrade("postgres", settings={"work_mem": "8MB"})
+
+        first, second = (instance.host for instance in site.instances("postgres"))
+        with site.drained(second):
+            database.check(writer, "the primary's host is drained")
+            wait_for("the client to follow", client_writes)
+        site.wait_ready("postgres", 2)
+
+        site.run("service", "rollback", "postgres", "--wait", TIMEOUT)
+        assert database.run("show work_mem") == "4MB"
+        database.action("backup", "--to", site.workspace / "backups")
+        shown = site.run("package", "show", "postgres")
+        assert "the primary is postgres.0" in shown and "the last backup is" in shown
+
+        with site.drained(second):
+            database.check(writer, "the standby's host is drained")
+            site.operator("agents", "drain", first, "--grace", 3)
+        standby = database.url.replace("=read-write", "=standby")
+        wait_for("the standby", lambda: database.try_run("select 1", url=standby))
+        with pytest.raises(RuntimeError, match="may lack acknowledged writes"):
+            database.action("promote", "--set=instance=1")
+        site.operator("agents", "reactivate", first)
+        site.wait_ready("postgres", 2)
+        database.check(writer, "both return")
+
+
+def test_a_switchover_that_may_lose_something_needs_consent(start_site):
+    site = start_site(agents=2)
+    options = MEDIUM | {"home": HOME, "standby": "true", "logical": "true"}
+    site.install("postgres", **options)
+    database = Database(site)
+    database.run("select pg_create_logical_replication_slot('changes', 'pgoutput')")
+    host = site.instances("postgres")[0].host
+    site.operator("agents", "drain", host, "--no-wait")
+    site.run(*await_remedies(site, "loses the logical replication slots")[0])
+    site.operator("agents", "drain", host)
+    database.run("create table notes as select 'kept'")
+
+    # Without a record, and without the other server, only the team knows that this one has the latest data.
+    site.run("package", "remove", "postgres", "--wait", TIMEOUT)
+    site.run("package", "install", PACKAGES / "postgres", *(f"--set={name}={value}" for name, value in options.items()))
+    site.run(*await_remedies(site, "which may have newer data")[0])
+    assert database.run("table notes") == "kept"
+
+    site.operator("agents", "reactivate", host)
+    site.wait_ready("postgres", 2)
+    assert database.run("table notes", url=database.of_instance(0)) == "kept"
 
 
 def await_remedies(site, text):

@@ -1,11 +1,13 @@
 //! `proffer agents`: lists, drains, deactivates and removes agents.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use proffer_control_api::services::ServiceStatus;
+use proffer_proto::v1::master::call::Ask;
 use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
-use proffer_proto::v1::{AgentId, AgentInfo, Attribute, DrainState, TimeInfo};
+use proffer_proto::v1::{AgentId, AgentInfo, Attribute, DrainState, Task, TimeInfo};
 use proffer_sdk::operator::OperatorClient;
 pub(crate) use proffer_sdk::operator::agent_address as address;
 use serde::Serialize;
@@ -16,6 +18,9 @@ use super::{ClusterArgs, OrFail, OutputArgs, abbreviated_list, describe_ambiguit
 use crate::exit::{Failure, FailureKind};
 use crate::output::{Formatted, OptionalText, columns, optional};
 use crate::times::age;
+
+/// The interval at which a drain asks why tasks have not stopped. It prints one reason for each.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(10);
 use crate::times::format_time;
 
 #[derive(Debug, clap::Subcommand)]
@@ -168,16 +173,28 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
 async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
     // Only a hint, so an error is ignored.
     let tasks = operator.get_tasks().await.map(|tasks| tasks.tasks).unwrap_or_default();
-    let members = tasks
-        .iter()
-        .filter(|task| task.agent_id == *id && needs_ordered_drain(task));
-    if let Some(members) = abbreviated_list(members.map(|task| task.task_id.as_str())) {
+    let mut members = Vec::from_iter(
+        tasks
+            .iter()
+            .filter(|task| task.agent_id == *id && needs_ordered_drain(task)),
+    );
+    if let Some(members) = abbreviated_list(members.iter().map(|task| task.task_id.as_str())) {
         eprintln!(
             "waiting for tasks that their schedulers stop; `proffer why SERVICE` shows what they wait for, and --grace \
              sets a deadline: {members}"
         );
     }
+    let mut explained_at = Instant::now();
     loop {
+        if explained_at.elapsed() >= EXPLAIN_INTERVAL {
+            for task in std::mem::take(&mut members) {
+                match wait_reason(operator, task).await {
+                    Some(reason) => eprintln!("{}", proffer_pages::text::plain(&reason)),
+                    None => members.push(task),
+                }
+            }
+            explained_at = Instant::now();
+        }
         let agents = operator.get_agents().await.or_fail(cluster)?;
         let is_recovering = agents.recovered_agents.iter().any(|info| info.id.as_ref() == Some(id));
         let interrupted = |event: &str| format!("agent {id} {event} before it was drained");
@@ -197,6 +214,28 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
             _ => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
+}
+
+/// Asks the scheduler of a service why it has not stopped a task.
+async fn wait_reason(operator: &mut OperatorClient, task: &Task) -> Option<String> {
+    let (id, _) = task.task_id.value.split_once('.')?;
+    let request = Ask {
+        framework_id: task.framework_id.clone(),
+        method: "GET".to_owned(),
+        path: format!("/v1/services/{}", proffer_pages::text::encoded(id, "")),
+        ..Ask::default()
+    };
+    let reply = operator.ask(request, Duration::from_secs(1)).await.ok()?;
+    let service: ServiceStatus = serde_json::from_slice(reply.body()).ok()?;
+    let instance = service
+        .instances
+        .iter()
+        .find(|instance| instance.task_id.as_ref() == Some(&task.task_id.value))?;
+    Some(format!(
+        "{} waits: {}",
+        service.name_of(instance),
+        instance.pending_reason.as_ref()?
+    ))
 }
 
 pub(crate) fn registered<'a>(agents: &'a GetAgents, id: &AgentId) -> Option<&'a Agent> {

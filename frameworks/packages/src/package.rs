@@ -90,6 +90,11 @@ impl Package {
             .transpose()
     }
 
+    /// Returns true if `connect` only explains how to get a password, as in the packages of 0.1.2.
+    pub fn predates_connect(&self) -> bool {
+        self.connect.contains("proffer service generated") && !self.connect.contains("revealed")
+    }
+
     /// Reads the regular files of a directory, except hidden ones.
     pub fn read(directory: &Path) -> Result<Self, Error> {
         let unreadable = |path: &Path, cause: io::Error| Error::Read {

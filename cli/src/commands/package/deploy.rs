@@ -154,7 +154,7 @@ pub(super) async fn install(scheduler: &SchedulerArgs, args: &InstallArgs) -> Re
             deployment.name,
             deployment.package,
             deployment.overrides,
-            Some(&previous),
+            Some(existing),
         )?;
         deployment.check_effect(Some(&previous))?;
         deployment.set_role(Some(role));
@@ -184,7 +184,7 @@ pub(super) async fn upgrade(scheduler: &SchedulerArgs, args: &UpgradeArgs) -> Re
         return Err(Failure::rejected(text));
     }
     let overrides = args.overrides(previous.overrides.clone(), &package)?;
-    let mut deployment = Deployment::render(existing.name.clone(), package, overrides, Some(&previous))?;
+    let mut deployment = Deployment::render(existing.name.clone(), package, overrides, Some(&existing))?;
     deployment.check_effect(Some(&previous))?;
     deployment.set_role(Some(existing.role()));
     if args.deploy.print {
@@ -292,7 +292,7 @@ pub(super) async fn set_options(
 ) -> Result<Vec<Rollout>, Failure> {
     let previous = existing.record()?;
     let overrides = previous.overrides.clone().into_iter().chain(options).collect();
-    let mut deployment = Deployment::render(existing.name.clone(), previous.package()?, overrides, Some(&previous))?;
+    let mut deployment = Deployment::render(existing.name.clone(), previous.package()?, overrides, Some(existing))?;
     deployment.set_role(Some(existing.role()));
     confine(
         scheduler,
@@ -320,13 +320,7 @@ impl UpgradeArgs {
             return None;
         }
         let (previous, current) = (existing.record().ok()?, existing.specs(None));
-        let unchanged = Deployment::render(
-            existing.name.clone(),
-            package,
-            previous.overrides.clone(),
-            Some(&previous),
-        )
-        .ok()?;
+        let unchanged = Deployment::render(existing.name.clone(), package, previous.overrides, Some(existing)).ok()?;
         let mut requested = &privileges::of(specs, &current) - &privileges::of(&unchanged.specs, &current);
         // The stored options would decide what runs as that user.
         requested.retain(|privilege| !matches!(privilege, Privilege::HostUser(_)));
@@ -369,18 +363,19 @@ impl Deployment {
         name: String,
         package: Package,
         overrides: Overrides,
-        previous: Option<&Record>,
+        existing: Option<&Installation>,
     ) -> Result<Self, Failure> {
         let mut values = package.values(&overrides)?;
-        if let Some(previous) = previous {
-            let revision = previous.next_revision(&package, &overrides);
-            values.insert("revision".to_owned(), revision.into());
-        }
-        let before = previous
-            .map(|record| record.package()?.values(&record.overrides))
-            .transpose()?;
-        if let Some(before) = &before {
-            package.check_fixed(before, &values)?;
+        let mut before = None;
+        if let Some(existing) = existing {
+            let previous = existing.record()?;
+            values.insert(
+                "revision".to_owned(),
+                previous.next_revision(&package, &overrides).into(),
+            );
+            let installed = existing.live_values(&previous)?;
+            package.check_fixed(&installed, &values)?;
+            before = Some(installed);
         }
         let Services { mut specs, unread } = package.render(&name, &values, before.as_ref())?;
         let unmatched = package.apply_overrides(&name, &overrides, &mut specs)?;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use proffer_control_api::services::{InstanceCount, PortAssignment, ServiceStatus, State, UpdateState};
 use proffer_packages::installation::{INSTALLATION_LABEL, PACKAGE_LABEL, RECORD_ANNOTATION, Record};
-use proffer_packages::{ConnectInputs, Connection, Revealed, suggestion};
+use proffer_packages::{ConnectInputs, Connection, Package, Revealed, suggestion};
 use proffer_proto::access::Right;
 use proffer_proto::internal::address;
 use proffer_services::ServiceSpec;
@@ -115,6 +115,20 @@ impl Installation {
     /// The services that are not being removed, by id.
     pub(super) fn services(&self) -> impl Iterator<Item = (&String, &ServiceStatus)> {
         self.services.iter().filter(|(_, service)| !service.removed)
+    }
+
+    /// The size of the persistent volumes of all instances.
+    pub(super) fn volume_bytes(&self) -> u64 {
+        let mut mebibytes = 0.0;
+        for (_, service) in self.services() {
+            let volumes = service
+                .spec
+                .volumes
+                .iter()
+                .filter_map(|volume| volume.persistent.as_ref());
+            mebibytes += volumes.filter_map(|volume| volume["size"].as_f64()).sum::<f64>() * f64::from(service.wanted);
+        }
+        (mebibytes * 1024.0 * 1024.0) as u64
     }
 
     /// The services that are being removed, by id.
@@ -283,7 +297,13 @@ impl Installation {
         if record.services.iter().any(is_unplaced) {
             return Ok(None);
         }
-        let package = record.package()?;
+        let mut package = record.package()?;
+        if revealed.is_some() && package.predates_connect() {
+            let built_in = Package::built_in(&package.name)?;
+            package = built_in
+                .filter(|newer| newer.values(&record.overrides).is_ok())
+                .unwrap_or(package);
+        }
         Ok(Some(package.connect(
             &self.name,
             &package.values(&record.overrides)?,

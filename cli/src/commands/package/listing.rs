@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::installation::Installation;
 use super::schedules::{self, Schedule};
 use super::{is_path, load};
-use crate::commands::service::listing::{outdated_secrets, wait_reasons};
+use crate::commands::service::listing::{live_state, outdated_secrets, wait_reasons};
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::flags::RoleFilter;
@@ -221,7 +221,7 @@ pub(super) async fn show(
 fn show_installed(format: Format, installation: &Installation, schedules: &[Schedule]) -> Result<(), Failure> {
     let record = installation.record()?;
     let package = record.package()?;
-    let values = package.values(&record.overrides)?;
+    let values = installation.live_values(&record)?;
     let options = option_rows(&package.options, &values);
     let connect = installation.connection(None)?.map(|connection| connection.text);
     let mut overrides = record.overrides;
@@ -233,6 +233,11 @@ fn show_installed(format: Format, installation: &Installation, schedules: &[Sche
         document["actions"] = action_documents(&package);
         document["schedules"] = json!(schedules);
         document["services"] = json!(record.services);
+        document["last_backup"] = json!(
+            installation
+                .services()
+                .find_map(|(_, service)| service.live_state.last_backup.as_ref())
+        );
         document["connect"] = json!(connect);
         for (service, ports) in installation.addresses() {
             for (port, addresses) in ports {
@@ -245,6 +250,7 @@ fn show_installed(format: Format, installation: &Installation, schedules: &[Sche
     let mut lines = vec![format!("{name}: package {}, role {role}, {state}", package.name)];
     for (id, service) in installation.services() {
         lines.push(format!("service {id}: {} of {} ready", service.ready, service.wanted));
+        lines.extend(live_state(service));
         lines.extend(wait_reasons(service));
         lines.extend(outdated_secrets(service));
     }

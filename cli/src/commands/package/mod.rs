@@ -6,6 +6,7 @@ mod connect;
 mod deploy;
 mod installation;
 mod listing;
+mod live_state;
 mod observe;
 mod plan;
 mod privileges;

@@ -55,8 +55,8 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RemoveArgs) -> Result<
         output::lines([format!("{id}: removed{data}")])?;
     }
     if keeps_data && let Ok(record) = installation.record() {
-        let options = record
-            .overrides
+        let overrides = installation.live_overrides(&record).unwrap_or(record.overrides);
+        let options = overrides
             .iter()
             .map(|(key, value)| format!(" --set {}", shell_word(&format!("{key}={value}"))));
         let (role, options) = (shell_word(installation.role()), options.collect::<String>());

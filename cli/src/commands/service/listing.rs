@@ -204,6 +204,7 @@ pub(super) fn instances(output: &OutputArgs, service: &ServiceStatus) -> Result<
             .into_iter()
             .flatten()
             .collect(),
+            live_state(service),
             super::scaling::notes(service),
             wait_reasons(service),
             service.ignored_labels.clone(),
@@ -224,6 +225,19 @@ pub(super) fn instances(output: &OutputArgs, service: &ServiceStatus) -> Result<
         .iter()
         .map(|instance| InstanceRow::new(service, instance));
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
+}
+
+/// Describes the primary and the last backup.
+pub(crate) fn live_state(service: &ServiceStatus) -> Vec<String> {
+    let state = &service.live_state;
+    let primary = state
+        .primary
+        .map(|index| format!("the primary is {}.{index}", service.spec.id));
+    let backup = state
+        .last_backup
+        .as_ref()
+        .map(|backup| format!("the last backup is {}, from {}", plain(&backup.id), ago(backup.at_ms)));
+    primary.into_iter().chain(backup).collect()
 }
 
 pub(crate) fn outdated_secrets(service: &ServiceStatus) -> Option<String> {

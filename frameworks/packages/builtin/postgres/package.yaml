@@ -2,6 +2,7 @@ name: postgres
 description: PostgreSQL, with backups and an optional standby
 options:
   database: {type: string, default: app, description: database to create}
+  users: {type: map, default: {}, description: "users to create, each with a database of its name: users.NAME=ROLE/SECRET names the password"}
   port: {type: integer, default: 0, min: 0, max: 65535, description: port on the agent; 0 chooses a free one and keeps it}
   image: {type: string, default: "postgres:15.20-bookworm", description: image with the layout of the official one}
   home: {type: path, default: "", description: "directory with bin/postgres on the agents, instead of an image"}
@@ -16,8 +17,8 @@ options:
   metrics_image: {type: string, default: "quay.io/prometheuscommunity/postgres-exporter:v0.19.1", description: image of the exporter}
   metrics_program: {type: path, default: /usr/bin/prometheus-postgres-exporter, description: "the exporter on the agents, with `home`"}
   standby: {type: boolean, default: false, description: run a synchronous standby on another host}
-  primary: {type: integer, default: 0, min: 0, max: 1, description: "the instance that may start as primary; `promote` sets it"}
-  detached: {type: string, default: "", description: "slot of a standby that lacks acknowledged writes; `detach` sets it"}
+  primary: {type: integer, default: 0, min: 0, max: 1, description: "index of the primary; live state, which only a promotion changes"}
+  detached: {type: string, default: "", description: "slot of a standby that lacks acknowledged writes; live state, which `detach` sets"}
 connect: |
   {% set query = ["target_session_attrs=read-write", "connect_timeout=5"] if standby else [] %}
   {% set login = "postgres:" ~ generated(name, "password") if revealed else "postgres" %}
@@ -62,7 +63,7 @@ actions:
     description: replace all databases with a backup and the WAL after it
     backup: read
     parameters:
-      time: {type: string, default: "", description: "point in time in UTC, such as 2026-03-01T14:30:00Z; by default the last archived one"}
+      time: {type: string, default: "", description: "point in time in UTC, such as 2026-03-01T14:30:00Z, or `latest`, which is the default without --backup"}
       overwrite: {type: boolean, default: false, description: replace an installation that has user data}
     steps: |
       {% include "restore.jinja" %}
@@ -77,17 +78,21 @@ actions:
       {% endif %}
       - service: ${{ name }}
         instance: ${{ instance }}
-        command: bash postgres.sh check-promotion ${{ primary }} ${{ "force" if force else "safe" }} ${{ detached | shell }}
-      # The record comes first, so that the old primary cannot restart as one.
-      - {set: {primary: ${{ instance }}}}
+        command: bash postgres.sh check-promotion ${{ primary }} ${{ "force" if force else "safe" if state_verified else "unverified" }} ${{ detached | shell }}
       - {service: ${{ name }}, instance: ${{ instance }}, command: bash postgres.sh promote}
+      - {set: {primary: ${{ instance }}}}
   detach:
     description: let the primary accept writes without its standby
+    parameters:
+      force: {type: boolean, default: false, description: detach a standby that may have been promoted}
     steps: |
       {% if not standby %}
       ${{  fail("the installation has no standby") }}
       {% endif %}
-      - {service: ${{ name }}, instance: ${{ primary }}, command: bash postgres.sh standby-slot, output: SLOT}
+      - service: ${{ name }}
+        instance: ${{ primary }}
+        command: bash postgres.sh standby-slot ${{ "safe" if force or state_verified else "unverified" }}
+        output: SLOT
       # The record comes first, so that the standby cannot be promoted once it lacks a write.
       - {set: {detached: $SLOT}, when: SLOT}
       - {service: ${{ name }}, instance: ${{ primary }}, command: bash postgres.sh detach, when: SLOT}

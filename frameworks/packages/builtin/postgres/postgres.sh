@@ -3,13 +3,18 @@
 #
 # Once its standby streams, a primary commits only with that standby's confirmation, for as long as the standby's slot
 # exists. A promoted standby confirms nothing, which fences the old primary. The slot is dropped only by `detach`, and by
-# a standby that starts a new copy, so a standby that may lack a write cannot be promoted.
+# a standby that leaves or starts a new copy, so a standby that may lack a write cannot be promoted.
+#
+# The data directories decide which server is the primary. The scheduler's record counts only if they cannot be compared.
 set -euo pipefail
 # shellcheck source=/dev/null
 source "$MESOS_SANDBOX/common.sh"
 
 # The number of seconds without its standby after which a primary becomes read-only.
 GRACE=5
+# The exit code with which the readiness check reports the primary.
+READY_AS_PRIMARY=197
+UNVERIFIED="the servers have not been ready together since the masters were restored or the standby was set up"
 
 read -ra members <<<"${MEMBERS:-}"
 other=$((1 - INSTANCE_INDEX))
@@ -21,7 +26,12 @@ peer() {
 }
 
 is_chosen() {
-  [[ $(<primary) == "$INSTANCE_INDEX" ]]
+  [[ ${PRIMARY_INDEX:-$(<primary)} == "$INSTANCE_INDEX" || -e forced ]]
+}
+
+# Succeeds while the scheduler is about to stop this server. It expires, because a drain can be cancelled.
+is_leaving() {
+  [[ -e leaving ]] && (($(printf '%(%s)T' -1) - $(<leaving) < 30))
 }
 
 # Reports what the instance waits for, in its log and as the output of its readiness check.
@@ -36,12 +46,21 @@ peer_history() {
   peer "select rtrim(pg_read_file('lineage'), E'\n'), left(pg_walfile_name(pg_current_wal_lsn()), 8)" 2>/dev/null
 }
 
-# Succeeds if the other instance is a primary that was promoted after this one.
-is_superseded() {
+# Prints `newer` or `older` if the other instance is a primary that was promoted after or before this one.
+peer_age() {
   local lineage timeline own
   read -r lineage timeline <<<"$(peer_history)"
   own=$(pg_controldata data/postgres | sed -n "s/^Latest checkpoint's TimeLineID: *//p")
-  [[ $lineage == "$(<data/postgres/lineage)" && -n $own ]] && ((16#$timeline > own))
+  [[ $lineage == "$(<data/postgres/lineage)" && -n $own ]] || return 0
+  if ((16#$timeline > own)); then
+    echo newer
+  elif ((16#$timeline < own)); then
+    echo older
+  fi
+}
+
+is_superseded() {
+  [[ $(peer_age) == newer ]]
 }
 
 # Prints the state of this standby on the primary: `dropped`, `sync` or `async`; and the primary's position in the archive.
@@ -93,30 +112,38 @@ copy_primary() {
   sync data
 }
 
-# Returns when the data directory is that of the chosen primary, or that of a standby.
+# Succeeds if this server may start as the primary that its data directory says it is.
+may_lead() {
+  case $(peer_age) in
+    newer) return 1 ;;
+    older) return 0 ;;
+  esac
+  is_chosen || [[ $(peer "select pg_is_in_recovery()" 2>/dev/null) == t ]]
+}
+
+# Returns when the data directory is that of the primary, or that of a standby.
 join() {
-  local remedy="proffer package run $SERVICE promote --set instance=$other"
-  if is_chosen; then
-    until [[ -e data/postgres ]]; do
-      [[ $(peer_history) ]] && die "$SERVICE.$other is a primary: restarting to become its standby"
-      report "it has no data, and does not start as an empty primary; if $SERVICE.$other has the data, run \`$remedy\`"
-      sleep 2
-    done
-  elif [[ -e data/postgres/standby.signal ]]; then
+  local promote="proffer package run $SERVICE promote --set instance"
+  if [[ -e data/postgres/standby.signal ]]; then
     if [[ $(standby_state) == dropped* ]]; then copy_primary; fi
-  else
-    if [[ -e data/postgres ]]; then
-      local misnamed="; if $INSTANCE was the last primary, run \`proffer package upgrade $SERVICE --set primary=$INSTANCE_INDEX\` and \`proffer service restart $SERVICE\`"
-    fi
-    until [[ $(peer_history) ]] && { [[ ! -e data/postgres ]] || is_superseded; }; do
-      if [[ $(peer_history) ]]; then
-        report "its data is not older than that of $SERVICE.$other; to discard it, run \`proffer service replace $INSTANCE --destroy-volumes\`"
-      else
-        report "it waits for the primary, $SERVICE.$other${misnamed:-}"
-      fi
+  elif [[ ! -e data/postgres ]]; then
+    until [[ $(peer_history) ]]; do
+      report "it has no data, and does not start as an empty primary; if $SERVICE.$other is a standby, run \`$promote=$other\`"
       sleep 2
     done
     copy_primary
+  else
+    until may_lead; do
+      if is_superseded; then
+        copy_primary
+        break
+      elif [[ $(peer_history) ]]; then
+        report "its data is not older than that of $SERVICE.$other; to discard it, run \`proffer service replace $INSTANCE --destroy-volumes\`"
+      else
+        report "it waits for $SERVICE.$other, which may have newer data; if that is lost, run \`$promote=$INSTANCE_INDEX --set force=true\`"
+      fi
+      sleep 2
+    done
   fi
   rm -f waiting
 }
@@ -177,14 +204,12 @@ watch_standby() {
     last_seen=$SECONDS
     is_fenced=false
     apply_standby_settings off
-    return
-  fi
-  # Clients that list both hosts skip a read-only server, instead of waiting in a commit that cannot finish.
-  if ((SECONDS - last_seen >= GRACE)) && ! $is_fenced; then
+  elif ((SECONDS - last_seen >= GRACE)) && ! $is_fenced; then
+    # Clients that list both hosts skip a read-only server, instead of waiting in a commit that cannot finish.
     echo "the standby does not stream: the server is read-only" >&2
     apply_standby_settings on && disconnect_clients && is_fenced=true
   fi
-  if is_superseded; then die "$SERVICE.$other was promoted: restarting to become its standby"; fi
+  if [[ -z $streaming ]] && is_superseded && ! is_leaving; then die "$SERVICE.$other was promoted: restarting to become its standby"; fi
 }
 
 # One round on a standby.
@@ -193,12 +218,13 @@ watch_primary() {
   read -r state archived <<<"$(standby_state)"
   if [[ $state == dropped ]]; then
     rm -f data/promotable && sync data
-    die "the primary no longer keeps WAL for this standby: restarting to copy its data"
+    is_leaving || die "the primary no longer keeps WAL for this standby: restarting to copy its data"
   fi
-  if [[ $state == sync && ! -e data/promotable ]]; then
+  if [[ $state == sync && ! -e data/promotable ]] && ! is_leaving; then
     # Commits wait only once the checkpointer has read the setting, which a checkpoint ensures.
     [[ $catch_up ]] || catch_up=$(peer checkpoint "select pg_current_wal_flush_lsn()")
     if [[ $catch_up && $(sql "select pg_last_wal_receive_lsn() >= '$catch_up'") == t ]]; then store data/promotable ""; fi
+    if is_leaving; then rm -f data/promotable && sync data; fi
   fi
   # The archive continues after a promotion only if the standby has kept the same WAL.
   if $KEEP_WAL && [[ $archived && $archived != "$released" ]]; then
@@ -285,25 +311,28 @@ ready() {
     die "it cannot commit without its standby; if $SERVICE.$other is lost, run \`proffer package run $SERVICE detach\`"
   elif [[ $read_only == on ]]; then
     die "it is read-only: default_transaction_read_only is on"
+  else
+    if [[ ${DATABASE_USERS:-} && ! -e users-applied ]]; then bash users.sh; fi
+    if [[ ${1:-} == report-primary ]]; then exit "$READY_AS_PRIMARY"; fi
   fi
 }
 
-# Fails if the option `primary` names the standby, which would keep both servers from starting again.
-check_primary() {
-  local actual=$INSTANCE_INDEX
-  [[ $(sql "select pg_is_in_recovery()") == f ]] || actual=$other
-  ((actual == $1)) ||
-    die "$SERVICE.$actual is the primary; run \`proffer package upgrade $SERVICE --set primary=$actual\`, or switch over with the action \`promote\`"
-}
-
 check_promotion() {
-  local primary=$1 mode=$2 detached=$3 in_recovery
+  local mode=$2 detached=$3 in_recovery
+  if [[ $mode == force && -e waiting && -e data/postgres && -z $(peer_history) ]]; then
+    touch forced
+    until pg_isready -q -h "$SOCKETS" -p "$PORT_SQL"; do sleep 0.5; done
+  fi
   [[ -e waiting ]] && die "$INSTANCE cannot be promoted: $(<waiting)"
   in_recovery=$(sql "select pg_is_in_recovery()")
   if [[ $in_recovery == f ]]; then
-    ((primary == INSTANCE_INDEX)) || die "$INSTANCE is an old primary, which has not become a standby yet"
-  elif [[ $mode != force && (! -e data/promotable || $detached == "$(<data/slot)") ]]; then
+    PRIMARY_INDEX=$1 may_lead || die "$INSTANCE is an old primary, which has not become a standby yet"
+  elif [[ $mode == force ]]; then
+    return
+  elif [[ ! -e data/promotable || $detached == "$(<data/slot)" ]]; then
     die "$INSTANCE may lack acknowledged writes; wait until it is ready, or accept their loss with --set force=true"
+  elif [[ $mode == unverified && $(standby_state) != sync* ]]; then
+    die "$INSTANCE may lack acknowledged writes, because $UNVERIFIED; if it was not detached, add --set force=true"
   fi
 }
 
@@ -330,7 +359,42 @@ detach() {
 
 standby_slot() {
   [[ $(sql "select pg_is_in_recovery()") == f ]] || die "$INSTANCE is not a primary"
+  if [[ $1 == unverified && -e data/synchronous ]]; then
+    die "$SERVICE.$other may have been promoted, because $UNVERIFIED; if it was not, add --set force=true"
+  fi
   cat data/synchronous 2>/dev/null || true
+}
+
+# Lets the other server accept writes without this one, or fails with the reason why it cannot.
+hand_over() {
+  local override="to accept an outage, run \`proffer agents drain $1 --grace 60\`"
+  [[ $peer_host ]] || die "$SERVICE has no standby, so it would be down until the agent is reactivated; $override"
+  if [[ -e waiting || -e data/postgres/standby.signal ]]; then
+    [[ $(peer_history) ]] || die "the primary does not respond; $override"
+    store leaving "$(printf '%(%s)T' -1)"
+    rm -f data/promotable
+    sync data
+    drop_standby_slots peer
+  elif ! is_superseded; then
+    check_switchover
+    store leaving "$(printf '%(%s)T' -1)"
+    [[ $(peer "set statement_timeout = 0" "select pg_promote()" checkpoint) == t ]] || die "$SERVICE.$other is still being promoted"
+  fi
+  until [[ $(peer "select current_setting('synchronous_standby_names') = ''") == t ]]; do sleep 0.2; done
+}
+
+# Fails if a switchover would lose anything. Such a decision is left to the team.
+check_switchover() {
+  local promote="\`proffer package run $SERVICE promote --set instance=$other\`" kept
+  local archive="select div(restart_lsn - '0/0', bytes_per_wal_segment) as segment from pg_replication_slots, pg_control_init()
+                 where slot_name = 'proffer_archive'"
+  [[ $(sql "select true from pg_stat_replication where sync_state = 'sync'") &&
+    $(peer "select size from pg_stat_file('../promotable', true)") ]] || die "$SERVICE.$other has not caught up"
+  [[ $(sql "select count(*) from pg_replication_slots where slot_type = 'logical'") == 0 ]] ||
+    die "a switchover loses the logical replication slots; to accept that, run $promote"
+  kept=$(sql "$archive")
+  [[ -z $kept || $(peer "select segment <= $kept from ($archive) as slot") == t ]] ||
+    die "a switchover would leave a gap in the archive; run the action \`archive\`, or accept the gap with $promote"
 }
 
 "${1//-/_}" "${@:2}"

@@ -11,10 +11,16 @@ ${{    fail("with a standby, settings." ~ key ~ " must be on or remote_apply: ot
 {%   endif %}
 {% endfor %}
 {% set letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-" %}
+{% for user in users %}
+{%   if user | length > 63 or user | list | reject("in", letters) | list or user is startingwith("pg_")
+       or user in ["postgres", "public", "none", "template0", "template1"] %}
+${{    fail("users." ~ user ~ ": a name must be 1 to 63 of letters, digits, `_` and `-`, and not reserved by PostgreSQL") }}
+{%   endif %}
+{% endfor %}
 {% if not database or database | length > 63 or database | list | reject("in", letters) | list %}
 ${{  fail("option `database` must be 1 to 63 of letters, digits, `_` and `-`") }}
 {% endif %}
-{% if not standby and (primary or previous and previous.primary is defined and previous.primary) %}
+{% if not standby and (previous.primary if previous and previous.primary is defined else primary) %}
 ${{  fail("instance 1 is the primary: run `proffer package run " ~ name ~ " promote --set instance=0` before you remove the standby") }}
 {% endif %}
 {% if standby and previous and previous.standby is undefined %}
@@ -41,10 +47,16 @@ partition: keep
 {% if standby %}
 instances: 2
 constraints: [[hostname, UNIQUE]]
-members: {}
-# A copy may take long, and a rollback would undo the record of a promotion.
-update: {progress_deadline_seconds: 86400, on_failure: pause}
+# A copy may take long.
+update: {progress_deadline_seconds: 86400}
 {% endif %}
+members:
+{% if standby %}
+  primary: true
+{% endif %}
+  gate_timeout_seconds: 120
+  gate: |
+{% filter indent(4, true) %}{% include "gate.jinja" %}{% endfilter +%}
 
 generated:
   password: password
@@ -56,6 +68,7 @@ env:
   PATH: ${{ home }}/bin:/usr/local/bin:/usr/bin:/bin
 {% endif %}
   LANG: C.UTF-8
+  SERVER_DIGEST: "${{ (home or image) | digest }}"
 {% if standby %}
   PGHOST: '{{members "{host}"}}'
   PGPORT: '{{members "{port.sql}"}}'
@@ -68,6 +81,9 @@ env:
 {% endif %}
   PGUSER: postgres
   PGPASSWORD: "{{generated.password}}"
+{% if users %}
+  DATABASE_USERS: "${{ users | list | join(" ") }}"
+{% endif %}
   KEEP_WAL: "${{ "true" if archive else "false" }}"
 files:
   - path: postgresql.conf
@@ -77,18 +93,13 @@ files:
       listen_addresses = '{{bind_address}}'
       port = {{port.sql}}
       shared_buffers = ${{ mem // 4 }}MB
-{% if logical %}
-      wal_level = logical
-{% endif %}
-{% for key, value in settings | items %}
-      ${{ key }} = '${{ value | replace("\\", "\\\\") | replace("'", "''") }}'
-{% endfor %}
+{% filter indent(6, true) %}{% include "settings.jinja" %}{% endfilter +%}
       include 'instance.conf'
 {% if standby %}
       include 'standby.conf'
       proffer.with_standby = on
 {% endif %}
-  # These two are kept apart, so that a larger volume or a promotion does not restart the server. They apply at the next start.
+  # These two are kept apart, so that a change does not restart the server. They apply at the next start.
   - path: wal.conf
     on_change: ignore
     content: |
@@ -102,6 +113,10 @@ files:
   - {path: tls-certificate.pem, content: "{{generated.tls.certificate}}"}
   - {path: tls-key.pem, content: "{{generated.tls.key}}", mode: "0400"}
 {% endif %}
+{% for user, secret in users | items %}
+  - {path: password-of-${{ user }}, secret: ${{ secret }}, on_change: restart}
+{% endfor %}
+  - {path: users.sh, source: users.sh, template: false}
   - {path: common.sh, source: common.sh, template: false}
   - {path: postgres.sh, source: postgres.sh, template: false}
   - {path: backup.sh, source: backup.sh, template: false}
@@ -109,13 +124,10 @@ files:
 init:
   - {name: initdb, once: volume, command: 'bash "$MESOS_SANDBOX/postgres.sh" init'}
 command: exec bash "$MESOS_SANDBOX/postgres.sh" start
-readiness: {command: 'bash "$MESOS_SANDBOX/postgres.sh" ready', interval_seconds: 2}
+readiness: {command: 'bash "$MESOS_SANDBOX/postgres.sh" ready${{ " report-primary" if standby else "" }}', interval_seconds: 2}
 after_ready:
   - name: database-${{ database | digest }}
     command: psql -d ${{ database | shell }} -c '' || createdb -- ${{ database | shell }}
-{% if standby %}
-  - {name: primary-${{ revision }}, command: 'bash "$MESOS_SANDBOX/postgres.sh" check-primary ${{ primary }}'}
-{% endif %}
 {% if metrics %}
 sidecars:
   - name: metrics

@@ -39,6 +39,10 @@ impl<'a> Lifecycle<'a> {
             ..
         } = *self.context;
         let existing = Installation::get(client, scheduler, name, Some(role)).await?;
+        let options = existing.set_live_options(client, options).await?;
+        if options.is_empty() {
+            return Ok(());
+        }
         let rollouts = deploy::set_options(client, scheduler, &existing, options, allows_new_privileges).await?;
         let targets = rollouts.iter().filter_map(Rollout::target);
         self.versions = targets.map(|(id, version)| (id.to_owned(), version)).collect();

@@ -15,7 +15,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use proffer_packages::backup::{self, Manifest, Origin};
+use proffer_control_api::services::StateChange;
+use proffer_packages::backup::{self, Choice, Manifest, Origin};
 use proffer_packages::installation::Record;
 use proffer_packages::steps::BackupAccess;
 use proffer_packages::{Action, ActionInputs, Package, Values, suggestion};
@@ -53,6 +54,9 @@ pub(crate) struct RunArgs {
     /// Directory of this machine, or s3://BUCKET/PREFIX, to read a backup from.
     #[arg(long, value_name = "LOCATION")]
     from: Option<String>,
+    /// Installation whose backups to read, by its name or the id of one of them; by default this one, or the only one.
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with_all = ["to", "backup"])]
+    installation: Option<String>,
     /// Backup to read; by default the latest.
     #[arg(long, value_name = "ID", requires = "from")]
     backup: Option<String>,
@@ -77,7 +81,8 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RunArgs) -> Result<Exi
     let package = record.package()?;
     let action = find_action(&package, args)?;
     args.parameters(action)?;
-    let location = args.location(action)?.map(Location::open).transpose()?;
+    let open = |text| Location::open(text, installation.volume_bytes());
+    let location = args.location(action)?.map(open).transpose()?;
     #[cfg(feature = "jobs")]
     if args.schedule.is_requested() {
         schedule::submit(scheduler, args, installation.role()).await?;
@@ -135,7 +140,7 @@ async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Locatio
         selected: selected.as_ref().map(|selected| selected.id.clone()),
         is_chosen: args.backup.is_some(),
     };
-    let steps = package.steps(&args.name, &manifest.options, inputs)?;
+    let steps = package.steps(&args.name, &installation.live_values(&record)?, inputs)?;
     checks::check_installation(&installation, action, &steps)?;
     checks::check_permissions(context, action, &steps).await?;
     let sources = location.as_ref().map(|location| command::Sources {
@@ -145,6 +150,7 @@ async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Locatio
     });
     if let Some(sources) = &sources {
         checks::verify_files(sources, &installation, &steps).await?;
+        checks::warn_of_unused_backups(sources, &steps);
     }
 
     let mut runner = Runner::new(context, sources)?;
@@ -155,6 +161,19 @@ async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Locatio
     };
     if let Err(code) = runner.run(&steps, draft, &mut manifest).await {
         return Ok(ExitCode::from(code));
+    }
+    if let Some(selected) = selected.as_ref().filter(|_| action.name == "restore") {
+        installation
+            .report(
+                context.client,
+                &StateChange::Restored(selected.origin.installation.clone()),
+            )
+            .await;
+    }
+    if action.name == backup::FULL_ACTION && !manifest.files.is_empty() {
+        installation
+            .report(context.client, &StateChange::BackedUp(manifest.id.clone()))
+            .await;
     }
     if let Some(location) = target {
         let keep = args.keep.filter(|_| !manifest.files.is_empty());
@@ -175,6 +194,15 @@ async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Locatio
 impl RunArgs {
     fn parameters(&self, action: &Action) -> Result<Values, Failure> {
         Ok(action.values(&self.set.iter().cloned().collect())?)
+    }
+
+    fn choice(&self) -> Choice<'_> {
+        if let Some(id) = &self.backup {
+            return Choice::Backup(id);
+        }
+        self.installation
+            .as_deref()
+            .map_or(Choice::Latest, Choice::Installation)
     }
 
     /// Returns the location that the action needs.
@@ -273,7 +301,7 @@ async fn read_catalog(
             "{location} {problem}; `proffer package backups {word}` lists them"
         ))
     };
-    let selected = backup::select(&catalog.complete, &run.origin.package, args.backup.as_deref()).map_err(refuse)?;
+    let selected = backup::select(&catalog.complete, &run.origin, args.choice()).map_err(refuse)?;
     let later = catalog.unreadable.iter().find(|id| **id > selected.id);
     if let Some(id) = later.filter(|_| args.backup.is_none()) {
         return Err(refuse(format!(
@@ -284,6 +312,15 @@ async fn read_catalog(
         "selected the backup {} of `{}`, finished at {}",
         selected.id, selected.origin.installation, selected.finished
     );
+    // After a disaster, a schedule may have saved the new, empty installation before anyone restores the old one.
+    for other in backup::latest_of_each_installation(&catalog.complete) {
+        if other.origin != selected.origin && other.origin.has_name_of(&selected.origin) {
+            eprintln!(
+                "warning: another installation of this name has a backup of {}; --installation {} selects it",
+                other.finished, other.id
+            );
+        }
+    }
     let selected = selected.clone();
     Ok((catalog, Some(selected)))
 }
