@@ -70,6 +70,16 @@ pub(crate) fn accept_former_variable(flag: Arg) -> Arg {
     }
 }
 
+/// Makes a flag with a shared variable, such as `PROFFER_CREDENTIAL`, prefer the variable of the naming rule.
+pub(crate) fn accept_regular_variable(flag: Arg, program: &str) -> Arg {
+    let name = flag.get_long().unwrap_or_default().replace('-', "_").to_uppercase();
+    let variable = format!("PROFFER_{program}_{name}");
+    if flag.get_env().is_some() && std::env::var_os(&variable).is_some_and(|value| !value.is_empty()) {
+        return flag.env(&*variable.leak());
+    }
+    flag
+}
+
 fn normalize(name: &str) -> String {
     let alphanumeric = name.chars().filter(|c| c.is_alphanumeric());
     alphanumeric.flat_map(char::to_lowercase).collect()

@@ -118,7 +118,10 @@ pub fn with_config(command: Command) -> Command {
         .value_parser(clap::value_parser!(PathBuf))
         .display_order(0)
         .help("Settings file in TOML, with the names of these flags as keys");
-    command.mut_args(flags::accept_former_variable).arg(config)
+    command
+        .mut_args(flags::accept_former_variable)
+        .mut_args(|flag| flags::accept_regular_variable(flag, &program))
+        .arg(config)
 }
 
 /// Parses the command line of a standalone program, and exits on an error.

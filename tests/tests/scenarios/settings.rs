@@ -73,3 +73,19 @@ async fn what_an_agent_reserves_for_a_role_is_offered_to_that_role_alone() -> an
     }
     cluster.stop().await
 }
+
+#[tokio::test]
+async fn a_setting_with_a_shared_variable_also_follows_the_naming_rule() -> anyhow::Result<()> {
+    let caller = proffer_tests::Caller::new("anonymous", "127.0.0.1:1", None)?;
+    let mut command = caller.command(&["config", "show", "agent"]);
+    command
+        .env("PROFFER_AGENT_MASTER", "127.0.0.1:1")
+        .env("PROFFER_AGENT_JOIN_TOKEN", "hunter2");
+    let output = command.output().await?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(
+        text.contains("PROFFER_AGENT_JOIN_TOKEN") && !text.contains("hunter2"),
+        "{output:?}"
+    );
+    Ok(())
+}
