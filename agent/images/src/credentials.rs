@@ -122,10 +122,14 @@ impl DockerConfig {
     /// # Errors
     /// The JSON is invalid, or names a helper.
     pub(crate) fn from_task(bytes: &[u8]) -> Result<Self, String> {
-        let logins: DockerConfig = serde_json::from_slice(bytes).map_err(|error| format!("docker.config: {error}"))?;
+        // The parser's message would quote the secret.
+        let malformed = r#"the registry login is not a config.json of the form {"auths": {"HOST": {"username": "USER", "password": "PASSWORD"}}}"#;
+        let logins: DockerConfig = serde_json::from_slice(bytes).map_err(|_| malformed)?;
         match logins.cred_helpers.is_empty() && logins.creds_store.is_none() {
             true => Ok(logins),
-            false => Err("docker.config: tasks cannot use credential helpers; put the credentials in `auths`".into()),
+            false => {
+                Err("the registry login of a task cannot use credential helpers; put the credentials in `auths`".into())
+            }
         }
     }
 

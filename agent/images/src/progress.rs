@@ -13,6 +13,8 @@ pub(crate) struct Progress {
     bytes: AtomicU64,
     bytes_received: AtomicU64,
     notes: Mutex<Vec<String>>,
+    /// The error of the request that was last retried.
+    last_error: Mutex<Option<String>>,
 }
 
 impl Progress {
@@ -46,6 +48,12 @@ impl Progress {
         }
     }
 
+    /// Records an error that is retried. It stays in the progress, which other layers may advance meanwhile.
+    pub(crate) fn note_retry(&self, error: String) {
+        self.note(&format!("{error}; retrying"));
+        *self.last_error.lock() = Some(error);
+    }
+
     pub(crate) fn notes_from(&self, first: usize) -> Vec<String> {
         self.notes.lock().get(first..).unwrap_or_default().to_vec()
     }
@@ -61,11 +69,16 @@ impl fmt::Display for Progress {
         let megabytes = |bytes: &AtomicU64| bytes.load(Relaxed).div_ceil(1_000_000);
         let layers = self.layers.load(Relaxed);
         if layers == 0 {
-            return formatter.write_str("resolving the image");
+            formatter.write_str("resolving the image")?;
+        } else {
+            let done = self.layers_done.load(Relaxed).min(layers);
+            let total = megabytes(&self.bytes);
+            let received = megabytes(&self.bytes_received).min(total);
+            write!(formatter, "{done} of {layers} layers, {received} of {total} MB")?;
         }
-        let done = self.layers_done.load(Relaxed).min(layers);
-        let total = megabytes(&self.bytes);
-        let received = megabytes(&self.bytes_received).min(total);
-        write!(formatter, "{done} of {layers} layers, {received} of {total} MB")
+        match &*self.last_error.lock() {
+            Some(error) => write!(formatter, "; last error: {error}"),
+            None => Ok(()),
+        }
     }
 }

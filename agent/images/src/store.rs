@@ -199,10 +199,11 @@ impl Store {
     /// Returns the image if it is cached and needs no registry check. Does not wait for the network.
     pub fn cached(&self, spec: &ImageRequest) -> Option<Pulled> {
         let local = self.local(spec);
-        if spec.credentials.is_some() || !spec.cached && local.is_none() {
+        if !spec.cached && local.is_none() {
             return None;
         }
-        let cache = Arc::clone(self.caches.lock().get("")?);
+        let name = cache_name(spec, self.login(spec).ok()?.as_ref());
+        let cache = Arc::clone(self.caches.lock().get(&name)?);
         let cached_image = cache.lookup(&spec.key())?;
         let is_same = local.is_none_or(|(_, version)| version == cached_image.1);
         is_same.then(|| Pulled::from(cached_image))
@@ -227,6 +228,10 @@ impl Store {
             return Ok(pulled);
         }
         let request = self.request(spec, team)?;
+        let hint = match (&spec.credentials, &request.login) {
+            (Some(_), None) => "; the task's login has no entry for this registry in `auths`",
+            _ => "",
+        };
         // A request that needs a tag check must not share a pull that accepts the cached image.
         let pull_key = format!("{} {} {}", request.cache.prefix, request.key, spec.cached);
         let mut active_pulls = self.active_pulls.lock();
@@ -250,7 +255,7 @@ impl Store {
                 report(&note);
             }
             if let Some(result) = shared.result.get() {
-                return result.clone();
+                return result.clone().map_err(|problem| problem + hint);
             }
             if !is_wanted() {
                 if shared.waiting.fetch_sub(1, Relaxed) == 1 {
@@ -293,22 +298,19 @@ impl Store {
         self.caches.lock().values().cloned().collect()
     }
 
-    /// Selects the cache. An image pulled with a task's credentials is available only to tasks with the same
-    /// credentials.
-    fn request(&self, spec: &ImageRequest, team: &str) -> Result<Request, String> {
-        let mut login = None;
-        if let (Some(credentials), Source::Docker(name)) = (&spec.credentials, &spec.source) {
-            let hosts = Hosts::read(self.settings.registries.as_deref())?;
-            let host = name.host(hosts.default_host());
-            login = DockerConfig::from_task(credentials)?.stored(host, &name.repository(host))?;
-        }
-        let cache = match (&login, &spec.source) {
-            (Some(login), Source::Docker(name)) => {
-                let secret = format!("{}\n{}", name.host_and_path(), login.secret());
-                checksum::of(secret.as_bytes()).hex()
-            }
-            _ => String::new(),
+    /// Returns the task's own login for the image.
+    fn login(&self, spec: &ImageRequest) -> Result<Option<Login>, String> {
+        let (Some(credentials), Source::Docker(name)) = (&spec.credentials, &spec.source) else {
+            return Ok(None);
         };
+        let hosts = Hosts::read(self.settings.registries.as_deref())?;
+        let host = name.host(hosts.default_host());
+        DockerConfig::from_task(credentials)?.stored(host, &name.repository(host))
+    }
+
+    fn request(&self, spec: &ImageRequest, team: &str) -> Result<Request, String> {
+        let login = self.login(spec)?;
+        let cache = cache_name(spec, login.as_ref());
         let mut caches = self.caches.lock();
         let cache = match caches.get(&cache) {
             Some(cache) => Arc::clone(cache),
@@ -531,6 +533,17 @@ struct TemporaryFile(PathBuf);
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Selects the cache. An image pulled with a task's login, and its layers, are available only to tasks with that login.
+fn cache_name(spec: &ImageRequest, login: Option<&Login>) -> String {
+    match (login, &spec.source) {
+        (Some(login), Source::Docker(name)) => {
+            let secret = format!("{}\n{}", name.host_and_path(), login.secret());
+            checksum::of(secret.as_bytes()).hex()
+        }
+        _ => String::new(),
     }
 }
 

@@ -85,7 +85,8 @@ enum LayerError {
 
 impl Pull {
     pub(super) async fn ensure_layer(&self, blob: &Blob) -> Result<UnpackedLayer, String> {
-        let lock = self.locks.get(&blob.name);
+        // A stalled pull into another cache must not block this one.
+        let lock = self.locks.get(&format!("{}{}", self.cache.prefix, blob.name));
         let _guard = lock.lock().await;
         if let Some(layer) = self.cached_layer(blob) {
             return Ok(UnpackedLayer::Complete(layer));

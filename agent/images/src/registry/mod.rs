@@ -253,7 +253,7 @@ impl Registry {
             let Some(delay) = delay.filter(|delay| limit.is_none_or(|limit| fits(*delay, limit))) else {
                 return Err(problem);
             };
-            self.progress.note(&format!("{}; retrying", problem.describe(self)));
+            self.progress.note_retry(problem.describe(self));
             tokio::time::sleep(delay).await;
         }
     }

@@ -5,13 +5,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::fixture::*;
 use crate::ImageRequest;
 
-/// A registry that only serves the user ada, with tokens that expire after `uses` requests.
-fn guarded(uses: usize) -> Server {
+fn private_content() -> Content {
     let mut content = Content::default();
     let layers: Vec<_> = (0..3).map(|n| tar(&[file(&format!("f{n}"), "secret")])).collect();
     content.image("1", &layers, "{}");
+    content
+}
+
+/// A registry that only serves the user ada, with tokens that expire after `uses` requests.
+fn guarded(uses: usize) -> Server {
     let used = AtomicUsize::new(0);
-    Server::start(content, move |path, head, usual| {
+    Server::start(private_content(), move |path, head, usual| {
         if path.starts_with("/token") {
             assert!(path.contains("service=s&scope=repository:test:pull"), "{path}");
             // ada:secret, lower-cased like the rest of the head.
@@ -74,6 +78,38 @@ fn images_pulled_with_task_credentials_are_private() {
     assert!(error.contains("denies access to user \"ada\""), "{error}");
     assert_eq!(test.layers(), [""; 0]);
     assert!(test.store.find(pulled.image.id()).is_some());
+
+    let error = test.get(&format!("{name}@{}", pulled.digest)).unwrap_err();
+    assert!(error.contains("it needs a login"), "{error}");
+
+    // Another registry has the same manifest and configuration, but none of the layers.
+    let blobs = AtomicUsize::new(0);
+    let other = Server::start(private_content(), move |path, _, usual| {
+        if path.contains("/blobs/") && blobs.fetch_add(1, Ordering::Relaxed) > 0 {
+            return reply("404 Not Found", b"");
+        }
+        usual
+    });
+    let error = test
+        .get(&format!("{}/test@{}", other.address, pulled.digest))
+        .unwrap_err();
+    assert!(error.starts_with("layer "), "{error}");
+}
+
+#[test]
+fn an_unusable_login_is_explained_but_not_quoted() {
+    let server = guarded(100);
+    for (login, expected) in [
+        ("73914682", "is not a config.json"),
+        ("{}", "has no entry for this registry"),
+    ] {
+        let order = ImageRequest {
+            credentials: Some(login.into()),
+            ..order(&format!("{}/test:1", server.address))
+        };
+        let error = TestStore::new().get_with_log(&order).0.unwrap_err();
+        assert!(error.contains(expected) && !error.contains(login), "{error}");
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The download steps of a launch: the image pull and the artifact fetch.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -40,15 +41,22 @@ impl Launcher {
         let log = fetcher::open_log(&provisional.sandbox, &provisional.user).ok();
         let mut progress = fetcher::Progress::new(log.as_ref().and_then(|log| log.try_clone().ok()));
         progress.set_subject("image");
-        let mut next_update = Instant::now() + PROGRESS_DELAY;
+        let next_update = Cell::new(Instant::now() + PROGRESS_DELAY);
+        let unreported = Cell::new(None);
         let mut on_progress = |text: &str| {
             progress.log(text);
-            if Instant::now() >= next_update {
-                next_update = Instant::now() + PROGRESS_INTERVAL;
-                launch.report(Input::Preparing(request.container.clone(), format!("image: {text}")));
-            }
+            unreported.set(Some(format!("image: {text}")));
         };
-        let is_wanted = || !*launch.cancelled.borrow();
+        // The pull polls this even while it is stalled, so its last message is not lost to the rate limit.
+        let is_wanted = || {
+            if Instant::now() >= next_update.get()
+                && let Some(text) = unreported.take()
+            {
+                next_update.set(Instant::now() + PROGRESS_INTERVAL);
+                launch.report(Input::Preparing(request.container.clone(), text));
+            }
+            !*launch.cancelled.borrow()
+        };
         let pulled = self
             .images
             .prepare(&request.container, &request.task, &is_wanted, &mut on_progress);
