@@ -10,7 +10,8 @@ use proffer_master_core::Master;
 use proffer_proto::internal::link::master_message::Body;
 use proffer_proto::internal::link::{Launch, MasterMessage};
 use proffer_proto::internal::restore::LABEL_KEY;
-use proffer_proto::secrets::{NAMESPACE, SEALED, in_executor, in_task, name_of, of};
+use proffer_proto::internal::secret_template;
+use proffer_proto::secrets::{NAMESPACE, SEALED, in_executor, in_task};
 use proffer_proto::state::{Call, call};
 use proffer_proto::v1::Secret;
 
@@ -39,17 +40,17 @@ pub fn resolve_references(authorities: &[Arc<Authority>], master: &Master, messa
     let Some(Body::Launch(launch)) = &mut message.body else {
         return;
     };
-    for_each_secret(launch, &mut |secret| {
-        let Some(name) = name_of(secret) else { return };
+    let read = |name: &str| {
         let value = authorities.iter().find_map(|authority| {
             let sealed = master.secret(name)?.strip_prefix(SEALED)?;
             authority.derive(Purpose::Secrets).open(name, sealed)
         });
-        match value {
-            Some(value) => *secret = of(&value),
-            None => tracing::warn!(name, "failed to read a secret that a task references"),
+        if value.is_none() {
+            tracing::warn!(name, "failed to read a secret that a task references");
         }
-    });
+        value
+    };
+    for_each_secret(launch, &mut |secret| secret_template::resolve(secret, read));
 }
 
 fn for_each_secret(launch: &mut Launch, visit: &mut dyn FnMut(&mut Secret)) {

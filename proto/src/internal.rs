@@ -16,14 +16,17 @@ pub use proffer::{
 pub mod address;
 pub mod audit_object;
 pub mod checks;
+pub mod default_variables;
 pub mod pattern_cost;
 pub mod private_ports;
 pub mod restore;
 pub mod results;
 pub mod revocation;
 pub mod schedulers;
+pub mod secret_template;
 pub mod shares;
 pub mod task_bounds;
+pub mod task_privileges;
 pub mod task_search;
 pub mod workload_secrets;
 

@@ -169,7 +169,7 @@ pub fn refusals(labels: Option<&Labels>) -> Option<String> {
     (!reports.is_empty()).then(|| reports.join("; "))
 }
 
-fn items<'a>(attributes: &'a [Attribute], name: &str) -> &'a [String] {
+pub(super) fn items<'a>(attributes: &'a [Attribute], name: &str) -> &'a [String] {
     let attribute = attributes.iter().find(|attribute| attribute.name == name);
     let set = attribute.and_then(|attribute| attribute.set.as_ref());
     set.map_or(&[], |set| &set.item)

@@ -5,6 +5,7 @@
 //! exceeds `SMALL_METADATA_BYTES_MAX`. Only large metadata counts towards an agent's limit, so that one framework
 //! cannot keep the ordinary tasks of other frameworks off the agent.
 
+use proffer_proto::internal::secret_template;
 use proffer_proto::internal::shares::{Tenant, Usage};
 use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, SMALL_METADATA_BYTES_MAX, check_size};
 use proffer_proto::permissions::covers;
@@ -150,12 +151,13 @@ fn check_secrets(
 ) -> Result<(), Rejection> {
     let roles = &leader.frameworks[framework].framework_roles;
     let is_accessible =
-        |name: &&str| secrets::role_of(name).is_some_and(|owner| roles.keys().any(|role| covers(owner, role)));
+        |name: &str| secrets::role_of(name).is_some_and(|owner| roles.keys().any(|role| covers(owner, role)));
     let mut total = 0;
     let mut add = |secret: &mut v1::Secret| {
-        let name = secrets::name_of(secret).filter(is_accessible);
-        let entry = name.and_then(|name| step.registry.state.get(secrets::NAMESPACE, name));
-        total += entry.map_or(0, |entry| entry.value.len());
+        for (name, encoding) in secret_template::references(secret).filter(|(name, _)| is_accessible(name)) {
+            let entry = step.registry.state.get(secrets::NAMESPACE, &name);
+            total += entry.map_or(0, |entry| entry.value.len()) * encoding.growth_max();
+        }
     };
     for operation in &mut accept.operations {
         for task in operation.launch.iter_mut().flat_map(|launch| &mut launch.task_infos) {

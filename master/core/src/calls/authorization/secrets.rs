@@ -3,8 +3,9 @@
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
 use proffer_proto::internal::restore::{SecretVersion, SecretVersions, label_secrets};
+use proffer_proto::internal::secret_template::references;
 use proffer_proto::permissions::shell_word;
-use proffer_proto::secrets::{NAMESPACE, in_executor, in_task, name_of, role_of};
+use proffer_proto::secrets::{NAMESPACE, in_executor, in_task, role_of};
 use proffer_proto::v1::{ExecutorInfo, Secret, TaskInfo};
 
 use super::namespaces::Keys;
@@ -57,9 +58,9 @@ pub(crate) fn check_task(step: &Step<'_>, role: &str, task: &mut TaskInfo) -> Re
     let mut versions = SecretVersions::new();
     in_task(task, &mut |secret| {
         check(step, role, secret, &mut checked);
-        versions.extend(name_of(secret).into_iter().filter_map(|name| {
-            let stored = step.registry.state.get(NAMESPACE, name)?;
-            Some((name.to_owned(), SecretVersion::new(stored.version, &stored.value)))
+        versions.extend(references(secret).filter_map(|(name, _)| {
+            let stored = step.registry.state.get(NAMESPACE, &name)?;
+            Some((name, SecretVersion::new(stored.version, &stored.value)))
         }));
     });
     checked.map(|()| label_secrets(task, &versions))
@@ -75,9 +76,12 @@ pub(crate) fn check_executor(step: &Step<'_>, role: &str, executor: &mut Executo
 /// Stores a rejection in `checked` if a task in `role` may not use the secret. The rejection does not reveal
 /// whether another role's secret exists.
 fn check(step: &Step<'_>, role: &str, secret: &Secret, checked: &mut Result<(), Rejection>) {
-    let Some(name) = name_of(secret).filter(|_| checked.is_ok()) else {
-        return;
-    };
+    if checked.is_ok() {
+        *checked = references(secret).try_for_each(|(name, _)| check_name(step, role, &name));
+    }
+}
+
+fn check_name(step: &Step<'_>, role: &str, name: &str) -> Result<(), Rejection> {
     let is_for_role = role_of(name).is_some_and(|owner| covers(owner, role));
     if !is_for_role || step.registry.state.get(NAMESPACE, name).is_none() {
         let problem = format!("is {name:?}, which is not a secret of role {role}");
@@ -89,6 +93,7 @@ fn check(step: &Step<'_>, role: &str, secret: &Secret, checked: &mut Result<(), 
         } else {
             format!("one that \"proffer secret ls\" lists, such as \"{role}/NAME\"")
         };
-        *checked = Err(Rejection::new("secret", problem, accepted));
+        return Err(Rejection::new("secret", problem, accepted));
     }
+    Ok(())
 }
