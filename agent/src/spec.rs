@@ -358,6 +358,8 @@ pub struct Policy {
     pub rootless: bool,
     /// The mask of capabilities that containers may request.
     pub capabilities: u64,
+    /// The highest hard limits that containers may request, by their names in the v1 API.
+    pub rlimits_max: Vec<(&'static str, u64)>,
     /// True if containers may disable seccomp.
     pub unconfined: bool,
     /// True if a container that requests Docker's `privileged` runs without privileges, instead of being rejected.

@@ -10,6 +10,7 @@ mod fetch;
 mod images;
 mod network;
 mod ports;
+mod privileges;
 mod syntax;
 
 use std::fmt;
@@ -21,12 +22,11 @@ use clap::ArgAction;
 use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
 use proffer_proto::internal::address::IPV6_ATTRIBUTE;
 use proffer_proto::v1;
-use proffer_proto::v1::capability_info::Capability;
 use proffer_settings::Origins;
 
 use crate::container::isolators::ISOLATORS;
 use crate::core::Timeouts;
-use crate::spec::{CAPABILITY_ENUM_BASE, LogLimits, Policy};
+use crate::spec::{LogLimits, Policy};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::{BACK_ENDS, BackEndChoice};
 
@@ -152,15 +152,26 @@ pub struct Args {
     #[arg(long, env = "PROFFER_AGENT_ALLOW_ROOT_TASKS", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_root_tasks: bool,
-    /// Linux capabilities that tasks may request, such as `NET_RAW,SYS_PTRACE`
+    /// Linux capabilities that tasks may request, such as `NET_RAW`, or `NET_ADMIN=ROLE` for one role
     #[arg(
         long,
         env = "PROFFER_AGENT_ALLOW_CAPABILITIES",
         value_delimiter = ',',
         value_name = "NAME,...",
-        value_parser = validated_by(capability)
+        value_parser = validated_by(privileges::capability)
     )]
     pub allow_capabilities: Vec<String>,
+    /// Highest rlimits that tasks may request, such as `memlock=unlimited,core=0`
+    ///
+    /// For the others, services, batch jobs and `proffer run` get at most the agent's own hard limits.
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_MAX_RLIMITS",
+        value_delimiter = ',',
+        value_name = "NAME=LIMIT,...",
+        value_parser = validated_by(privileges::rlimit)
+    )]
+    pub max_rlimits: Vec<String>,
     /// Let tasks disable the seccomp filter
     #[arg(long, env = "PROFFER_AGENT_ALLOW_UNCONFINED_TASKS", value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
@@ -516,7 +527,12 @@ impl Config {
         let policy = Policy {
             explicit_isolators,
             rootless: args.rootless,
-            capabilities: capabilities(&args.allow_capabilities)?,
+            capabilities: privileges::capabilities(&args.allow_capabilities)?,
+            rlimits_max: args
+                .max_rlimits
+                .iter()
+                .map(|text| privileges::rlimit(text))
+                .collect::<Result<_, _>>()?,
             unconfined: args.allow_unconfined_tasks,
             drop_privileged: args.drop_privileged,
             writable,
@@ -551,6 +567,12 @@ impl Config {
         let mut attributes = syntax::attributes(&args.attributes)?;
         if address.is_ipv6() && attributes.iter().all(|attribute| attribute.name != IPV6_ATTRIBUTE) {
             attributes.push(crate::container::networks::text(IPV6_ATTRIBUTE, address.to_string()));
+        }
+        if !args.rootless && isolation.iter().any(|name| name == "capabilities") {
+            attributes.extend(privileges::capabilities_attribute(&args.allow_capabilities));
+        }
+        if isolation.iter().any(|name| name == "rlimits") {
+            attributes.push(privileges::rlimits_attribute(&policy.rlimits_max)?);
         }
         Ok(Self {
             address,
@@ -708,23 +730,6 @@ fn isolators(mut names: Vec<String>, disk: BackEndChoice) -> (Vec<String>, BackE
     (names, if has_disk { disk } else { BackEndChoice::None })
 }
 
-fn capabilities(names: &[String]) -> Result<u64, Error> {
-    names.iter().try_fold(0, |all, name| Ok(all | capability(name)?))
-}
-
-/// Returns a capability's mask, or zero for an empty name.
-fn capability(name: &str) -> Result<u64, Error> {
-    let name = name.trim();
-    if name.is_empty() {
-        return Ok(0);
-    }
-    let normalized = name.trim_start_matches("CAP_").to_ascii_uppercase();
-    let capability = Capability::from_str_name(&normalized);
-    let number = capability.and_then(|capability| u32::try_from(i32::from(capability) - CAPABILITY_ENUM_BASE).ok());
-    let problem = "names of Linux capabilities, such as NET_RAW, are accepted";
-    Ok(1 << number.ok_or_else(|| Error::new("allow-capabilities", problem))?)
-}
-
 fn existing_paths(flag: &'static str, paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
     let mut resolved = Vec::new();
     for path in paths.into_iter().filter(|path| !path.as_os_str().is_empty()) {
@@ -855,9 +860,7 @@ mod tests {
         assert!(!config.disk_is_detected);
         assert_eq!(config.hostname, "127.0.0.1");
         assert_eq!(config.kill_grace, Duration::from_secs(5));
-        let config = resolve(&["--allow-capabilities", "NET_RAW,cap_sys_ptrace,CAP_CHOWN"]);
-        assert!(config.is_err(), "lower-case prefixes are not names");
-        let config = resolve(&["--allow-capabilities", "NET_RAW,CAP_CHOWN"]).unwrap();
+        let config = resolve(&["--allow-capabilities", "cap_net_raw=a,CAP_CHOWN"]).unwrap();
         assert_eq!(config.policy.capabilities, 1 << 13 | 1);
     }
 
@@ -909,6 +912,7 @@ mod tests {
             (["--advertise", "nowhere"], "--advertise"),
             (["--cgroup-root", "../x"], "--cgroup-root"),
             (["--max-log-bytes", "1"], "--max-log-bytes"),
+            (["--max-rlimits", "nofile=unlimited"], "--max-rlimits"),
             (["--allow-capabilities", "FLY"], "--allow-capabilities"),
             (["--writable", "somewhere"], "--writable"),
             (["--host-volumes", "/no/such"], "--host-volumes"),

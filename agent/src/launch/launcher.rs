@@ -7,6 +7,7 @@ mod container_spec;
 mod fetch;
 mod metrics;
 mod network;
+mod overload;
 pub(crate) mod private_ports;
 pub(crate) mod queues;
 mod resize;
@@ -158,7 +159,7 @@ impl Launcher {
     fn run_and_report(&self, mut launch: Launch, gate: oneshot::Receiver<()>) {
         let (container, runtime) = (launch.request.container.clone(), launch.runtime.clone());
         let _context = runtime.enter();
-        let result = self.run(&mut launch, gate);
+        let result = self.run(&mut launch, gate).map_err(overload::explain);
         self.cancellations.lock().remove(&container);
         self.networks.started(container.as_str());
         launch.permit = None;
@@ -173,6 +174,7 @@ impl Launcher {
         if self.config.policy.rootless {
             check_rootless(&launch.request)?;
         }
+        self.admit_confinement(&launch.request)?;
         self.admit_results(&launch.request)?;
         let needs_pull = launch.stage < Stage::Start && self.images.is_missing(&launch.request.task);
         let log = if needs_pull { self.pull_image(launch)? } else { None };
@@ -269,7 +271,7 @@ impl Launcher {
             let host_user = spec
                 .image
                 .as_ref()
-                .and_then(|_| self.host_user(&request.framework.user).ok());
+                .and_then(|_| self.host_user(&request.framework.user, &spec.id).ok());
             let owner = host_user.as_ref().unwrap_or(&spec.user);
             let limit = task_spec::shared_bytes(&executor.info, &executor.size.shares).map_err(invalid)?;
             let limit = limit.map(|bytes| Limit::fixed(self.within_disk(bytes)));
@@ -318,8 +320,9 @@ impl Launcher {
         }
     }
 
-    fn host_user(&self, name: &str) -> Result<User, LaunchFailure> {
-        let found = users::find(name, self.config.default_user.as_deref());
+    fn host_user(&self, name: &str, container: &ContainerId) -> Result<User, LaunchFailure> {
+        let running = || self.containerizer.unprivileged_user(container);
+        let found = users::find(name, self.config.default_user.as_deref(), running);
         found.map_err(|error| failed(error.to_string()))
     }
 

@@ -1,6 +1,7 @@
 //! Conversion of a task's `linux_info` and `rlimit_info` to a [`Confinement`]: the capabilities, seccomp setting and
 //! resource limits of its container. Does no I/O.
 
+use proffer_proto::internal::task_privileges::{RLIMITS_ATTRIBUTE, allowed_capabilities};
 use proffer_proto::v1;
 use proffer_proto::v1::linux_info::IpcMode;
 
@@ -33,6 +34,51 @@ pub(crate) fn from_task(task: &v1::TaskInfo, policy: &Policy) -> Result<Confinem
         confinement.rlimits.push(limit);
     }
     Ok(confinement)
+}
+
+/// Rejects an rlimit above `--max-rlimits`.
+pub(crate) fn check_maximums(confinement: &Confinement, policy: &Policy) -> Result<(), LaunchFailure> {
+    for (name, max) in &policy.rlimits_max {
+        let resource = RLIMITS
+            .iter()
+            .find_map(|(other, resource)| (other == name).then_some(*resource as u32));
+        if confinement
+            .rlimits
+            .iter()
+            .any(|limit| Some(limit.resource) == resource && limit.hard > *max)
+        {
+            return Err(unauthorized(format!(
+                "container.rlimit_info: {name} may be at most {max} on this agent (--max-rlimits)"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a request that the agent's `attributes` do not offer to the task's role.
+pub(crate) fn check_offered(
+    confinement: &Confinement,
+    attributes: &[v1::Attribute],
+    role: &str,
+) -> Result<(), LaunchFailure> {
+    let allowed = allowed_capabilities(attributes, Some(role));
+    let allowed = allowed.fold(0_u64, |mask, capability| {
+        mask | 1 << (i32::from(capability) - CAPABILITY_ENUM_BASE)
+    });
+    let denied = confinement.bounding & !allowed;
+    if denied != 0 {
+        return Err(unauthorized(format!(
+            "container.linux_info: this agent does not give {} to the role {role}; that needs --allow-capabilities \
+             and the isolator `capabilities`",
+            Policy::names(denied)
+        )));
+    }
+    if !confinement.rlimits.is_empty() && attributes.iter().all(|attribute| attribute.name != RLIMITS_ATTRIBUTE) {
+        return Err(invalid(
+            "container.rlimit_info: this agent's --isolation lacks `rlimits`".into(),
+        ));
+    }
+    Ok(())
 }
 
 fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, LaunchFailure> {
@@ -203,6 +249,37 @@ mod tests {
         let (kind, message) = ask(linux(info), &policy).unwrap_err();
         assert_eq!(kind, FailureKind::Invalid);
         assert!(message.contains("NET_RAW is missing"), "{message}");
+    }
+
+    #[test]
+    fn the_bounds_apply_to_every_framework() {
+        let attributes = [crate::container::networks::set(
+            "allow-capabilities",
+            vec!["NET_RAW=a".into()],
+        )];
+        let raw_sockets = Confinement {
+            bounding: 1 << 13,
+            ..Confinement::default()
+        };
+        assert!(check_offered(&raw_sockets, &attributes, "a/web").is_ok());
+        assert!(check_offered(&raw_sockets, &attributes, "b").is_err());
+
+        let mut unlimited = v1::r_limit_info::RLimit::default();
+        unlimited.set_type(Type::RlmtCore);
+        let container = v1::ContainerInfo {
+            rlimit_info: Some(v1::RLimitInfo {
+                rlimits: vec![unlimited],
+            }),
+            ..Default::default()
+        };
+        let policy = Policy {
+            rlimits_max: vec![("RLMT_CORE", 0)],
+            ..Policy::default()
+        };
+        let core_dumps = ask(container, &policy).unwrap();
+        assert!(check_maximums(&core_dumps, &policy).is_err());
+        assert!(check_maximums(&core_dumps, &Policy::default()).is_ok());
+        assert!(check_offered(&core_dumps, &attributes, "a").is_err());
     }
 
     #[test]

@@ -33,7 +33,7 @@ use crate::container::edits::{DeviceNode, Mount};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, RefusedBinds, Resources, Usage};
 
 pub use config::{Config, ISOLATORS};
-pub(crate) use rlimits::{RLIMITS, raise_open_files};
+pub(crate) use rlimits::{RLIMITS, raise_open_files, settable_rlimit_max};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -205,7 +205,7 @@ pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<OpenedIsol
     let mut opened = OpenedIsolators::default();
     let enabled = |name: &&&str| config.isolation.iter().any(|enabled| enabled == **name);
     for name in ISOLATORS.iter().filter(enabled) {
-        match open_one(name, config, cgroups) {
+        match open_one(name, config, cgroups, &opened.isolators) {
             Ok(isolator) => opened.isolators.push(isolator),
             Err(Error::Unenforceable { isolator, reason })
                 if !config.policy.explicit_isolators && OPTIONAL.contains(&isolator) =>
@@ -225,7 +225,12 @@ pub(crate) struct OpenedIsolators {
     pub(crate) missing: Vec<EnforcementNote>,
 }
 
-fn open_one(name: &str, config: &Config, cgroups: &Arc<Cgroups>) -> Result<Box<dyn Isolator>, Error> {
+fn open_one(
+    name: &str,
+    config: &Config,
+    cgroups: &Arc<Cgroups>,
+    earlier: &[Box<dyn Isolator>],
+) -> Result<Box<dyn Isolator>, Error> {
     Ok(match name {
         "cpu" => Box::new(cpu::CpuIsolator::new(cgroups)?),
         "memory" => Box::new(memory::MemoryIsolator::new(cgroups)?),
@@ -240,7 +245,7 @@ fn open_one(name: &str, config: &Config, cgroups: &Arc<Cgroups>) -> Result<Box<d
         "rlimits" => Box::new(rlimits::RlimitsIsolator::new()),
         "capabilities" => Box::new(capabilities::CapabilitiesIsolator::new(config)?),
         "landlock" => Box::new(landlock::LandlockIsolator::new(config)?),
-        "seccomp" => Box::new(seccomp::SeccompIsolator::new(config)?),
+        "seccomp" => Box::new(seccomp::SeccompIsolator::new(config, earlier)?),
         _ => Box::new(user::UserIsolator),
     })
 }

@@ -48,7 +48,7 @@ pub(super) struct RlimitsIsolator {
 impl RlimitsIsolator {
     pub(super) fn new() -> Self {
         RlimitsIsolator {
-            may_raise: super::capabilities::agent_capabilities().permitted & SYS_RESOURCE != 0,
+            may_raise: may_raise(),
             open_files: raise_open_files(),
         }
     }
@@ -60,14 +60,7 @@ impl RlimitsIsolator {
         if limit.soft > limit.hard {
             return Err(format!("{name}: the soft limit must not be above the hard one"));
         }
-        let maximum = match (self.may_raise, *resource) {
-            (true, Resource::Nofile) => {
-                let text = std::fs::read_to_string(OPEN_FILES_MAX).ok();
-                text.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX)
-            }
-            (true, _) => u64::MAX,
-            (false, resource) => getrlimit(resource).maximum.unwrap_or(u64::MAX),
-        };
+        let maximum = hard_limit_max(*resource, self.may_raise);
         if limit.hard > maximum {
             return Err(format!(
                 "{name}: the hard limit must be at most {maximum} on this agent"
@@ -105,6 +98,26 @@ impl Isolator for RlimitsIsolator {
             });
         }
         Ok(())
+    }
+}
+
+/// Returns the highest hard limit that the agent can give a task.
+pub(crate) fn settable_rlimit_max(resource: Resource) -> u64 {
+    hard_limit_max(resource, may_raise())
+}
+
+fn may_raise() -> bool {
+    super::capabilities::agent_capabilities().permitted & SYS_RESOURCE != 0
+}
+
+fn hard_limit_max(resource: Resource, may_raise: bool) -> u64 {
+    if !may_raise {
+        getrlimit(resource).maximum.unwrap_or(u64::MAX)
+    } else if resource == Resource::Nofile {
+        let text = std::fs::read_to_string(OPEN_FILES_MAX).ok();
+        text.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX)
+    } else {
+        u64::MAX
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn attributes(
     attributes
 }
 
-fn set(name: &str, item: Vec<String>) -> v1::Attribute {
+pub(crate) fn set(name: &str, item: Vec<String>) -> v1::Attribute {
     v1::Attribute {
         name: name.into(),
         r#type: Type::Set.into(),

@@ -78,7 +78,28 @@ impl<'a> From<&'a LaunchRequest> for SpecRequest<'a> {
     }
 }
 
+/// The role of a task's resources, or else of its executor's.
+fn role_of<'a>(task: &'a v1::TaskInfo, framework: &'a v1::FrameworkInfo) -> &'a str {
+    let executor = task.executor.as_ref().filter(|_| task.resources.is_empty());
+    task_spec::role(
+        executor.map_or(&task.resources, |executor| &executor.resources),
+        framework,
+    )
+}
+
 impl Launcher {
+    /// Checks a new task's capabilities and rlimits. Tighter settings do not affect the checks of a running task.
+    pub(super) fn admit_confinement(&self, request: &LaunchRequest) -> Result<(), LaunchFailure> {
+        let config = &self.config;
+        let confinement = task_confinement::from_task(&request.task, &config.policy)?;
+        task_confinement::check_maximums(&confinement, &config.policy)?;
+        task_confinement::check_offered(
+            &confinement,
+            &config.attributes,
+            role_of(&request.task, &request.framework),
+        )
+    }
+
     /// Builds a container's spec, without its persistent volumes. An image that is not pulled yet is represented by a
     /// placeholder.
     pub(crate) fn container_spec(&self, request: SpecRequest<'_>) -> Result<ContainerSpec, LaunchFailure> {
@@ -108,7 +129,7 @@ impl Launcher {
             (None, Some((name, user))) => (name.as_str(), user.clone()),
             (None, None) => {
                 let user_name = user_name.unwrap_or(&framework.user);
-                (user_name, self.host_user(user_name)?)
+                (user_name, self.host_user(user_name, container)?)
             }
         };
         if user.uid == 0 && !config.allow_root_tasks {
@@ -128,12 +149,7 @@ impl Launcher {
         }
         let confinement = task_confinement::from_task(task, &config.policy)?;
         let volumes = task_volumes::from_task(task, &config.policy, container.pod().is_some())?;
-        let executor_own = task.executor.as_ref().map(|executor| &executor.resources[..]);
-        let resources = match task.resources.is_empty() {
-            true => executor_own.unwrap_or_default(),
-            false => &task.resources,
-        };
-        let role = task_spec::role(resources, framework);
+        let role = role_of(task, framework);
         let framework = framework.id.clone().unwrap_or_default().value;
         let path = sandbox_path(&self.layout, &framework, task, container);
         let path = path.map_err(|error| invalid(error.to_string()))?;
@@ -158,6 +174,7 @@ impl Launcher {
             executor_variables: &variables,
             volumes: &volumes,
             image: image.as_deref(),
+            network: network.as_ref(),
         };
         let mut spec = task_spec::container(container, &framework, task, host).map_err(invalid)?;
         let hostname = task.container.as_ref().and_then(|container| container.hostname.clone());
