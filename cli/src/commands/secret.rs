@@ -106,6 +106,10 @@ fn read_secret() -> Result<Vec<u8>, Failure> {
     } else {
         // One byte over the limit, so that the masters reject an oversized secret.
         std::io::stdin().take(BYTES_MAX as u64 + 1).read_to_end(&mut value)?;
+        let line = value.strip_suffix(b"\n");
+        if line.is_some_and(|line| !line.contains(&b'\n')) {
+            eprintln!("note: the final line break is part of the secret; `printf %s VALUE` writes none");
+        }
     }
     Ok(value)
 }

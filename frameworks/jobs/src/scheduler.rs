@@ -6,6 +6,7 @@ mod avoidance;
 mod cluster;
 mod demand;
 mod files;
+mod launch_progress;
 mod launching;
 mod owners;
 mod preflight;
@@ -30,8 +31,8 @@ use proffer_sdk::{Context, Driver, KnownTask, Offers, Options, Roles, Scheduler}
 use proffer_units::unix_time;
 
 use crate::Millis;
-use crate::cause::{self, Cause, Outcome};
-use crate::queue::{Queue, STORED_JOBS};
+use crate::cause::{self, Cause, Outcome, StartProblem};
+use crate::queue::{Queue, RunKey, STORED_JOBS};
 use crate::store;
 use crate::uploads::Uploads;
 use crate::web_ui::WebUi;
@@ -55,10 +56,12 @@ pub(crate) struct Jobs {
     roles: Roles,
     cluster: ClusterView,
     avoidance: Avoidance,
+    declared: demand::DeclaredSteps,
     upload_transfers: UploadTransfers,
     results: results::Results,
     owner_checks: owners::OwnerChecks,
     service_values: service_values::ServiceValues,
+    launch_progress: launch_progress::LaunchProgress,
     web_ui: WebUi,
     /// Why the last commit failed. Nothing is launched until one succeeds.
     store_error: Option<String>,
@@ -95,7 +98,9 @@ impl Jobs {
             roles,
             cluster,
             avoidance: Avoidance::default(),
+            declared: demand::DeclaredSteps::new(),
             service_values: service_values::ServiceValues::new(options.masters.clone()),
+            launch_progress: launch_progress::LaunchProgress::default(),
             web_ui: WebUi::default(),
             upload_transfers: UploadTransfers::new(uploads),
             results: results::Results::default(),
@@ -122,10 +127,11 @@ impl Jobs {
         result
     }
 
-    /// Commits, then kills the tasks that the queue wants stopped, and declares the waiting tasks.
-    async fn sync(&mut self, context: &mut Context<Request>) {
+    /// Commits, and then kills the tasks that the queue wants stopped. Returns the runs that have changed since the last
+    /// call, or `None` if another scheduler has taken over.
+    async fn apply_changes(&mut self, context: &mut Context<Request>) -> Option<BTreeSet<RunKey>> {
         if let Err(StoreError::Replaced) = self.commit().await {
-            return;
+            return None;
         }
         for task_id in self.queue.take_kills() {
             context.kill(&task_id.into());
@@ -133,7 +139,14 @@ impl Jobs {
         if context.is_connected() {
             self.check_room().await;
         }
-        self.declare_demand(context);
+        Some(std::mem::take(&mut self.queue.changed))
+    }
+
+    /// Applies the changes of the queue, and declares all waiting tasks.
+    async fn sync(&mut self, context: &mut Context<Request>) {
+        if self.apply_changes(context).await.is_some() {
+            self.declare_demand(context);
+        }
     }
 
     /// Subscribes to the roles that jobs use, as far as the scheduler's credential permits.
@@ -156,12 +169,29 @@ impl Jobs {
         match outcome {
             None if status.state() == TaskState::TaskRunning => history.record_running(&step_id, &agent_id),
             Some(Ok(())) => history.record_success(&step_id, &agent_id),
-            Some(Err(cause)) if cause.may_be_agent_fault() || results::is_refusal(status) => {
+            Some(Err(cause)) if cause.may_be_agent_fault() || cause::is_refusal(status) => {
                 history.record_failure(now().unsigned_abs(), &step_id, &agent_id);
                 let hostname = self.cluster.hostname(&agent_id).await;
                 self.queue.count_agent_failure(task_id, cause, hostname);
             }
             _ => {}
+        }
+    }
+
+    /// Records that an attempt has started, or why it has not. A failed delivery is added to the agent's message.
+    fn observe_start(&mut self, status: &mut TaskStatus, outcome: Option<Outcome>) {
+        let task_id = &status.task_id.value;
+        if status.state() == TaskState::TaskRunning {
+            self.queue.report_started(task_id);
+        } else if cause::is_refusal(status) {
+            self.queue
+                .report_start_problem(task_id, StartProblem::Refused, status.message());
+        } else if outcome == Some(Err(Cause::LaunchFailed)) {
+            if let Some(error) = self.upload_transfers.errors.remove(task_id) {
+                status.message = Some(format!("{}; {error}", status.message()));
+            }
+            self.queue
+                .report_start_problem(task_id, StartProblem::Unclear, status.message());
         }
     }
 
@@ -199,6 +229,7 @@ impl Scheduler for Jobs {
     }
 
     async fn update(&mut self, context: &mut Context<Request>, mut status: TaskStatus) {
+        self.launch_progress.record(&status);
         let task_id = status.task_id.clone();
         if !self.queue.is_active(&task_id.value) {
             return;
@@ -208,6 +239,7 @@ impl Scheduler for Jobs {
         }
         self.observe_results(&mut status);
         let outcome = cause::outcome(&status);
+        self.observe_start(&mut status, outcome);
         self.observe_agent(&status, outcome).await;
         let Some(outcome) = outcome else { return };
         if outcome == Err(Cause::Unknown) {
@@ -243,7 +275,9 @@ impl Scheduler for Jobs {
     }
 
     async fn flush(&mut self, context: &mut Context<Request>) {
-        self.sync(context).await;
+        if let Some(changed) = self.apply_changes(context).await {
+            self.update_demand(context, &changed);
+        }
     }
 
     async fn message(&mut self, context: &mut Context<Request>, request: Request) {
@@ -267,9 +301,9 @@ impl Scheduler for Jobs {
                 self.cluster.refresh_agents().await;
             }
             self.check_uploads(context);
-            self.renew_results(context);
             self.update_roles(context).await;
             self.sync(context).await;
+            self.renew_results(context);
             self.web_ui.publish(now(), &self.queue, context.publisher());
         }
     }

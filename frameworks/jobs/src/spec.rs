@@ -10,6 +10,7 @@ pub mod file;
 pub mod overrides;
 pub(crate) mod references;
 mod schedule;
+mod secrets;
 mod selected_step;
 mod step;
 pub(crate) mod task;
@@ -18,11 +19,11 @@ mod tests;
 mod upload;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use proffer_proto::{Rejection, roles};
 use proffer_task_spec::constraints;
-use proffer_task_spec::env::secret_of;
-use proffer_task_spec::fields::FieldReader;
+use proffer_task_spec::fields::{FieldReader, read_seconds};
 use proffer_task_spec::patterns::PatternBudget;
 use proffer_task_spec::problems::Problems;
 use proffer_task_spec::values::{check_count, check_label, check_range};
@@ -34,6 +35,7 @@ use crate::job_id::JobId;
 
 pub(crate) use dependencies::Condition;
 pub(crate) use schedule::{MissedRunPolicy, Overlap, ScheduleSpec};
+pub use secrets::mark_inline_secrets;
 pub(crate) use step::{GANG_MAX, StepSpec};
 pub use upload::UploadId;
 
@@ -48,6 +50,9 @@ const OUTPUT_TASKS_MAX: u64 = 10_000;
 
 /// The maximum number of chunks of task states in one job. Each is a key of the replicated state.
 const CHUNKS_MAX: usize = 5000;
+
+/// The time for which a finished run and its results are kept.
+pub(crate) const RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
 const STEPS_MAX: usize = 100;
 
@@ -69,6 +74,9 @@ pub struct JobSpec {
     /// The checksum of an archive that is extracted into each sandbox.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) upload: Option<String>,
+    /// The seconds for which the results of a finished run are kept, if not [`RETENTION`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) keep_results: Option<f64>,
     pub(crate) steps: Vec<StepSpec>,
 }
 
@@ -80,6 +88,7 @@ impl JobSpec {
     pub fn from_value(mut value: Value) -> Result<Self, Rejection> {
         if let Value::Object(job) = &mut value {
             overrides::apply_defaults(job)?;
+            mark_inline_secrets(job);
         }
         let has_steps = value.get("steps").is_some();
         let spec = Self::from_stored(value)?;
@@ -117,6 +126,7 @@ impl JobSpec {
             priority: fields.optional("priority", "an integer").unwrap_or(0),
             schedule: fields.nested("schedule", ScheduleSpec::read),
             upload: fields.optional("upload", "the checksum of an archive"),
+            keep_results: fields.nested("keep_results", read_seconds),
             steps: fields.list("steps", StepSpec::read_named),
         };
         if !has_steps {
@@ -136,6 +146,9 @@ impl JobSpec {
         }
         problems.push(check_range("priority", self.priority.into(), -1000.0, 1000.0));
         problems.push(self.upload.as_deref().map_or(Ok(()), upload::check_checksum));
+        if let Some(seconds) = self.keep_results {
+            problems.push(check_range("keep_results", seconds, 1.0, RETENTION.as_secs_f64()));
+        }
         match self.steps.first() {
             None => problems.push(Rejection::new("steps", "is empty", "at least one step")),
             Some(only) if !has_steps => problems.push(only.validate()),
@@ -167,12 +180,9 @@ impl JobSpec {
         }
     }
 
-    /// The names of the secrets in variables and files.
+    /// The names of all secrets that the steps need.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
-        self.steps.iter().flat_map(|step| {
-            let variables = step.task.env.values().filter_map(|value| secret_of(value));
-            variables.chain(step.task.files.iter().filter_map(|file| file.secret.as_deref()))
-        })
+        self.steps.iter().flat_map(|step| step.task.secrets())
     }
 
     pub(crate) fn has_schedule(&self) -> bool {

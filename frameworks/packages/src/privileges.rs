@@ -17,6 +17,7 @@ pub enum Privilege {
     /// The user inside an image; `None` for the image's own.
     ImageUser(Option<String>),
     Secret(String),
+    Capability(&'static str),
     /// The scheduler grants a reference to one service, so it is not shared within an installation.
     Reference {
         from: String,
@@ -45,6 +46,7 @@ impl fmt::Display for Privilege {
             Self::ImageUser(Some(user)) => write!(f, "the user {user:?} in an image"),
             Self::ImageUser(None) => f.write_str("the default user of an image"),
             Self::Secret(name) => write!(f, "the secret {name:?}"),
+            Self::Capability(name) => write!(f, "the capability {name}"),
             Self::Reference { from, to } => write!(f, "the address of the service {to:?} in {from}"),
             Self::HostPath { path, is_writable } => {
                 write!(
@@ -127,6 +129,8 @@ fn add_own(spec: &ServiceSpec, all: &mut BTreeSet<Privilege>) {
     }
 
     all.extend(spec.secrets().map(|name| Privilege::Secret(name.to_owned())));
+    let capabilities = spec.containers().flat_map(|options| &options.capabilities);
+    all.extend(capabilities.copied().map(Privilege::Capability));
 
     let host_path = |path: &str, is_writable| Privilege::HostPath {
         path: path.to_owned(),
@@ -188,6 +192,7 @@ mod tests {
             ),
             ("image: i, user: a", "image: i", "the default user of an image"),
             ("", "env: {A: '{{secret.a/b}}'}", "the secret \"a/b\""),
+            ("", "capabilities: [NET_RAW]", "the capability NET_RAW"),
             ("", "files: [{path: f, secret: a/b}]", "the secret \"a/b\""),
             (
                 "",

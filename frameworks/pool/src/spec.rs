@@ -189,7 +189,7 @@ impl Spec {
 
     /// Adds the host volumes, and the files as secret volumes, whose content the masters never list.
     pub(crate) fn add_volumes(&self, task: &mut TaskInfo) {
-        let directories = task_info::mounts(&self.volumes, &[], str::to_owned).into_iter();
+        let directories = task_info::host_mounts(&self.volumes).into_iter();
         let files = self.files.iter();
         let files = files.map(|(path, content)| secret_volume(path, secrets::of(content.as_bytes())));
         for volume in directories.chain(files) {

@@ -13,7 +13,7 @@ use proffer_sdk::{RequestOptions, operations};
 use proffer_task_spec::constraints::first_violated;
 
 use crate::claims::fixed_ports;
-use crate::placement::{AgentMetadata, ConstraintCheck, PlacementRound, network_obstacle, volume_affinity};
+use crate::placement::{AgentMetadata, ConstraintCheck, PlacementRound, settings_obstacle, volume_affinity};
 use crate::spec::ServiceSpec;
 
 /// The number of instances whose placement is simulated. It bounds the cost of a request.
@@ -102,7 +102,7 @@ impl Proposal {
             let count = staying.iter().filter(|id| **id == agent_id(agent)).count();
             let mut alone = ClusterSnapshot::default();
             alone.agents.push((count > 0).then(|| agent.clone())?);
-            let reason = alone.explain(&self.tasks(count, shape).rule(|agent| self.network_obstacle(agent)));
+            let reason = alone.explain(&self.tasks(count, shape).rule(|agent| self.settings_obstacle(agent)));
             (reason.cause != WaitCause::Offer).then(|| {
                 format!(
                     "an instance must stay on {}, and there {reason}",
@@ -135,7 +135,7 @@ impl Proposal {
                     let metadata = AgentMetadata::from_agent_info(&agent.agent_info);
                     let violated = checks.iter().find_map(|check| check.violation(&metadata));
                     let violated = violated.map(|(singular, plural)| Obstacle::Rule { singular, plural });
-                    violated.or_else(|| self.network_obstacle(agent))
+                    violated.or_else(|| self.settings_obstacle(agent))
                 });
             never_fits(cluster, &tasks)
         };
@@ -164,8 +164,8 @@ impl Proposal {
             .request(count as u32, &together)
     }
 
-    fn network_obstacle(&self, agent: &Agent) -> Option<Obstacle> {
-        network_obstacle(&self.spec, Some(&self.role), &agent.agent_info.attributes)
+    fn settings_obstacle(&self, agent: &Agent) -> Option<Obstacle> {
+        settings_obstacle(&self.spec, Some(&self.role), &agent.agent_info.attributes)
     }
 }
 
@@ -188,10 +188,16 @@ pub(crate) fn fits_in_place(new: &ServiceSpec, old: &ServiceSpec) -> bool {
         && fixed_ports(new).eq(fixed_ports(old))
         && new.constraints == old.constraints
         && new.network == old.network
+        && !needs_more_privileges(new, old)
         && new.role == old.role
         && new
             .persistent_volumes()
             .all(|(volume, _)| old.volume_size(&volume.path).is_some())
+}
+
+/// Returns true if an agent that allows the `old` capabilities and rlimits may not allow the `new` ones.
+pub(crate) fn needs_more_privileges(new: &ServiceSpec, old: &ServiceSpec) -> bool {
+    new.containers().any(|new| old.containers().all(|old| !old.covers(new)))
 }
 
 /// Returns the amounts by which an instance of the `new` specification exceeds one of the `old`.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::master::response::get_agents::Agent;
-use proffer_proto::v1::{AgentInfo, Resource};
+use proffer_proto::v1::{AgentInfo, Attribute, Resource};
 use proffer_sdk::operations;
 
 use crate::agent_metadata::AgentMetadata;
@@ -23,6 +23,8 @@ pub struct Inventory {
     /// `None` if the query failed.
     agents: Option<BTreeMap<String, (AgentMetadata, AgentState)>>,
     volume_sets: BTreeMap<InstanceId, Vec<VolumeSet>>,
+    /// The attributes of each registered agent, including the sets that its metadata omits.
+    attributes: BTreeMap<String, Vec<Attribute>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,12 +58,14 @@ impl Inventory {
     /// resources, because another scheduler may have a service with the same name and role.
     pub fn new(response: &GetAgents, other_frameworks: &BTreeSet<String>) -> Self {
         let mut agents = BTreeMap::new();
+        let mut attributes = BTreeMap::new();
         let mut volume_sets: BTreeMap<InstanceId, Vec<VolumeSet>> = BTreeMap::new();
         for (agent, state) in known_agents(response) {
             let metadata = AgentMetadata::from_agent_info(&agent.agent_info);
             for found in volume_sets_of(agent, &metadata, other_frameworks) {
                 volume_sets.entry(found.instance.clone()).or_default().push(found);
             }
+            attributes.insert(metadata.agent_id.clone(), agent.agent_info.attributes.clone());
             agents.insert(metadata.agent_id.clone(), (metadata, state));
         }
         for metadata in response.recovered_agents.iter().map(AgentMetadata::from_agent_info) {
@@ -69,7 +73,11 @@ impl Inventory {
             entry.or_insert((metadata, AgentState::Recovered));
         }
         let agents = Some(agents);
-        Self { agents, volume_sets }
+        Self {
+            agents,
+            volume_sets,
+            attributes,
+        }
     }
 
     /// Returns true if the volumes of all agents are known.
@@ -83,6 +91,10 @@ impl Inventory {
         for found in self.volume_sets.values_mut() {
             found.retain(|found| found.id != id);
         }
+    }
+
+    pub(crate) fn attributes(&self, agent_id: &str) -> Option<&[Attribute]> {
+        self.attributes.get(agent_id).map(Vec::as_slice)
     }
 
     pub fn state(&self, agent_id: &str) -> Option<AgentState> {

@@ -5,19 +5,19 @@
 //! current offers.
 
 mod agent_selector;
+mod agent_settings;
 mod attribute_counts;
 mod constraint_check;
 mod failed_ports;
-mod networks;
 pub mod reservation;
 mod round;
 pub mod volume_affinity;
 
 pub use crate::agent_metadata::AgentMetadata;
 pub use agent_selector::AgentSelector;
+pub(crate) use agent_settings::settings_obstacle;
 pub(crate) use constraint_check::ConstraintCheck;
 pub use failed_ports::FailedPorts;
-pub(crate) use networks::network_obstacle;
 pub use round::{InstancePlacement, PlacementRound};
 
 #[cfg(test)]

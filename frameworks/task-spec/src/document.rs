@@ -26,12 +26,21 @@ impl<'a> Document<'a> {
     /// Parses one document. A rejection names `accepted` as the expected content.
     pub fn parse_expecting(text: &'a str, accepted: &str) -> Result<Self, Rejection> {
         let json = |text| serde_json::from_str(text).map(|value| Self { value, yaml: None });
-        parse_as(text, accepted, json, |text| {
+        let document = parse_as(text, accepted, json, |text| {
             yaml::from_str(text).map(|value| Self {
                 value,
                 yaml: Some(text),
             })
-        })
+        });
+        match &document {
+            Ok(document) => reject_foreign(&document.value)?,
+            // A Kubernetes manifest often has several documents.
+            Err(_) => parse_stream(text, |_| false)
+                .iter()
+                .flatten()
+                .try_for_each(reject_foreign)?,
+        }
+        document
     }
 
     /// Converts numbers and booleans in `env`, `labels` and `array` to their source text, such as `1.10` rather than
@@ -47,6 +56,12 @@ impl<'a> Document<'a> {
 /// Parses a stream of YAML documents or JSON values. The documents that `needs_source_text` selects are converted as by
 /// [`Document::with_source_text`].
 pub fn parse_all(text: &str, needs_source_text: impl Fn(&Value) -> bool) -> Result<Vec<Value>, Rejection> {
+    let values = parse_stream(text, needs_source_text)?;
+    values.iter().try_for_each(reject_foreign)?;
+    Ok(values)
+}
+
+fn parse_stream(text: &str, needs_source_text: impl Fn(&Value) -> bool) -> Result<Vec<Value>, Rejection> {
     // In concatenated files, each document can have a byte order mark.
     let text = text.replace("\n\u{feff}", "\n");
     let json = |text| serde_json::Deserializer::from_str(text).into_iter().collect();
@@ -70,6 +85,26 @@ pub fn parse_all(text: &str, needs_source_text: impl Fn(&Value) -> bool) -> Resu
         }
         Ok(values)
     })
+}
+
+/// Rejects the file of another orchestrator as a whole, because a list of its unknown fields would not help.
+fn reject_foreign(value: &Value) -> Result<(), Rejection> {
+    let is_own = ["id", "command", "argv", "image", "steps"]
+        .iter()
+        .any(|field| value.get(field).is_some());
+    let (field, format) = if is_own {
+        return Ok(());
+    } else if value["apiVersion"].is_string() && value["kind"].is_string() {
+        ("apiVersion", "Kubernetes manifest")
+    } else if value["services"].is_object() {
+        ("services", "Docker Compose file")
+    } else {
+        return Ok(());
+    };
+    let problem = format!("shows that this is a {format}, which Proffer does not read");
+    let accepted = "a specification with fields such as `image`, `env`, `cpus` and `mem`; \
+                    docs/guides/deploy-your-application.md has examples";
+    Err(Rejection::new(field, problem, accepted))
 }
 
 /// A map that fails to parse if it has the key `id` twice.
@@ -230,6 +265,20 @@ mod tests {
         ] {
             let rejection = Document::parse(text).unwrap_err();
             assert!(rejection.problem.contains(problem), "{text}: {rejection}");
+        }
+    }
+
+    #[test]
+    fn the_file_of_another_orchestrator_gets_one_message() {
+        for (text, format) in [
+            ("version: '3'\nservices: {web: {image: nginx}}", "Docker Compose"),
+            ("apiVersion: apps/v1\nkind: Deployment", "Kubernetes"),
+        ] {
+            let twice = format!("{text}\n---\n{text}");
+            let rejection = parse_all(&twice, |_| false).unwrap_err();
+            assert!(rejection.problem.contains(format), "{rejection}");
+            assert_eq!(Document::parse(text).unwrap_err(), rejection);
+            assert_eq!(Document::parse(&twice).unwrap_err(), rejection);
         }
     }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use proffer_proto::{Rejection, secrets};
 
 use crate::problems::Problems;
+use crate::secret_text;
+pub use crate::secret_text::enclosed as secret_of;
 use crate::values::{TEXT_BYTES_MAX, check_text};
 
 /// Validates the variables. `is_reserved` returns true for a name that Proffer sets itself. `unreserved` describes the
@@ -18,7 +20,7 @@ pub fn validate(env: &BTreeMap<String, String>, is_reserved: impl Fn(&str) -> bo
             problems.push(Rejection::new(field, "has an invalid name", accepted));
         } else if is_reserved(name) {
             problems.push(Rejection::new(field, "is set by Proffer", unreserved));
-        } else if let Some(secret) = secret_of(value) {
+        } else if let Some(secret) = secret_text::whole(value) {
             if secrets::role_of(secret).is_none() {
                 let accepted = "{{secret.ROLE/NAME}}, as `proffer secret ls` lists them";
                 problems.push(Rejection::new(
@@ -32,10 +34,4 @@ pub fn validate(env: &BTreeMap<String, String>, is_reserved: impl Fn(&str) -> bo
         }
     }
     problems
-}
-
-/// The secret name, if the value is exactly `{{secret.ROLE/NAME}}`.
-pub fn secret_of(value: &str) -> Option<&str> {
-    let inside = value.trim().strip_prefix("{{")?.strip_suffix("}}")?;
-    inside.trim().strip_prefix("secret.")
 }

@@ -96,9 +96,9 @@ impl FieldReader {
         })
     }
 
-    /// Takes a number of seconds.
+    /// Takes a duration, and returns it in seconds.
     pub fn seconds(&mut self, name: &'static str, default: f64) -> f64 {
-        self.optional(name, "a number of seconds").unwrap_or(default)
+        self.nested(name, read_seconds).unwrap_or(default)
     }
 
     /// Like [`Self::optional`], but treats null as absent.
@@ -187,11 +187,14 @@ impl FieldReader {
 
     /// Returns `read` if there are no problems and no unread fields.
     pub fn finish<T>(mut self, read: T) -> Result<T, Problems> {
-        for name in std::mem::take(&mut self.unread).into_iter().map(|(name, _)| name) {
+        for (index, (name, _)) in std::mem::take(&mut self.unread).into_iter().enumerate() {
             if self.problems.is_full() {
                 break;
             }
-            let accepted = format!("the fields {}", self.known_fields.join(", "));
+            let accepted = match index {
+                0 => format!("the fields {}", self.known_fields.join(", ")),
+                _ => "the fields above".to_owned(),
+            };
             self.reject(Rejection::new(name, "is an unknown field", accepted));
         }
         if self.problems.0.is_empty() {
@@ -205,6 +208,23 @@ impl FieldReader {
         self.known_fields.push(name);
         self.unread.remove(name)
     }
+}
+
+/// Reads a number of seconds, or a duration with a unit.
+pub fn read_seconds(value: Value) -> Result<f64, Rejection> {
+    let with_unit = || Some(proffer_parsers::duration(value.as_str()?).ok()?.as_secs_f64());
+    let accepted = "a duration such as 90s, 10min or 2h, or a number of seconds";
+    let seconds = value.as_f64().or_else(with_unit);
+    seconds.ok_or_else(|| Rejection::new("", format!("is {}", describe_value(&value)), accepted))
+}
+
+/// Reads a whole number of milliseconds, or a duration with a unit.
+pub fn read_milliseconds(value: Value) -> Result<u64, Rejection> {
+    let text = value.as_str().filter(|text| text.ends_with(char::is_alphabetic));
+    let with_unit = || proffer_parsers::duration(text?).ok()?.as_millis().try_into().ok();
+    let accepted = "a duration such as 500ms or 2s, or whole milliseconds";
+    let milliseconds = value.as_u64().or_else(with_unit);
+    milliseconds.ok_or_else(|| Rejection::new("", format!("is {}", describe_value(&value)), accepted))
 }
 
 fn kind(value: &Value) -> &'static str {

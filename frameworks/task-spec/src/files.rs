@@ -2,15 +2,15 @@
 
 use std::fmt;
 
+use proffer_proto::Rejection;
 use proffer_proto::lifecycle::parse_file_mode;
-use proffer_proto::{Rejection, secrets};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use crate::fields::{FieldReader, describe_value};
 use crate::problems::Problems;
-use crate::values::{check_file_path, check_text};
+use crate::values::{check_file_path, check_secret_name};
 
 /// The total size limit of a task's inline files.
 pub const FILES_BYTES_MAX: usize = 512 * 1024;
@@ -96,11 +96,7 @@ impl FileSpec {
     pub fn validate(&self, has_image: bool) -> Problems {
         let mut problems = Problems::from(check_file_path("path", &self.path, has_image));
         if let Some(secret) = &self.secret {
-            problems.push(check_text("secret", secret, 0, 1024).and_then(|()| {
-                let accepted = "ROLE/NAME, as `proffer secret ls` lists them";
-                let malformed = || Rejection::new("secret", format!("is {secret:?}"), accepted);
-                secrets::role_of(secret).map(drop).ok_or_else(malformed)
-            }));
+            problems.push(check_secret_name("secret", secret));
         }
         problems
     }

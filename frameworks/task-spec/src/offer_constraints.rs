@@ -9,6 +9,7 @@ use proffer_proto::v1::scheduler::offer_constraints::{RoleConstraints, role_cons
 use proffer_sdk::offer_constraints::Attribute;
 
 use crate::constraints::{Constraint, Operator};
+use crate::container_options::ContainerOptions;
 use crate::patterns::{self, MasterPattern};
 
 /// A pattern for every value with a character outside ASCII.
@@ -20,6 +21,16 @@ pub fn role_constraints(constraints: &[Constraint]) -> Option<RoleConstraints> {
     (!attribute_constraints.is_empty()).then(|| RoleConstraints {
         groups: vec![Group { attribute_constraints }],
     })
+}
+
+/// Like [`role_constraints`], for tasks with these options.
+pub fn role_constraints_with<'a>(
+    constraints: &[Constraint],
+    options: impl IntoIterator<Item = &'a ContainerOptions>,
+) -> Option<RoleConstraints> {
+    let mut all = constraints.to_vec();
+    all.extend(options.into_iter().flat_map(ContainerOptions::offer_constraints));
+    role_constraints(&all)
 }
 
 /// The conditions of one group. Empty if any agent could be suitable.

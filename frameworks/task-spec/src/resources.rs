@@ -19,6 +19,8 @@ const GPUS_MAX: u32 = 1024;
 /// The resources that have a field of their own.
 const BUILT_IN: [&str; 5] = ["cpus", "mem", "disk", "ports", "gpus"];
 
+const CPUS_ACCEPTED: &str = "a number, such as 0.5 or 500m";
+
 pub const SIZE_ACCEPTED: &str = "a size such as 512MiB or 2GiB, or a number of MiB";
 
 /// The amounts up to which a task may burst above its request.
@@ -58,11 +60,28 @@ pub fn parse_size(text: &str) -> Result<f64, String> {
     read_size(text.into()).map_err(|rejection| format!("expected {}", rejection.accepted))
 }
 
+/// Reads a number of CPUs, or thousandths such as `500m`.
+pub fn read_cpus(value: Value) -> Result<f64, Rejection> {
+    let cpus = value.as_f64().or_else(|| parse_cpus(value.as_str()?).ok());
+    cpus.ok_or_else(|| Rejection::new("", format!("is {}", describe_value(&value)), CPUS_ACCEPTED))
+}
+
+/// Parses CPUs on a command line.
+pub fn parse_cpus(text: &str) -> Result<f64, String> {
+    let cpus = match text.strip_suffix('m') {
+        Some(thousandths) => thousandths.parse::<f64>().map(|thousandths| thousandths / 1_000.0),
+        None => text.parse(),
+    };
+    cpus.ok()
+        .filter(|cpus| cpus.is_finite())
+        .ok_or_else(|| format!("expected {CPUS_ACCEPTED}"))
+}
+
 impl Limits {
     pub fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::new(value)?;
         let limits = Self {
-            cpus: fields.optional("cpus", "a number"),
+            cpus: fields.nested("cpus", read_cpus),
             mem: fields.nested("mem", read_size),
         };
         fields.finish(limits)

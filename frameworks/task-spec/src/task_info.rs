@@ -77,19 +77,23 @@ pub fn uris(artifacts: &[Artifact]) -> Vec<command_info::Uri> {
     uris.collect()
 }
 
-/// The mounts of host paths and of files. Inline files are sent as secret values.
-pub fn mounts(volumes: &[VolumeSpec], files: &[FileSpec], fill: impl Fn(&str) -> String) -> Vec<Volume> {
+pub fn host_mounts(volumes: &[VolumeSpec]) -> Vec<Volume> {
     let host_volumes = volumes.iter().filter_map(|spec| match (&spec.source, spec.mode) {
         (VolumeSource::Host(host), Mode::Ro) => Some(task::host_volume(&spec.path, host, volume::Mode::Ro)),
         (VolumeSource::Host(host), Mode::Rw) => Some(task::host_volume(&spec.path, host, volume::Mode::Rw)),
         // Persistent volumes are among the task's resources.
         (VolumeSource::Persistent(_), _) => None,
     });
+    host_volumes.collect()
+}
+
+/// The mounts of host paths and of files. Inline files are sent as secrets, which `content` builds.
+pub fn mounts(volumes: &[VolumeSpec], files: &[FileSpec], content: impl Fn(&FileSpec) -> Secret) -> Vec<Volume> {
     let files = files.iter().map(|file| match &file.secret {
         Some(name) => task::secret_volume(&file.path, secrets::reference(name)),
-        None => task::secret_volume(&file.path, secrets::of(fill(&file.content).as_bytes())),
+        None => task::secret_volume(&file.path, content(file)),
     });
-    host_volumes.chain(files).collect()
+    host_mounts(volumes).into_iter().chain(files).collect()
 }
 
 /// The task labels that set the permissions of files.

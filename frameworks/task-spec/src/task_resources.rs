@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::fields::FieldReader;
 use crate::problems::Problems;
-use crate::resources::{self, Limits, read_size};
+use crate::resources::{self, Limits, read_cpus, read_size};
 
 /// The requests and limits of one task. Sizes are in MiB.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -28,7 +28,7 @@ impl TaskResources {
     /// Takes the resource fields from a specification.
     pub fn read(fields: &mut FieldReader, default_cpus: f64, default_mem: f64) -> Self {
         Self {
-            cpus: fields.optional("cpus", "a number").unwrap_or(default_cpus),
+            cpus: fields.nested("cpus", read_cpus).unwrap_or(default_cpus),
             mem: fields.nested("mem", read_size).unwrap_or(default_mem),
             disk: fields.nested("disk", read_size),
             limits: fields.nested("limits", Limits::read).unwrap_or_default(),

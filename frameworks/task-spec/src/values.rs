@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use proffer_proto::Rejection;
+use proffer_proto::{Rejection, secrets};
 
 /// The size limit of a DNS label, which applies to the names of services, jobs and ports.
 const LABEL_BYTES_MAX: usize = 63;
@@ -43,6 +43,18 @@ pub fn check_text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) -
         ));
     }
     Ok(())
+}
+
+pub fn check_secret_name(field: &str, name: &str) -> Result<(), Rejection> {
+    check_text(field, name, 0, 1024)?;
+    let malformed = || {
+        Rejection::new(
+            field,
+            format!("is {name:?}"),
+            "ROLE/NAME, as `proffer secret ls` lists them",
+        )
+    };
+    secrets::role_of(name).map(drop).ok_or_else(malformed)
 }
 
 pub fn check_range<T: PartialOrd + Display>(field: &str, value: T, min: T, max: T) -> Result<(), Rejection> {

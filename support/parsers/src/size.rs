@@ -2,7 +2,7 @@
 
 const EXPECTED: &str = "expected a size such as 128MiB or 1GB; a plain number means bytes";
 
-/// Parses a size in bytes: `1048576`, `64KiB`, `1.5GiB` (powers of 1024), `1GB` (powers of 1000).
+/// Parses a size in bytes: `1048576`, `64KiB`, `1.5Gi` (powers of 1024), `1GB` (powers of 1000).
 ///
 /// # Errors
 /// A description of the expected syntax. `1G` is rejected as ambiguous between 1GiB and 1GB.
@@ -10,10 +10,10 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     let (number, unit) = split_unit(text);
     let unit_bytes = match unit.to_lowercase().as_str() {
         "" | "b" | "byte" | "bytes" => 1,
-        "kib" => 1 << 10,
-        "mib" => 1 << 20,
-        "gib" => 1 << 30,
-        "tib" => 1 << 40,
+        "kib" | "ki" => 1 << 10,
+        "mib" | "mi" => 1 << 20,
+        "gib" | "gi" => 1 << 30,
+        "tib" | "ti" => 1 << 40,
         "kb" => 1_000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
@@ -61,6 +61,7 @@ mod tests {
             ("10737418240", 10 << 30),
             ("12B", 12),
             ("64KiB", 64 << 10),
+            ("512Mi", 512 << 20),
             ("128 mib", 128 << 20),
             ("1.5GiB", 3 << 29),
             ("1GB", 1_000_000_000),

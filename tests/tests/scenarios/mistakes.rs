@@ -55,6 +55,12 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ("a missing secret in a file", &[
         (TASKS, "files: [{path: tls.key, secret: shop/tls}]", Refused, "there is no secret `shop/tls`"),
     ]),
+    ("a missing secret in a URL", &[
+        (TASKS, "env: {KEY: 'db://app:{{secret.shop/db | url}}@db'}", Refused, "there is no secret `shop/db`"),
+    ]),
+    ("a capability that no agent allows", &[
+        (TASKS, "capabilities: [SYS_ADMIN]", Refused, "--allow-capabilities"),
+    ]),
     ("a missing secret in a sidecar", &[
         (SERVICES, "sidecars: [{name: log, command: x, env: {KEY: '{{secret.shop/log}}'}}]", Refused, "`shop/log`"),
     ]),

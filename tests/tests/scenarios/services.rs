@@ -17,6 +17,7 @@ use crate::until;
 mod action_locks;
 mod chaos;
 mod clients;
+mod container_options;
 mod deployments;
 mod generated;
 mod identity;

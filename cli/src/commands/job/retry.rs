@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use proffer_jobs::selection::RetryOptions;
+use proffer_jobs::spec::mark_inline_secrets;
 use proffer_jobs::status::JobStatus;
 use serde_json::json;
 
@@ -47,6 +48,8 @@ pub(super) async fn run(target: &Target, args: &RetryArgs) -> Result<(), Failure
         job,
         upload: None,
     };
+    mark_inline_secrets(&mut options.fields);
+    options.job.iter_mut().for_each(mark_inline_secrets);
     let run = target.run_status().await?;
     let target = target.with_id(run.stable_id());
     if let Some(directory) = args.task.upload.clone().or(directory.flatten()) {

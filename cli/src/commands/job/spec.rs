@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use proffer_jobs::spec::{BYTES_MAX, JobSpec, file, overrides};
+use proffer_jobs::spec::{BYTES_MAX, JobSpec, file, mark_inline_secrets, overrides};
 use proffer_proto::permissions::shell_word;
 use proffer_proto::{Rejection, roles};
 use proffer_sdk::internal::RequestId;
@@ -135,7 +135,7 @@ pub(super) struct StepFlags {
     #[arg(long, value_name = "DURATION")]
     time_limit: Option<String>,
     /// CPUs for each task.
-    #[arg(long, value_name = "NUMBER", value_parser = finite)]
+    #[arg(long, value_name = "NUMBER", value_parser = proffer_task_spec::resources::parse_cpus)]
     cpus: Option<f64>,
     /// Memory for each task, such as 2GiB.
     #[arg(long, value_name = "SIZE")]
@@ -240,6 +240,7 @@ impl LocalJob {
             }
             job.insert("upload".to_owned(), archive.checksum.clone().into());
         }
+        mark_inline_secrets(&mut job);
         let spec = job.into();
         Ok(Self { spec, archive })
     }
@@ -301,13 +302,6 @@ fn unnamed_job(request_id: Option<&str>) -> Map<String, Value> {
     let seed = request_id.unwrap_or(&random.id).to_owned();
     let name = format!("job-{:08x}", random.with_body(seed.as_bytes()).checksum);
     Map::from_iter([("name".to_owned(), name.into())])
-}
-
-fn finite(text: &str) -> Result<f64, &'static str> {
-    text.parse()
-        .ok()
-        .filter(|number: &f64| number.is_finite())
-        .ok_or("expected a number, such as 0.5")
 }
 
 /// Reads a file, or standard input for `-`, up to just above the size limit of a job.

@@ -13,11 +13,15 @@ pub(super) async fn submit(cluster: &ClusterArgs, args: &RunArgs) -> Result<(), 
     let attributes = args.attribute.iter().cloned();
     let attributes = attributes.map(|(name, value)| Constraint::new(name, Operator::Cluster(Some(value))));
     let constraints: Vec<Constraint> = attributes.chain(args.constraint.clone()).collect();
+    let container = args.container.to_options()?;
     let fields = json!({
         "name": args.name,
         "role": args.role,
         "user": args.user,
         "image": args.image,
+        "image_pull_secret": container.image_pull_secret,
+        "capabilities": container.capabilities,
+        "rlimits": container.rlimits,
         "time_limit": args.time_limit.map(|limit| limit.as_secs_f64()),
         "constraints": constraints,
         command: args.command,

@@ -4,6 +4,7 @@
 //! copies the task's output. Then it removes the framework and exits with the task's exit code. If this process dies, the masters
 //! remove the framework and its task.
 
+mod container;
 #[cfg(feature = "jobs")]
 mod detach;
 mod input;
@@ -15,18 +16,21 @@ mod requirements;
 mod resources;
 mod scheduler;
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use proffer_proto::output_labels;
-use proffer_proto::v1::{ContainerId, TaskStatus};
+use proffer_proto::v1::{ContainerId, Secret, TaskStatus};
 use proffer_sdk::offers;
 use proffer_sdk::operator::AgentTokens;
 use proffer_sdk::upload::{self, Destination, UploadError};
 use proffer_sdk::{Driver, Masters, Options, RunError, Sender, Task};
 use proffer_task_spec::constraints::{self, Constraint};
+use proffer_task_spec::container_options::ContainerOptions;
+use proffer_task_spec::secret_text::SecretText;
 use proffer_task_spec::task_info;
 use proffer_task_spec::volumes::{self, Mode, VolumeSource, VolumeSpec};
 use tokio::sync::{mpsc, watch};
@@ -38,6 +42,7 @@ use super::session::stdio::{Stream, WriteError, warn};
 use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, name_and_value, own_framework, session};
 use crate::exit::Failure;
+use container::ContainerArgs;
 use network::{HostPort, Network, PublishedPort, has_network};
 use outcome::Outcome;
 use output::{AgentEndpoint, CopyResult, OutputStream};
@@ -71,10 +76,12 @@ pub(crate) struct RunArgs {
     /// Check the registry for a newer image, even if the agent has it cached.
     #[arg(long, requires = "image")]
     pull: bool,
+    #[command(flatten)]
+    container: ContainerArgs,
     /// Unix user of the task; by default your own, `nobody` if you are root, or the image's user.
     #[arg(long, short)]
     user: Option<String>,
-    /// Environment variable for the command; can be repeated.
+    /// Environment variable for the command, which may contain `{{secret.ROLE/NAME}}`; can be repeated.
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = name_and_value)]
     env: Vec<(String, String)>,
     /// Environment variable set to a secret stored with `proffer secret put`; can be repeated.
@@ -156,7 +163,7 @@ impl RunArgs {
 
     /// Returns the requirements on the agent. A network that no agent lists is not among them: an agent may have
     /// gained it since its last report. If not, the launch fails, and the agent reports why the network is missing.
-    async fn requirements(&self, cluster: &ClusterArgs, role: &str) -> Requirements {
+    async fn requirements(&self, cluster: &ClusterArgs, role: &str, container: ContainerOptions) -> Requirements {
         let mut network = self.network().required().map(str::to_owned);
         if let Some(name) = &network
             && let Ok(agents) = cluster.operator().get_agents().await
@@ -177,6 +184,7 @@ impl RunArgs {
         Requirements {
             role: role.to_owned(),
             shape,
+            container,
             constraints: self.constraint.clone(),
             network,
             time_limit: self.time_limit,
@@ -234,6 +242,17 @@ impl RunArgs {
         }
     }
 
+    /// Returns the secret for each value of `--env` that names secrets.
+    fn secret_variables(&self) -> Result<BTreeMap<String, Secret>, Failure> {
+        let mut secrets = BTreeMap::new();
+        for (_, value) in &self.env {
+            if let Some(text) = SecretText::parse("--env", value).map_err(Failure::usage)? {
+                secrets.insert(value.clone(), text.to_secret(str::to_owned));
+            }
+        }
+        Ok(secrets)
+    }
+
     fn options(&self, cluster: &ClusterArgs, role: &str) -> Result<Options, Failure> {
         let name = format!("run-{}", self.name());
         let framework = own_framework::framework(cluster, &name, role, self.user.as_deref())
@@ -288,8 +307,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
     if args.detach {
         return detach::submit(cluster, args).await.map(|()| ExitCode::SUCCESS);
     }
+    let container = args.container.to_options()?;
+    let secret_variables = args.secret_variables()?;
     let role = own_framework::role(cluster, args.role.as_deref()).await?;
-    let requirements = args.requirements(cluster, &role).await;
+    let requirements = args.requirements(cluster, &role, container).await;
     let archive = args.upload.as_deref().map(Archive::create).transpose()?;
     if let (Some(directory), Some((program, _))) = (&args.upload, args.program()) {
         check_uploaded_script(directory, program)?;
@@ -299,7 +320,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
     let scheduler = RunScheduler {
         task: args.task(),
         requirements: requirements.clone(),
-        volumes: task_info::mounts(&args.volume, &[], str::to_owned),
+        volumes: task_info::host_mounts(&args.volume),
+        secret_variables,
         has_input: args.interactive,
         terminal: args.tty.then(terminal::size),
         upload: archive

@@ -11,7 +11,8 @@ use proffer_sdk::wait_reason::{ClusterSnapshot, WaitingTasks};
 use proffer_sdk::{Demand, RequestOptions};
 use proffer_task_spec::agent_metadata::AgentMetadata;
 use proffer_task_spec::constraints::{Constraint, first_violated};
-use proffer_task_spec::offer_constraints::role_constraints;
+use proffer_task_spec::container_options::ContainerOptions;
+use proffer_task_spec::offer_constraints::role_constraints_with;
 use proffer_units::unix_time;
 
 use super::network::has_network;
@@ -24,6 +25,7 @@ pub(super) struct Requirements {
     pub(super) role: String,
     pub(super) shape: TaskShape,
     pub(super) constraints: Vec<Constraint>,
+    pub(super) container: ContainerOptions,
     /// The network that the agent must have.
     pub(super) network: Option<String>,
     pub(super) time_limit: Option<Duration>,
@@ -41,7 +43,7 @@ impl Requirements {
         let mut options = RequestOptions::default();
         options.id = self.time_limit.map(|_| REQUEST.to_owned());
         options.time_limit = self.time_limit;
-        options.constraints = role_constraints(&self.constraints);
+        options.constraints = role_constraints_with(&self.constraints, [&self.container]);
         options
     }
 
@@ -85,7 +87,10 @@ impl Requirements {
         move |agent, attributes| {
             let missing = self.network.as_ref().filter(|name| !has_network(attributes, name));
             let missing = missing.cloned().map(Obstacle::MissingNetwork);
-            violated(agent).map(Obstacle::unmet).or(missing)
+            violated(agent)
+                .map(Obstacle::unmet)
+                .or(missing)
+                .or_else(|| self.container.obstacle(Some(&self.role), attributes))
         }
     }
 }
@@ -106,6 +111,7 @@ mod tests {
                 ..TaskShape::default()
             },
             constraints: Vec::new(),
+            container: ContainerOptions::default(),
             network: None,
             time_limit: None,
         };

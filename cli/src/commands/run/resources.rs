@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_task_spec::resources::{Limits, parse_size};
+use proffer_task_spec::resources::{Limits, parse_cpus, parse_size};
 use proffer_task_spec::task_resources::TaskResources;
 
 use crate::commands::name_and_value;
@@ -69,10 +69,7 @@ impl ResourceArgs {
 }
 
 fn amount(text: &str) -> Result<f64, String> {
-    let number = text
-        .parse()
-        .ok()
-        .filter(|amount: &f64| amount.is_finite() && *amount > 0.0);
+    let number = parse_cpus(text).ok().filter(|amount| *amount > 0.0);
     // The masters count in thousandths.
     number
         .map(|amount| amount.max(0.001))

@@ -1,5 +1,6 @@
 //! The single-task scheduler behind `proffer run`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::internal::address;
@@ -8,11 +9,12 @@ use proffer_proto::lifecycle::REFUSED_BINDS_LABEL;
 use proffer_proto::v1::command_info::Uri;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{
-    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, TaskId, TaskInfo, TaskState,
+    AgentId, ContainerId, ContainerInfo, DurationInfo, FrameworkId, KillPolicy, Secret, TaskId, TaskInfo, TaskState,
     TaskStatus, TtyInfo, Volume, container_info, task_status,
 };
 use proffer_sdk::offers::is_conflict;
 use proffer_sdk::{Context, Demand, Offers, Scheduler, Task, is_over};
+use proffer_task_spec::task_info::secret_variable;
 use tokio::sync::mpsc;
 
 use super::network::Network;
@@ -62,6 +64,8 @@ pub(super) struct RunScheduler {
     pub(super) task: Task,
     pub(super) requirements: Requirements,
     pub(super) volumes: Vec<Volume>,
+    /// The replacements for the values of variables that name secrets.
+    pub(super) secret_variables: BTreeMap<String, Secret>,
     /// True if the task's standard input is forwarded.
     pub(super) has_input: bool,
     pub(super) terminal: Option<TtyInfo>,
@@ -147,7 +151,13 @@ impl Scheduler for RunScheduler {
         let mut task = self.task.clone().with_fresh_id().at(&location);
         if let Some(command) = &mut task.command {
             command.uris.splice(..0, self.upload.clone());
+            for variable in command.environment.iter_mut().flat_map(|all| &mut all.variables) {
+                if let Some(secret) = self.secret_variables.get(variable.value()) {
+                    *variable = secret_variable(&variable.name, secret.clone());
+                }
+            }
         }
+        self.requirements.container.apply(&mut task);
         if !self.volumes.is_empty() {
             container_of(&mut task).volumes.clone_from(&self.volumes);
         }

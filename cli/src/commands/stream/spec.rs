@@ -29,7 +29,7 @@ pub(crate) struct SpecArgs {
     #[arg(long, value_name = "WORKERS")]
     workers_max: Option<usize>,
     /// CPUs for each worker.
-    #[arg(long)]
+    #[arg(long, value_parser = proffer_task_spec::resources::parse_cpus)]
     cpus: Option<f64>,
     /// Memory for each worker, such as 512MiB or 2GiB; a plain number is in MiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]

@@ -11,7 +11,6 @@ use proffer_task_spec::constraints::first_violated;
 
 use crate::Millis;
 use crate::queue::{Launchable, Queue};
-use crate::spec::StepSpec;
 
 /// The time after which an agent's attributes may have changed.
 const MISMATCH_TTL_MS: Millis = 60_000;
@@ -36,7 +35,7 @@ impl Avoidance {
             all.sort_unstable();
             all.dedup();
         }
-        let is_usable = |avoided: &Vec<&str>| avoided.is_empty() || fits_elsewhere(step.step_spec(), avoided, agents);
+        let is_usable = |avoided: &Vec<&str>| avoided.is_empty() || fits_elsewhere(step, avoided, agents);
         [all, paused].into_iter().find(is_usable).unwrap_or_default()
     }
 
@@ -66,14 +65,19 @@ impl Avoidance {
 }
 
 /// Returns true if one task, or all members of a gang, would fit on the other agents if those were idle.
-fn fits_elsewhere(spec: &StepSpec, avoided: &[&str], agents: &[Agent]) -> bool {
+fn fits_elsewhere(step: &Launchable, avoided: &[&str], agents: &[Agent]) -> bool {
+    let spec = step.step_spec();
     let (scalars, violated) = (spec.task.scalars(), first_violated(&spec.task.constraints));
     let most = if spec.task.is_one_per_host() { 1.0 } else { f64::MAX };
     let mut missing = f64::from(spec.gang.unwrap_or(1));
     let is_available = |agent: &&Agent| agent.active && !agent.deactivated() && !agent.disk_full();
     agents.iter().filter(is_available).any(|agent| {
         let metadata = AgentMetadata::from_agent_info(&agent.agent_info);
-        if !avoided.contains(&metadata.agent_id.as_str()) && violated(&metadata).is_none() {
+        let obstacle = spec
+            .task
+            .container
+            .obstacle(Some(step.spec.role()), &agent.agent_info.attributes);
+        if !avoided.contains(&metadata.agent_id.as_str()) && obstacle.is_none() && violated(&metadata).is_none() {
             let total = Resources::from_wire(&agent.total_resources).unwrap_or_default();
             let fitting = |(name, amount): (&String, &f64)| (total.scalar(name).as_f64() / amount + 1e-9).floor();
             missing -= scalars.iter().map(fitting).fold(most, f64::min);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use proffer_proto::internal::address;
 use proffer_proto::v1::master::response::get_agents::Agent;
-use proffer_proto::v1::{Offer, OfferId, TaskInfo, Unavailability};
+use proffer_proto::v1::{Attribute, Offer, OfferId, TaskInfo, Unavailability};
 use proffer_sdk::agent_avoidance::{Suitability, is_maintenance_due};
 use proffer_sdk::offers::{Matcher, Placement, offered_request};
 use proffer_sdk::prost::Message as _;
@@ -34,6 +34,9 @@ const ROUND_MAX: Load = Load {
     bytes: 32 << 20,
 };
 
+/// The bound of rounding errors in a sum of CPUs.
+const CPUS_TOLERANCE: f64 = 0.001;
+
 #[derive(Clone, Copy, Default)]
 struct Load {
     tasks: usize,
@@ -43,6 +46,7 @@ struct Load {
 /// One dedicated offer, or the ordinary offers of one agent for one role.
 struct OfferedAgent<'a> {
     metadata: AgentMetadata,
+    attributes: &'a [Attribute],
     maintenance: Option<&'a Unavailability>,
     matcher: Matcher,
     load: Load,
@@ -63,6 +67,8 @@ struct Round<'a> {
     gangs: Vec<(Vec<OfferId>, Gang)>,
     task_ids: Vec<String>,
     load: Load,
+    /// The unused CPUs of all offers. They rule out most steps of a long queue at little cost.
+    cpus_left: f64,
     /// The values of the placeholders of the step that is being placed.
     values: Values,
     /// True if offers may be declined that a step could have used.
@@ -73,9 +79,13 @@ impl Jobs {
     pub(super) async fn launch(&mut self, context: &mut Context<Request>, offers: &[Offer]) {
         let registered = self.cluster.cached_agents();
         let mut round = Round::new(&mut self.queue, &mut self.avoidance, registered, offers);
-        for step in round.queue.launchable(round.now) {
+        let roles = BTreeSet::from_iter(round.pools.keys().map(|(role, _)| *role));
+        for step in round.queue.launchable_in(round.now, &roles) {
             if round.load.reaches(ROUND_MAX) {
                 break;
+            }
+            if step.step_spec().task.resources.cpus > round.cpus_left + CPUS_TOLERANCE {
+                continue;
             }
             if let Ok(values) = self.service_values.of(step.spec.role(), &step.step_spec().task) {
                 round.values = values;
@@ -128,12 +138,15 @@ impl<'a> Round<'a> {
             pools.entry(pool).or_default().push(agents.len());
             agents.push(OfferedAgent {
                 metadata: AgentMetadata::from_offer(offers[0]),
+                attributes: &offers[0].attributes,
                 maintenance: offers.iter().find_map(|&offer| offer.unavailability.as_ref()),
                 matcher: Matcher::new(offers),
                 load: Load::default(),
                 has_gang: false,
             });
         }
+        let resources = offers.iter().flat_map(|offer| &offer.resources);
+        let cpus = resources.filter(|resource| resource.name == "cpus");
         Self {
             now: now(),
             queue,
@@ -145,6 +158,7 @@ impl<'a> Round<'a> {
             gangs: Vec::new(),
             task_ids: Vec::new(),
             load: Load::default(),
+            cpus_left: cpus.filter_map(|resource| Some(resource.scalar?.value)).sum(),
             values: Values::new(),
             needs_revive: false,
         }
@@ -175,10 +189,15 @@ impl<'a> Round<'a> {
         };
         let (id, spec, now) = (step.id(), step.step_spec(), self.now.unsigned_abs());
         let violated = first_violated(&spec.task.constraints);
-        for index in eligible.extract_if(.., |index| violated(&self.agents[*index].metadata).is_some()) {
+        let is_unsuitable = |agent: &OfferedAgent<'_>| {
+            let obstacle = spec.task.container.obstacle(Some(step.spec.role()), agent.attributes);
+            obstacle.is_some() || violated(&agent.metadata).is_some()
+        };
+        for index in eligible.extract_if(.., |index| is_unsuitable(&self.agents[*index])) {
             if request.is_some() {
                 let agent_id = &self.agents[index].metadata.agent_id;
                 self.avoidance.record_mismatch(self.now, step, agent_id);
+                self.queue.changed.insert(step.key);
             }
         }
         let failed = self.avoidance.failed_agents(self.now, step, self.registered);
@@ -208,6 +227,7 @@ impl<'a> Round<'a> {
         self.queue.label_launch(step.key, &mut info);
         self.task_ids.push(info.task_id.value.clone());
         self.load.add(info.encoded_len());
+        self.cpus_left -= step.step_spec().task.resources.cpus;
         self.needs_revive |= self.load.reaches(ROUND_MAX);
         info
     }

@@ -60,7 +60,9 @@ impl Preflight {
                 &format!(". The schedule is unchanged; to replace it anyway, first run `proffer job cancel {job}`");
             return Err(refusal.into());
         }
-        Ok(problems.iter().take(WARNINGS_MAX).map(Rejection::to_string).collect())
+        let warnings = problems.iter().take(WARNINGS_MAX).map(Rejection::to_string);
+        let in_command = spec.steps.iter().find_map(|step| step.task.secret_in_command());
+        Ok(warnings.chain(in_command).collect())
     }
 
     async fn check_bounds(&self, spec: &JobSpec) -> Result<(), Rejection> {

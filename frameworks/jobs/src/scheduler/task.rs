@@ -5,7 +5,8 @@ use proffer_proto::secrets;
 use proffer_proto::v1::command_info::Uri;
 use proffer_proto::v1::{CommandInfo, Environment, Labels, TaskInfo};
 use proffer_sdk::{Task, upload};
-use proffer_task_spec::env::secret_of;
+use proffer_task_spec::files::FileSpec;
+use proffer_task_spec::secret_text;
 use proffer_task_spec::task_info::{
     command, container_with, file_mode_labels, kill_policy, mounts, plain_variable, secret_variable, uris,
 };
@@ -37,7 +38,11 @@ pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership
     });
     // `true` lets the agent cache the upload for other tasks.
     let upload = run.spec.upload.iter().map(|checksum| upload::artifact(checksum, true));
-    let info = TaskInfo {
+    let content = |file: &FileSpec| match task.secret_content(file) {
+        Some(text) => text.to_secret(filled),
+        None => secrets::of(filled(&file.content).as_bytes()),
+    };
+    let mut info = TaskInfo {
         name: run.spec.name.clone(),
         task_id: run.task_id(step, index).into(),
         command: Some(CommandInfo {
@@ -46,12 +51,13 @@ pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership
             user: task.user.clone(),
             ..command(&task.run, filled)
         }),
-        container: container_with(task.image.as_deref(), mounts(&task.volumes, &task.files, filled)).map(Box::new),
+        container: container_with(task.image.as_deref(), mounts(&task.volumes, &task.files, content)).map(Box::new),
         kill_policy: Some(kill_policy(task.kill_grace_seconds)),
         labels: Some(Labels { labels }),
         limits: task.resources.task_limits(),
         ..TaskInfo::default()
     };
+    task.container.apply(&mut info);
     let mut built = Task::from(info).label("job", run.id()).label("step", &spec.name);
     if !spec.latency_sensitive {
         built = built.batch_priority();
@@ -67,12 +73,16 @@ pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership
 
 fn environment(run: &Run, step: usize, index: u32, gang: Option<&Membership<'_>>, values: &Values) -> Environment {
     let spec = &run.spec.steps[step];
-    let specified = spec.task.env.iter().map(|(name, value)| match secret_of(value) {
-        Some(secret) => secret_variable(name, secrets::reference(secret)),
-        None if find(value).any(|reference| reference.is_generated) => {
+    let specified = spec.task.env.iter().map(|(name, value)| {
+        if let Some(secret) = secret_text::whole(value) {
+            secret_variable(name, secrets::reference(secret))
+        } else if let Some(text) = spec.task.secret_text(value) {
+            secret_variable(name, text.to_secret(|text| fill(text, values)))
+        } else if find(value).any(|reference| reference.is_generated) {
             secret_variable(name, secrets::of(fill(value, values).as_bytes()))
+        } else {
+            plain_variable(name, fill(value, values))
         }
-        None => plain_variable(name, fill(value, values)),
     });
     let standard = [
         ("JOB_NAME", Some(run.spec.name.clone())),

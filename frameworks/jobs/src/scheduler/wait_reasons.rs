@@ -31,6 +31,9 @@ impl Jobs {
             {
                 step.reason = Some(reason);
             }
+            if let (None, Some(key), StepState::Running) = (&step.reason, run, step.state) {
+                step.reason = self.launch_progress.of(self.queue.run(key), position);
+            }
             if step.reason.is_some() || run.is_some() && step.state != StepState::Waiting {
                 continue;
             }
@@ -80,7 +83,9 @@ pub(super) fn waiting_tasks<'a>(
         .noun(if spec.gang.is_some() { "member" } else { "task" })
         .hide_quota(|role| !caller.lists_in(role))
         .rule(move |agent| {
-            let constraint = violated(&AgentMetadata::from_agent_info(&agent.agent_info))?;
+            let Some(constraint) = violated(&AgentMetadata::from_agent_info(&agent.agent_info)) else {
+                return spec.task.container.obstacle(Some(role), &agent.agent_info.attributes);
+            };
             Some(Obstacle::Rule {
                 singular: format!("does not meet {constraint}"),
                 plural: format!("do not meet {constraint}"),

@@ -6,7 +6,7 @@ use proffer_proto::Rejection;
 use serde_json::{Map, Value, json};
 
 use super::overrides::{apply_defaults, has_command, override_step, steps_mut};
-use super::{BYTES_MAX, JobSpec, ONLY_STEP, too_large};
+use super::{BYTES_MAX, JobSpec, ONLY_STEP, mark_inline_secrets, too_large};
 use crate::selection::RetryOptions;
 
 impl JobSpec {
@@ -33,9 +33,13 @@ impl JobSpec {
         if let Some(checksum) = &options.upload {
             job.insert("upload".to_owned(), json!(checksum));
         }
+        let mut fields = options.fields.clone();
+        mark_inline_secrets(&mut fields);
+        let mut fields = options.fields.clone();
+        job.extend(fields.remove_entry("priority"));
         for (name, step) in named_steps(&mut job) {
             if names.contains(&name.as_str()) {
-                override_step(step, &options.fields);
+                override_step(step, &fields);
             }
         }
         let changed = Self {
@@ -51,9 +55,13 @@ impl JobSpec {
     /// Adds to a new specification the fields that identify the run's tasks and files, unless it has them.
     fn complete(&self, mut job: Map<String, Value>) -> Result<Map<String, Value>, Rejection> {
         apply_defaults(&mut job)?;
+        mark_inline_secrets(&mut job);
         job.insert("name".to_owned(), json!(self.name));
         if let Some(checksum) = &self.upload {
             job.entry("upload").or_insert(json!(checksum));
+        }
+        if let Some(seconds) = self.keep_results {
+            job.entry("keep_results").or_insert(json!(seconds));
         }
         let mut seen = BTreeSet::new();
         for (name, step) in named_steps(&mut job) {

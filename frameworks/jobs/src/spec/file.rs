@@ -17,7 +17,7 @@ use super::upload::check_checksum;
 use super::{BYTES_MAX, too_large};
 
 /// The path in the sandbox of a script that is submitted as a job.
-const SCRIPT_PATH: &str = "job-script";
+pub(super) const SCRIPT_PATH: &str = "job-script";
 
 /// Reads a local file. It need not return more than [`BYTES_MAX`] + 1 bytes.
 pub type FileReader<'a> = dyn FnMut(&str) -> io::Result<Vec<u8>> + 'a;

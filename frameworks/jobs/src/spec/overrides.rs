@@ -11,8 +11,12 @@ use super::{BYTES_MAX, STEPS_MAX, too_large};
 type Fields = Map<String, Value>;
 
 /// The fields of a step that can have a default.
-const SHARED: [&str; 22] = [
+const SHARED: [&str; 26] = [
     "image",
+    "image_pull_secret",
+    "capabilities",
+    "rlimits",
+    "inline_secrets",
     "cpus",
     "mem",
     "disk",
@@ -81,6 +85,9 @@ pub fn apply_defaults(job: &mut Fields) -> Result<(), Rejection> {
             return Err(too_large("is too large to be copied into each step").within(field));
         }
         for step in steps_mut(job) {
+            if field == "image_pull_secret" && !step.contains_key("image") {
+                continue;
+            }
             match (step.entry(field).or_insert_with(|| default.clone()), &default) {
                 (Value::Object(own), Value::Object(shared)) if field == "env" => {
                     for (name, value) in shared {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_proto::Rejection;
 use proffer_sdk::restart_backoff::delay_ms;
-use proffer_task_spec::fields::{FieldReader, describe_value};
+use proffer_task_spec::fields::{FieldReader, read_seconds};
 use proffer_task_spec::problems::Problems;
 use proffer_task_spec::values::{check_count, check_label, check_range, check_sandbox_path};
 use serde::Serialize;
@@ -204,11 +204,4 @@ fn check_output(field: &str, path: &str) -> Result<(), Rejection> {
         )),
         false => check_sandbox_path(field, path),
     }
-}
-
-fn read_seconds(value: Value) -> Result<f64, Rejection> {
-    let parsed = value.as_str().and_then(|text| proffer_parsers::duration(text).ok());
-    let seconds = parsed.map(|duration| duration.as_secs_f64()).or(value.as_f64());
-    let accepted = "a duration such as 90s, 10min or 2h, or a number of seconds";
-    seconds.ok_or_else(|| Rejection::new("", format!("is {}", describe_value(&value)), accepted))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proffer_proto::Rejection;
 use proffer_task_spec::artifacts::{self, Artifact};
 use proffer_task_spec::constraints::{self, Constraint, Operator};
+use proffer_task_spec::container_options::ContainerOptions;
 use proffer_task_spec::fields::FieldReader;
 use proffer_task_spec::files::FileSpec;
 use proffer_task_spec::problems::Problems;
@@ -37,6 +38,8 @@ pub(crate) struct TaskSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) image: Option<String>,
     #[serde(flatten)]
+    pub(crate) container: ContainerOptions,
+    #[serde(flatten)]
     pub(crate) run: Run,
     #[serde(flatten)]
     pub(crate) resources: TaskResources,
@@ -46,6 +49,9 @@ pub(crate) struct TaskSpec {
     pub(crate) artifacts: Vec<Artifact>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) files: Vec<FileSpec>,
+    /// True if secrets are inserted into longer variables, and into files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inline_secrets: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) volumes: Vec<VolumeSpec>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -61,11 +67,13 @@ impl TaskSpec {
         let image = fields.optional("image", "the name of an image");
         Self {
             run: Run::read(fields, image.as_ref()),
+            container: ContainerOptions::read(fields, image.is_some()),
             image,
             resources: TaskResources::read(fields, 1.0, 256.0),
             env: fields.string_map("env"),
             artifacts: fields.list("artifacts", Artifact::read),
             files: fields.list("files", FileSpec::read),
+            inline_secrets: fields.optional("inline_secrets", "true or false"),
             volumes: fields.list("volumes", VolumeSpec::read),
             constraints: fields.list("constraints", Constraint::read),
             user: fields.optional("user", "the name of a user"),
@@ -79,6 +87,7 @@ impl TaskSpec {
         problems.push(self.resources.validate());
         let unreserved = format!("a name other than {}", RESERVED.join(", "));
         problems.push(env::validate(&self.env, |name| RESERVED.contains(&name), &unreserved));
+        problems.push(self.validate_secrets());
         problems.push(artifacts::validate(&self.artifacts));
         if self.artifacts.len() <= artifacts::ARTIFACTS_MAX {
             problems.push(artifacts::check_fetchable(&self.artifacts));
@@ -143,6 +152,15 @@ impl TaskSpec {
 
     pub(crate) fn references(&self) -> impl Iterator<Item = Reference> {
         self.templates().flat_map(|(_, text, _)| references::find(text))
+    }
+
+    /// Returns a warning if the command names a secret. The text may be meant for another program.
+    pub(crate) fn secret_in_command(&self) -> Option<String> {
+        let mut commands = self.templates().filter(|(_, _, is_public)| *is_public);
+        let (field, ..) = commands.find(|(_, text, _)| text.contains("{{secret."))?;
+        Some(format!(
+            "`{field}` names a secret, which stays text there; pass the secret in `env` or `files`"
+        ))
     }
 
     /// This is not a part of [`Self::validate`], so that stored jobs with such text still load.

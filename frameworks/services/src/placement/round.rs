@@ -7,7 +7,7 @@ use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
 use crate::spec::ServiceSpec;
 
-use super::{AgentMetadata, AgentSelector, network_obstacle};
+use super::{AgentMetadata, AgentSelector, settings_obstacle};
 
 #[derive(Clone, Debug)]
 pub struct InstancePlacement {
@@ -108,7 +108,7 @@ impl PlacementRound {
     ) -> Vec<InstancePlacement> {
         let mut selector = AgentSelector::new(spec, &self.agents, self.capacity.clone(), placed, has_instance_on);
         for (agent, agent_set_attributes) in self.agent_set_attributes.iter().enumerate() {
-            if network_obstacle(spec, self.role.as_deref(), agent_set_attributes).is_some()
+            if settings_obstacle(spec, self.role.as_deref(), agent_set_attributes).is_some()
                 || !is_allowed(&self.agents[agent])
             {
                 selector.exclude(agent);
@@ -155,7 +155,7 @@ impl PlacementRound {
         let mut decisions = Vec::new();
         for (position, agent) in self.agents.iter().enumerate() {
             if let Some(index) = indices.get(agent.agent_id.as_str())
-                && network_obstacle(spec, self.role.as_deref(), &self.agent_set_attributes[position]).is_none()
+                && settings_obstacle(spec, self.role.as_deref(), &self.agent_set_attributes[position]).is_none()
                 && let Some(placement) = self.matchers[position].place_for(&spec.id, shape)
             {
                 self.capacity[position] = self.capacity[position].saturating_sub(millicores);

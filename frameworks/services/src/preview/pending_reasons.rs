@@ -16,7 +16,7 @@ use super::{Cluster, Scope, agent_id_of, agent_metadata, by_id, impact, occupied
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, VolumeLocation};
 use crate::claims::fixed_ports;
 use crate::placement::{
-    AgentMetadata, ConstraintCheck, InstancePlacement, network_obstacle, reservation, volume_affinity,
+    AgentMetadata, ConstraintCheck, InstancePlacement, reservation, settings_obstacle, volume_affinity,
 };
 use crate::plan::Millis;
 use crate::plan::rollout::UpdateBounds;
@@ -196,7 +196,7 @@ pub fn check_move(
     if let Some((problem, _)) = checks.find_map(|check| check.violation(&metadata)) {
         return Err(reject(&problem));
     }
-    match network_obstacle(spec, Some(&status.role), &agent.agent_info.attributes) {
+    match settings_obstacle(spec, Some(&status.role), &agent.agent_info.attributes) {
         Some(Obstacle::MissingNetwork(network)) => return Err(reject(&format!("has no network `{network}`"))),
         Some(Obstacle::Rule { singular, .. }) => return Err(reject(&singular)),
         _ => {}
@@ -264,7 +264,7 @@ pub(super) fn explain_placement<'a>(
         let violated = checks.iter().find_map(|check| check.violation(&metadata));
         let violated = violated.or_else(|| kept_port(spec, catalogue, agent, scope.role));
         let violated = violated.map(|(singular, plural)| Obstacle::Rule { singular, plural });
-        violated.or_else(|| network_obstacle(spec, Some(scope.role), &agent.agent_info.attributes))
+        violated.or_else(|| settings_obstacle(spec, Some(scope.role), &agent.agent_info.attributes))
     };
     let tasks = WaitingTasks::new(scope.role, &shape)
         .noun("instance")

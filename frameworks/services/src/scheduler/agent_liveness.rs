@@ -30,6 +30,7 @@ use crate::inventory::InventoryCache;
 use crate::per_agent::AgentList;
 use crate::placement::reservation::{FRAMEWORK_LABEL, label_of};
 use crate::plan::agent_outage::AgentLiveness;
+use crate::spec::ContainerOptions;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -87,9 +88,13 @@ pub(crate) async fn poll_liveness(
             .services
             .values()
             .any(|service| service.spec.per_agent);
-        let has_volumes = needs_inventory(&catalogue.borrow());
+        let sends_inventory = needs_inventory(&catalogue.borrow());
         let is_needed = |endpoints: &Endpoints| {
-            needs_list || has_volumes || !endpoints.is_empty() || !volume_agents.is_empty() || last_liveness.is_some()
+            needs_list
+                || sends_inventory
+                || !endpoints.is_empty()
+                || !volume_agents.is_empty()
+                || last_liveness.is_some()
         };
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
@@ -104,7 +109,7 @@ pub(crate) async fn poll_liveness(
                     if sender.send_bounded(Message::Agents(used)).await.is_err() {
                         return;
                     }
-                    if has_volumes {
+                    if sends_inventory {
                         let own_id = catalogue.borrow().framework_id.clone().unwrap_or_default();
                         let others = other_frameworks(&mut operator, &agents, &own_id).await;
                         let inventory = others.map(|others| inventories.get(&agents, others));
@@ -146,7 +151,7 @@ pub(crate) async fn poll_liveness(
             }
         }
         // The first instance with volumes waits for an inventory, so it must not wait for the interval too.
-        let is_awaited = catalogue.wait_for(|catalogue| !has_volumes && needs_inventory(catalogue));
+        let is_awaited = catalogue.wait_for(|catalogue| !sends_inventory && needs_inventory(catalogue));
         if matches!(tokio::time::timeout(interval, is_awaited).await, Ok(Err(_))) {
             return;
         }
@@ -154,7 +159,9 @@ pub(crate) async fn poll_liveness(
 }
 
 fn needs_inventory(catalogue: &Catalogue) -> bool {
-    catalogue.connected && catalogue.services.values().any(|service| service.spec.is_stateful())
+    let mut specs = catalogue.services.values().map(|service| &service.spec);
+    catalogue.connected
+        && specs.any(|spec| spec.is_stateful() || spec.containers().any(ContainerOptions::has_privileges))
 }
 
 /// The ids of the other services schedulers, if any framework but this one has reservations for instances. An earlier

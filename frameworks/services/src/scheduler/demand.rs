@@ -4,7 +4,7 @@
 
 use proffer_sdk::offers::TaskShape;
 use proffer_sdk::{Context, Demand, RequestOptions};
-use proffer_task_spec::offer_constraints::role_constraints;
+use proffer_task_spec::offer_constraints::{role_constraints, role_constraints_with};
 
 use super::{Message, Services, task};
 use crate::claims::{Claim, fixed_ports};
@@ -98,7 +98,7 @@ impl Services {
             rule.operator == Operator::Unique && matches!(rule.attribute.as_str(), "hostname" | "@hostname" | "@agent")
         };
         let mut options = RequestOptions::default();
-        options.constraints = role_constraints(&spec.constraints);
+        options.constraints = role_constraints_with(&spec.constraints, spec.containers());
         if spec.per_agent || spec.constraints.iter().any(is_unique) || fixed_ports(spec).next().is_some() {
             // Resources that the master held on these agents could not be used.
             let used = self.member_agents(service, &[]).into_iter();

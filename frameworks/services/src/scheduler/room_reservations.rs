@@ -8,16 +8,16 @@ use proffer_proto::v1::Offer;
 use proffer_sdk::offers::TaskShape;
 use proffer_sdk::{Context, Demand, RequestOptions};
 use proffer_task_spec::constraints::first_violated;
-use proffer_task_spec::offer_constraints::role_constraints;
+use proffer_task_spec::offer_constraints::{role_constraints, role_constraints_with};
 
 use super::launching::OfferDecisions;
 use super::stable_placement::UnusedOffers;
 use super::surplus_reservations::Surplus;
 use super::{Message, Services};
 use crate::claims::fixed_ports;
-use crate::fit::{growth, shape};
+use crate::fit::{growth, needs_more_privileges, shape};
 use crate::placement::volume_affinity::{VolumeChange, reserve_room};
-use crate::placement::{AgentMetadata, PlacementRound};
+use crate::placement::{AgentMetadata, PlacementRound, settings_obstacle};
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{Input, Launch, Service};
 use crate::spec::{Constraint, Operator};
@@ -48,6 +48,14 @@ impl Services {
             .iter()
             .find(|past| past.instance_version == task.version);
         let old = old.or(versions.revert_target())?;
+        // Admission has checked the agents that instances cannot leave.
+        let can_move = self.own_reservation(service, task).is_none() && !spec.per_agent;
+        if can_move && needs_more_privileges(spec, &old.spec) {
+            let attributes = self.inventory.as_ref()?.attributes(&task.agent.agent_id)?;
+            if settings_obstacle(spec, Some(self.role_of(service)), attributes).is_some() {
+                return None;
+            }
+        }
         let new_ports = fixed_ports(spec).filter(|port| task.ports.iter().all(|used| used.port != *port));
         Some(new_ports.fold(growth(spec, &old.spec), TaskShape::fixed_port))
     }
@@ -68,11 +76,14 @@ impl Services {
                 Operator::Cluster(Some(task.agent.hostname.clone())),
             )];
             let (needed, constraints) = match self.difference(service, task) {
-                Some(difference) => (difference, &host[..]),
-                None => (shape(&service.spec), &service.spec.constraints[..]),
+                Some(difference) => (difference, role_constraints(&host)),
+                None => (
+                    shape(&service.spec),
+                    role_constraints_with(&service.spec.constraints, service.spec.containers()),
+                ),
             };
             let mut options = RequestOptions::default();
-            options.constraints = role_constraints(constraints);
+            options.constraints = constraints;
             let role = self.role_of(service);
             demand.any_offers(role).add_with(role, &needed, 1, options);
         }

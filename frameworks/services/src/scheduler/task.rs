@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::demand::{LONG_RUNNING, WORKLOAD};
+use proffer_proto::internal::default_variables;
 use proffer_proto::internal::restore::label_launch;
 use proffer_proto::lifecycle::{BEFORE_STOP_VARIABLE, ORDERED_DRAIN_LABEL, STATELESS_LABEL, STOP_SIGNAL_LABEL};
 use proffer_proto::secrets;
@@ -20,7 +21,7 @@ use prost::Message as _;
 use super::restores::LaunchLabel;
 use super::{Message, private_ports, task_checks};
 pub(crate) use crate::fit::shape;
-use crate::placeholders::{InstanceContext, fill};
+use crate::placeholders::{InstanceContext, fill, fill_secret};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::{self, Run, SHARED, ServiceSpec, Sidecar};
 
@@ -67,6 +68,8 @@ pub(crate) fn ports(spec: &ServiceSpec, placement: &Placement) -> Vec<PortAssign
 /// Builds an instance, and returns it with its approximate encoded size.
 pub(super) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>, label: &LaunchLabel) -> (Launchable, usize) {
     let mut main = main_task(spec, context);
+    add_instance_variables(&mut main, context);
+    spec.container.apply(&mut main);
     label_launch(&mut main, label);
     task_checks::add(&mut main, spec.health.as_ref(), spec.readiness.as_ref(), context);
     task_checks::add_listener_test(&mut main, spec, context);
@@ -95,6 +98,8 @@ pub(super) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>, label: &L
     }
     for (sidecar, launched) in spec.sidecars.iter().zip(LaunchedSidecar::all_of(spec)) {
         let mut task = sidecar_task(spec, sidecar, launched.task_id(context.task), context);
+        add_instance_variables(&mut task, context);
+        sidecar.container.apply(&mut task);
         task_checks::add(&mut task, sidecar.health.as_ref(), sidecar.readiness.as_ref(), context);
         bytes += task.encoded_len();
         let task = with_resources(Task::from(task), sidecar.cpus, sidecar.mem, sidecar.disk);
@@ -140,7 +145,7 @@ fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context:
     if !spec.generated.is_empty() {
         environment.variables.push(displayed_command(&sidecar.run));
     }
-    let files = mounts(&[], &sidecar.files, |text| fill(text, context));
+    let files = mounts(&[], &sidecar.files, |file| fill_secret(&file.content, context));
     let volumes = [pod::shared(SHARED, SHARED)].into_iter().chain(files).collect();
     TaskInfo {
         name: sidecar.name.clone(),
@@ -165,7 +170,7 @@ fn displayed_command(run: &Run) -> environment::Variable {
         Run::Command(line) => line.clone(),
         Run::Argv(words) | Run::Arguments(words) => serde_json::json!(words).to_string(),
     };
-    task_info::plain_variable(proffer_proto::lifecycle::COMMAND_LINE_VARIABLE, line)
+    plain_variable(proffer_proto::lifecycle::COMMAND_LINE_VARIABLE, line)
 }
 
 fn run_command(run: &Run, context: &InstanceContext<'_>) -> CommandInfo {
@@ -180,19 +185,19 @@ fn with_resources(task: Task, cpus: f64, mem: f64, disk: Option<f64>) -> Task {
     }
 }
 
-/// The specified variables, plus `SERVICE`, `INSTANCE` and `INSTANCE_INDEX`.
 fn environment(specified: &BTreeMap<String, String>, context: &InstanceContext<'_>) -> Environment {
     let specified = specified
         .iter()
         .map(|(name, value)| task_checks::variable(name, value, context));
-    let standard = [
-        plain_variable("SERVICE", context.service.to_owned()),
-        plain_variable("INSTANCE", format!("{}.{}", context.service, context.instance)),
-        plain_variable("INSTANCE_INDEX", context.instance.to_string()),
-    ];
     Environment {
-        variables: specified.chain(standard).collect(),
+        variables: specified.collect(),
     }
+}
+
+fn add_instance_variables(task: &mut TaskInfo, context: &InstanceContext<'_>) {
+    default_variables::set(task, "SERVICE", context.service.to_owned());
+    default_variables::set(task, "INSTANCE", format!("{}.{}", context.service, context.instance));
+    default_variables::set(task, "INSTANCE_INDEX", context.instance.to_string());
 }
 
 fn networks(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Vec<NetworkInfo> {
@@ -202,7 +207,7 @@ fn networks(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Vec<NetworkInf
 /// The main task's container. It mounts the volume shared with sidecars, host paths, and inline files, which are sent
 /// as secret values. It has the network only without sidecars, because otherwise the pod has it.
 fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<ContainerInfo> {
-    let mounts = mounts(&spec.volumes, &spec.files, |text| fill(text, context));
+    let mounts = mounts(&spec.volumes, &spec.files, |file| fill_secret(&file.content, context));
     let shared = (!spec.sidecars.is_empty()).then(|| pod::shared(SHARED, SHARED));
     let container = container_with(spec.image.as_deref(), shared.into_iter().chain(mounts).collect());
     let networks = networks(spec, context);

@@ -7,7 +7,7 @@ use proffer_proto::v1::{
 };
 use proffer_task_spec::task_info::{plain_variable, secret_variable};
 
-use crate::placeholders::{InstanceContext, fill, generated_names};
+use crate::placeholders::{InstanceContext, fill, fill_secret, generated_names, secret_names};
 use crate::spec::env::secret_of;
 use crate::spec::{self, Probe, Scheme, ServiceSpec};
 
@@ -84,7 +84,9 @@ fn add_headers(task: &mut TaskInfo, headers: Headers, probe: &Probe, context: &I
 pub(super) fn variable(name: &str, value: &str, context: &InstanceContext<'_>) -> environment::Variable {
     match secret_of(value) {
         Some(secret) => secret_variable(name, secrets::reference(secret)),
-        None if has_generated(value) => secret_variable(name, secrets::of(fill(value, context).as_bytes())),
+        None if has_generated(value) || secret_names(value).next().is_some() => {
+            secret_variable(name, fill_secret(value, context))
+        }
         None => plain_variable(name, fill(value, context)),
     }
 }

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::FieldReader;
+use super::fields::{FieldReader, read_milliseconds};
 use super::problems::Problems;
 use super::values::check_range;
 
@@ -38,11 +38,9 @@ impl Backoff {
         let defaults = Backoff::default();
         let backoff = Backoff {
             initial_ms: fields
-                .optional("initial_ms", "whole milliseconds")
+                .nested("initial_ms", read_milliseconds)
                 .unwrap_or(defaults.initial_ms),
-            max_ms: fields
-                .optional("max_ms", "whole milliseconds")
-                .unwrap_or(defaults.max_ms),
+            max_ms: fields.nested("max_ms", read_milliseconds).unwrap_or(defaults.max_ms),
             factor: fields
                 .optional("factor", "a number of at least 1")
                 .unwrap_or(defaults.factor),

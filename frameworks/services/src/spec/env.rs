@@ -1,15 +1,22 @@
-//! The variables that Proffer sets for an instance, which `env` must not name.
+//! The variables that Proffer sets for an instance, which `env` must not name in the host's network.
 
 use std::collections::BTreeMap;
 
-pub(crate) use proffer_task_spec::env::secret_of;
+pub(crate) use proffer_task_spec::secret_text::whole as secret_of;
 
-use super::PortSpec;
 use super::problems::Problems;
+use super::{PortSpec, ServiceSpec, network};
 
-pub(super) fn validate(env: &BTreeMap<String, String>, ports: &[PortSpec]) -> Problems {
-    let unreserved = "a name other than SERVICE, INSTANCE, INSTANCE_INDEX, HOST, PORT, PORTS, PORT0... and PORT_...";
-    proffer_task_spec::env::validate(env, |name| is_reserved(name, ports), unreserved)
+/// Validates the `env` of a service or of one of its sidecars.
+pub(super) fn validate(env: &BTreeMap<String, String>, spec: &ServiceSpec) -> Problems {
+    let unreserved = "a name other than SERVICE, INSTANCE, INSTANCE_INDEX, HOST, PORT, PORTS, PORT0... and PORT_..., \
+                      or a `network` other than the host's";
+    let in_host_network = network::name(spec.network.as_deref(), &spec.port_mappings).is_none();
+    proffer_task_spec::env::validate(
+        env,
+        |name| in_host_network && is_reserved(name, &spec.ports),
+        unreserved,
+    )
 }
 
 /// Returns true if Proffer sets this variable for an instance with these ports.

@@ -35,7 +35,14 @@ impl Partition {
             Value::String(text) if text == "keep" => Ok(Self::Keep),
             Value::Object(_) => {
                 let mut fields = FieldReader::new(value)?;
-                let replace_after_seconds = fields.required("replace_after_seconds", "a number of seconds");
+                if !fields.has("replace_after_seconds") {
+                    fields.reject(Rejection::new(
+                        "replace_after_seconds",
+                        "is missing",
+                        "a number of seconds",
+                    ));
+                }
+                let replace_after_seconds = fields.seconds("replace_after_seconds", 0.0);
                 fields.finish(Self::Replace { replace_after_seconds })
             }
             other => Err(Rejection::new("", format!("is {}", describe_value(&other)), ACCEPTED).into()),

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::fields::FieldReader;
+use super::fields::{FieldReader, read_seconds};
 use super::problems::Problems;
 use super::values::check_range;
 use super::{ServiceSpec, VolumeSource, VolumeSpec};
@@ -36,7 +36,7 @@ impl Persistence {
         let mut fields = FieldReader::new(value)?;
         let persistence = Self {
             scale_down: fields.optional("scale_down", "keep or delete").unwrap_or_default(),
-            replace_after_seconds: fields.optional("replace_after_seconds", "a number of seconds"),
+            replace_after_seconds: fields.nested("replace_after_seconds", read_seconds),
         };
         fields.finish(persistence)
     }

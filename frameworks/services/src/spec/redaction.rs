@@ -19,7 +19,7 @@ impl ServiceSpec {
             gpus: _, resources: _, ports: _, network: _, port_mappings: _, labels: _, generated: _,
             on_secret_change: _, on_address_change: _, volumes: _, persistence: _, user: _, host_user: _,
             constraints: _, spread: _, affinity: _, drain_seconds: _, stop_signal: _, kill_grace_seconds: _,
-            backoff: _, partition: _, update: _,
+            backoff: _, partition: _, container: _, update: _,
         } = self;
         redact_task(run, env, artifacts);
         init.iter_mut().for_each(|step| redact_command(&mut step.run));
@@ -36,7 +36,7 @@ impl ServiceSpec {
         }
         for sidecar in sidecars {
             #[rustfmt::skip]
-            let Sidecar { run, env, artifacts, files, health, readiness, name: _, image: _, cpus: _, mem: _, disk: _, optional: _ } = sidecar;
+            let Sidecar { run, env, artifacts, files, health, readiness, name: _, image: _, cpus: _, mem: _, disk: _, optional: _, container: _ } = sidecar;
             redact_task(run, env, artifacts);
             redact_files(files);
             health.iter_mut().for_each(|check| redact_probe(&mut check.probe));

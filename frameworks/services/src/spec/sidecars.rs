@@ -12,7 +12,7 @@ use super::problems::Problems;
 use super::read_size;
 use super::values::{check_count, check_label, check_range, check_unique};
 use super::{
-    Artifact, DEFAULT_CPUS, DEFAULT_MEM_MIB, FILES_BYTES_MAX, FileSpec, HealthCheck, MOUNTS_MAX, PortSpec,
+    Artifact, ContainerOptions, DEFAULT_CPUS, DEFAULT_MEM_MIB, FILES_BYTES_MAX, FileSpec, HealthCheck, MOUNTS_MAX,
     ReadinessCheck, Run, ServiceSpec, artifacts, env, image, volumes,
 };
 
@@ -29,6 +29,8 @@ pub struct Sidecar {
     /// The container image. Without one, the command runs on the agent's file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
+    #[serde(flatten)]
+    pub container: ContainerOptions,
     #[serde(flatten)]
     pub run: Run,
     pub cpus: f64,
@@ -73,8 +75,9 @@ impl Sidecar {
         let sidecar = Self {
             name: fields.required("name", "a string"),
             run: Run::read(&mut fields, image.as_ref()),
+            container: ContainerOptions::read(&mut fields, image.is_some()),
             image,
-            cpus: fields.optional("cpus", "a number").unwrap_or(DEFAULT_CPUS),
+            cpus: fields.nested("cpus", resources::read_cpus).unwrap_or(DEFAULT_CPUS),
             mem: fields.nested("mem", read_size).unwrap_or(DEFAULT_MEM_MIB),
             disk: fields.nested("disk", read_size),
             env: fields.string_map("env"),
@@ -87,12 +90,13 @@ impl Sidecar {
         fields.finish(sidecar)
     }
 
-    fn validate(&self, ports: &[PortSpec]) -> Problems {
+    fn validate(&self, spec: &ServiceSpec) -> Problems {
+        let ports = &spec.ports;
         let mut problems = Problems::from(check_label("name", &self.name));
         problems.push(self.run.validate());
         problems.push(image::validate(self.image.as_ref()));
         problems.push(resources::validate_requests(self.cpus, self.mem, self.disk));
-        problems.push(env::validate(&self.env, ports));
+        problems.push(env::validate(&self.env, spec));
         problems.push(artifacts::validate(&self.artifacts));
         if let Some(check) = &self.health {
             problems.push(check.validate(ports).within("health"));
@@ -149,7 +153,7 @@ impl ServiceSpec {
         let mut problems = Problems::from(check_count("sidecars", self.sidecars.len(), SIDECARS_MAX));
         let mut names = BTreeSet::new();
         problems.push_each("sidecars", &self.sidecars, |sidecar| {
-            let mut problems = sidecar.validate(&self.ports);
+            let mut problems = sidecar.validate(self);
             problems.push(check_unique(&mut names, "name", &sidecar.name, "unique names"));
             problems
         });

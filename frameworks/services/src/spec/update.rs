@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::fields::FieldReader;
+use super::fields::{FieldReader, read_seconds};
 use super::problems::Problems;
 use super::values::check_range;
 use super::{INSTANCES_MAX, Mode, ServiceSpec};
@@ -102,13 +102,13 @@ impl UpdatePolicy {
         let policy = Self {
             minimum_healthy: fields.optional("minimum_healthy", "a fraction from 0 to 1"),
             over_capacity: fields.optional("over_capacity", "a fraction from 0 to 1"),
-            min_ready_seconds: fields.optional("min_ready_seconds", "a number of seconds"),
+            min_ready_seconds: fields.nested("min_ready_seconds", read_seconds),
             progress_deadline_seconds: fields.seconds("progress_deadline_seconds", defaults.progress_deadline_seconds),
             on_failure: fields
                 .optional("on_failure", "revert or pause")
                 .unwrap_or(defaults.on_failure),
             strategy: fields.optional("strategy", "rolling or blue-green").unwrap_or_default(),
-            retire_after_seconds: fields.optional("retire_after_seconds", "a number of seconds"),
+            retire_after_seconds: fields.nested("retire_after_seconds", read_seconds),
             canary: fields.nested("canary", CanaryPolicy::read),
         };
         fields.finish(policy)

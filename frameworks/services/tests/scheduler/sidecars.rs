@@ -2,7 +2,7 @@
 
 use proffer_sdk::proto::v1::offer::operation::LaunchGroup;
 use proffer_services::catalogue::Instance;
-use proffer_services::spec::{FileSpec, Run, Sidecar};
+use proffer_services::spec::{ContainerOptions, FileSpec, Run, Sidecar};
 
 use super::*;
 
@@ -18,6 +18,7 @@ fn sidecar(name: &str, optional: bool) -> Sidecar {
         health: Some(HealthCheck::new(Probe::http("http", "/"))),
         optional,
         image: None,
+        container: ContainerOptions::default(),
         files: Vec::new(),
         readiness: None,
     }
@@ -235,5 +236,6 @@ fn stored_sidecar_checks_headers_and_secret_changes_are_read_and_written_whole()
         assert_eq!(serde_json::json!(serde_json::from_str::<T>(text).unwrap()), stored);
     }
     assert_round_trip::<proffer_services::versions::Versions>(include_str!("service-with-headers.json"));
+    assert_round_trip::<proffer_services::versions::Versions>(include_str!("service-with-container-options.json"));
     assert_round_trip::<proffer_services::plan::Launch>(include_str!("launch-with-sidecar-readiness.json"));
 }

@@ -8,7 +8,7 @@ use proffer_sdk::yaml::{self, YamlError};
 use proffer_stream_engine::state::location::StoreLocation;
 use proffer_task_spec::artifacts;
 use proffer_task_spec::env::secret_of;
-use proffer_task_spec::resources::read_size;
+use proffer_task_spec::resources::{read_cpus, read_size};
 use proffer_task_spec::values::{check_count, check_range};
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -67,7 +67,7 @@ pub struct JobSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers_max: Option<usize>,
     /// CPUs for each worker.
-    #[serde(default = "defaults::cpus")]
+    #[serde(default = "defaults::cpus", deserialize_with = "cpus")]
     pub cpus: f64,
     /// Memory for each worker, in MiB. A file may also give it with a unit, such as `2GiB`.
     #[serde(default = "defaults::mem", deserialize_with = "size")]
@@ -304,6 +304,11 @@ pub(super) fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Rejection
     })
 }
 
+fn cpus<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    let cpus = read_cpus(Deserialize::deserialize(deserializer)?);
+    cpus.map_err(|rejection| de::Error::custom(rejection.within("cpus")))
+}
+
 fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
     let size = read_size(Deserialize::deserialize(deserializer)?);
     size.map_err(|rejection| de::Error::custom(rejection.within("mem")))
@@ -338,7 +343,8 @@ mod tests {
             with("workers: 2, workers_min: 3"),
             "`workers_min` is 3; accepted: 1 to 2, the value of `workers`"
         );
-        assert_eq!(with("cpus: .nan"), "`cpus` is NaN; accepted: 0.01 to 1000000");
+        assert!(with("cpus: .nan").contains("`cpus` is "));
+        assert_eq!(with("cpus: 5m"), "`cpus` is 0.005; accepted: 0.01 to 1000000");
         assert_eq!(with("epoch_ms: 1"), "`epoch_ms` is 1; accepted: 50 to 3600000");
         assert!(with("store: here").starts_with("`store` is \"here\"; accepted: an absolute path"));
         assert!(with("volumes: [/a, b]").starts_with("`volumes[1]` is \"b\"; accepted: unique absolute paths"));

@@ -128,7 +128,7 @@ fn volumes(spec: &JobSpec, options: &WorkerOptions, store: &str) -> Vec<Volume> 
             volumes.push(same_path(&store.display().to_string()));
         }
     }
-    task_info::mounts(&volumes, &[], str::to_owned)
+    task_info::host_mounts(&volumes)
 }
 
 /// Adds the workers' credential, unless the job sets that variable itself.

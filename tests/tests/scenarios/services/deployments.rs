@@ -19,7 +19,7 @@ pub(super) async fn put_secret(teams: &Teams, name: &str, value: &str) -> anyhow
 }
 
 /// Writes a small service that stops and restarts quickly, and returns its path.
-fn service(teams: &Teams, id: &str, fields: &Value) -> anyhow::Result<String> {
+pub(super) fn service(teams: &Teams, id: &str, fields: &Value) -> anyhow::Result<String> {
     let mut spec = json!({"id": id, "mem": 64, "kill_grace_seconds": 1, "update": {"min_ready_seconds": 0}});
     let all = spec.as_object_mut().context("a map")?;
     all.extend(fields.as_object().context("a map")?.clone());
@@ -27,7 +27,7 @@ fn service(teams: &Teams, id: &str, fields: &Value) -> anyhow::Result<String> {
 }
 
 /// Runs a command line, which must have this exit code and print these texts.
-async fn expect(caller: &Caller, line: &str, code: i32, texts: &[&str]) -> anyhow::Result<String> {
+pub(super) async fn expect(caller: &Caller, line: &str, code: i32, texts: &[&str]) -> anyhow::Result<String> {
     let output = caller.run(&Vec::from_iter(line.split(' '))).await?;
     let has_texts = texts.iter().all(|text| output.text().contains(text));
     ensure!(output.code == code && has_texts, "{line}: {output:?}");
