@@ -86,6 +86,9 @@ pub struct RequestOptions {
     /// Set if the request asks for nothing, and declares that `workload` consists of this many tasks with the request's
     /// resources. It holds until the next such declaration or subscription. Masters before 0.1.4 must not get it.
     pub workload_size: Option<u32>,
+    /// True if the request only sets the count of the declared request with its `id`. It needs no resources, and its
+    /// count may be 0. Masters before 0.1.4 must not get it.
+    pub count_only: bool,
 }
 
 impl RequestOptions {
@@ -105,6 +108,7 @@ impl RequestOptions {
             ("one_per_host", flag(self.one_per_host)),
             ("spread", flag(self.spread)),
             ("any_offers", flag(self.any_offers)),
+            ("count_only", flag(self.count_only)),
             ("workload", self.workload.clone()),
             ("workload_size", self.workload_size.map(|size| size.to_string())),
             (
@@ -186,6 +190,7 @@ impl RequestOptions {
             "one_per_host" => self.one_per_host = flag()?,
             "spread" => self.spread = flag()?,
             "any_offers" => self.any_offers = flag()?,
+            "count_only" => self.count_only = flag()?,
             "constraints" => {
                 self.constraints = Some(json::decode(text.as_bytes()).map_err(|rejection| rejection.within(key))?);
             }
@@ -283,6 +288,7 @@ mod tests {
             avoid: vec!["a1".into(), "a2".into()],
             workload: Some("web".to_owned()),
             workload_size: Some(3),
+            count_only: true,
         };
         let mut request = v1::Request::default();
         options.write(&mut request);

@@ -4,9 +4,10 @@
 //! tracker every call and subscription, and asks it for the due changes after each round of handlers.
 //!
 //! The master lowers its counts for each launch, by rules that depend on its version. The tracker does not imitate
-//! them: it sends the whole demand again behind the launches.
+//! them: it sends the whole demand again behind the launches, or the [counts] that the scheduler has set.
 
 mod constraint_shares;
+mod counts;
 mod queue_limit;
 mod workloads;
 
@@ -34,6 +35,8 @@ use crate::tasks::launched_tasks;
 const OPTIONS_SINCE: [u64; 3] = [0, 1, 3];
 /// The first version whose masters hold resources for the successors of tasks.
 const WORKLOADS_SINCE: [u64; 3] = [0, 1, 4];
+/// The first version whose masters read the option `count_only`.
+const COUNTS_SINCE: [u64; 3] = [0, 1, 4];
 /// The interval at which offer filters are cleared while a request needs several offers at the same time.
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A role whose requests have more distinct conditions than this gets no offer constraints.
@@ -199,7 +202,7 @@ impl Demand {
         for request in self
             .requests
             .iter()
-            .filter(|request| roles.contains(&request.size.role))
+            .filter(|request| request.count > 0 && roles.contains(&request.size.role))
         {
             let similar = positions.entry(request.key()).or_default();
             match similar.iter().find(|at| requests[**at].options == request.options) {
@@ -386,7 +389,10 @@ pub(crate) struct DemandTracker {
     stated: Option<Demand>,
     /// True if the scheduler sets its offer constraints itself.
     pub(crate) has_own_constraints: bool,
+    /// True if the whole demand must be compared with the master's.
     is_changed: bool,
+    /// The counts that were set since the last synchronization, by request id.
+    counts: BTreeMap<String, u32>,
     master: MasterState,
 }
 
@@ -394,6 +400,7 @@ pub(crate) struct DemandTracker {
 #[derive(Debug, Default)]
 struct MasterState {
     reads_options: bool,
+    reads_counts: bool,
     /// `None` if the master is too old for them.
     workloads: Option<DeclaredWorkloads>,
     /// The demand at the last synchronization.
@@ -463,6 +470,7 @@ impl DemandTracker {
             .map_while(|part| part.parse::<u64>().ok());
         self.master = MasterState {
             reads_options: numbers.clone().take(3).ge(OPTIONS_SINCE),
+            reads_counts: numbers.clone().take(3).ge(COUNTS_SINCE),
             workloads: numbers.take(3).ge(WORKLOADS_SINCE).then(DeclaredWorkloads::default),
             ..MasterState::default()
         };
@@ -478,7 +486,7 @@ impl DemandTracker {
         let launched = launched_tasks(call).count() as u64;
         if launched > 0 && self.stated.is_some() {
             *master.launched.entry(role_of(call).to_owned()).or_default() += launched;
-            (master.is_stale, self.is_changed) = (true, true);
+            master.is_stale = true;
         }
     }
 
@@ -508,14 +516,23 @@ impl DemandTracker {
             .as_ref()
             .filter(|call| !call.requests.is_empty() && !declares_workloads(&call.requests))
         {
-            self.master.rejected = Some(call.requests.clone());
+            if counts::sets_counts(&call.requests) {
+                self.master.reads_counts = false;
+            } else {
+                self.master.rejected = Some(call.requests.clone());
+            }
             self.is_changed = true;
         }
     }
 
     /// Returns true if [`changes`](Self::changes) may return any.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
-        self.stated.is_some() && (self.is_changed || self.wake_at().is_some_and(|at| at <= now))
+        let has_new_counts = !self.counts.is_empty() || !self.master.launched.is_empty();
+        self.stated.is_some() && (has_new_counts || self.needs_comparison(now))
+    }
+
+    fn needs_comparison(&self, now: Instant) -> bool {
+        self.is_changed || self.wake_at().is_some_and(|at| at <= now)
     }
 
     pub(crate) fn wake_at(&self) -> Option<Instant> {
@@ -527,6 +544,11 @@ impl DemandTracker {
         let Some(stated) = &self.stated else {
             return Changes::default();
         };
+        let counts = std::mem::take(&mut self.counts);
+        if !counts.is_empty() && !self.needs_comparison(now) && self.master.can_set_counts() {
+            return self.master.set_counts(&counts);
+        }
+
         self.is_changed = false;
         let demand = stated.for_master(&subscription.roles);
         let active = demand.roles();

@@ -489,6 +489,13 @@ impl<M> Context<M> {
         self.demand.amend(demand, withdrawn);
     }
 
+    /// Changes the counts of stated requests, by id, without sending the others again. `counts` must include every
+    /// request for which a task was launched since the last change. Not released.
+    #[doc(hidden)]
+    pub fn set_demand_counts(&mut self, counts: impl IntoIterator<Item = (String, u32)>) {
+        self.demand.set_counts(counts.into_iter().collect());
+    }
+
     /// Has declined resources offered again to all roles with [demand](Self::set_demand), after the current handler. Call
     /// it if they have become useful although the demand has not grown.
     pub fn offer_again(&mut self) {

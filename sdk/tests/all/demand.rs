@@ -74,6 +74,12 @@ impl Harness {
         self.calls().await
     }
 
+    /// Sets the count of one request, and returns the calls that follow.
+    async fn set_count(&mut self, id: &'static str, count: u32) -> String {
+        self.act(move |context| context.set_demand_counts([(id.to_owned(), count)]));
+        self.calls().await
+    }
+
     /// Returns the calls since the last time, grouped by type.
     async fn calls(&mut self) -> String {
         self.act(|context| context.report("barrier", "t", ""));
@@ -100,6 +106,9 @@ impl Harness {
 fn describe(requests: &[Request]) -> String {
     let describe = |request: &Request| {
         let (cpus, options) = (&request.resources[0], RequestOptions::read(request).unwrap());
+        if options.count_only {
+            return format!("{}={}", options.id.unwrap(), request.count());
+        }
         let role = cpus.allocation_info.as_ref().unwrap().role();
         match options.any_offers {
             true => format!("{role}:any"),
@@ -300,4 +309,43 @@ fn dedicated_and_lent_offers_are_not_combined_with_others() {
     assert_eq!(used, ["own", "plain"]);
     assert_eq!(matcher.place(&cpus(1.0)).unwrap().offer_ids, ["lent".into()]);
     assert!(matcher.place(&cpus(1.0)).is_none() && matcher.place_dedicated("s", &cpus(1.0)).is_some());
+}
+
+/// Starts a scheduler with the requests `p` and `q`, each for five tasks.
+async fn with_named_requests(version: &str) -> Harness {
+    let mut test = Harness::start(version, framework(&["a"])).await;
+    let mut demand = Demand::new();
+    for id in ["p", "q"] {
+        let mut options = RequestOptions::default();
+        options.id = Some(id.to_owned());
+        demand.add_with("a", &cpus(1.0), 5, options);
+    }
+    test.set(demand).await;
+    test
+}
+
+#[tokio::test]
+async fn a_count_is_sent_alone_while_the_master_has_its_request() {
+    let mut test = with_named_requests("0.1.4").await;
+    test.decline().await;
+    assert_eq!(test.set_count("p", 0).await, "request [p=0]");
+    assert_eq!(test.set_count("p", 2).await, "request [p=2], revive a");
+    assert_eq!(test.set_count("unknown", 1).await, "");
+
+    test.set_count("p", 0).await;
+    test.act(|context| context.offer_again());
+    assert_eq!(test.calls().await, "request [a:5x1q]");
+    assert_eq!(test.set_count("p", 1).await, "request [a:1x1p a:5x1q]");
+}
+
+#[tokio::test]
+async fn a_master_that_reads_no_counts_gets_the_whole_demand() {
+    let mut old = with_named_requests("0.1.3").await;
+    assert_eq!(old.set_count("p", 4).await, "request [a:4x1p a:5x1q]");
+
+    let mut test = with_named_requests("0.1.4").await;
+    test.master.refuse(Type::Request, Status::invalid_argument("no"));
+    test.act(|context| context.set_demand_counts([("p".to_owned(), 4)]));
+    while describe(&test.master.call(Type::Request).await.request.unwrap().requests) != "a:4x1p a:5x1q" {}
+    assert_eq!(test.set_count("p", 0).await, "request [a:5x1q]");
 }

@@ -5,7 +5,7 @@
 //! demand, it is offered only agents on which a shape fits, and none once all demand is met. A task satisfies one
 //! instance of a request when its ACCEPT arrives.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,6 +108,20 @@ pub(crate) fn unmet_shapes(allocation: &Allocation, framework_role: FrameworkRol
 pub(crate) fn replace(allocation: &mut Allocation, slot: FrameworkSlot, requests: Vec<(Arc<Request>, u32)>) {
     allocation.waiting.set_declaring(slot, !requests.is_empty());
     allocation.framework_allocations[slot].demand = (!requests.is_empty()).then_some(Demand { requests });
+    framework_roles::refresh_preferences(allocation, slot);
+}
+
+/// Sets the counts of requests, by id. Each keeps its place in the queue. Unknown ids are ignored.
+pub(crate) fn set_counts(allocation: &mut Allocation, slot: FrameworkSlot, counts: &BTreeMap<String, u32>) {
+    let Some(demand) = &mut allocation.framework_allocations[slot].demand else {
+        return;
+    };
+    for (request, count) in &mut demand.requests {
+        if let Some(new_count) = request.id.as_ref().and_then(|id| counts.get(id)) {
+            *count = *new_count;
+        }
+    }
+    allocation.waiting.mark_stale();
     framework_roles::refresh_preferences(allocation, slot);
 }
 

@@ -1,7 +1,8 @@
 //! The REQUEST call: a framework declares the resources that it needs. Each request has a *shape*, the resources of one
-//! task, and a count. A call can instead declare the sizes of long-running workloads, which leaves the demand as it is.
+//! task, and a count. A call can instead declare the sizes of long-running workloads, which leaves the demand as it is,
+//! or change only the counts of some requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proffer_proto::demand::{REQUESTS_MAX, RequestOptions, WORKLOADS_MAX};
@@ -44,6 +45,12 @@ pub(crate) fn request(
         step.effects.answer(request, Answer::Accepted);
         return Ok(());
     }
+    if options.iter().any(|options| options.count_only) {
+        let counts = read_counts(call, options)?;
+        step.effects.answer(request, Answer::Accepted);
+        demand::set_counts(leader, slot, &counts);
+        return Ok(());
+    }
     check_patterns(&options)?;
     let mut compiled = Vec::new();
     let (mut shapes, mut ids) = (Vec::new(), BTreeSet::new());
@@ -63,6 +70,20 @@ pub(crate) fn request(
     step.effects.answer(request, Answer::Accepted);
     demand::replace(leader, slot, shapes);
     Ok(())
+}
+
+/// Returns the new counts by request id.
+fn read_counts(call: &Request, options: Vec<RequestOptions>) -> Result<BTreeMap<String, u32>, Rejection> {
+    let mut counts = BTreeMap::new();
+    for (index, (entry, options)) in call.requests.iter().zip(options).enumerate() {
+        let Some(id) = options.id.filter(|_| options.count_only) else {
+            let accepted = "`id` and `count_only` in all requests of a call that changes counts";
+            let rejection = Rejection::new("options", "change no count", accepted);
+            return Err(rejection.at(index).within("requests"));
+        };
+        counts.insert(id, entry.count());
+    }
+    Ok(counts)
 }
 
 fn declare_workloads(

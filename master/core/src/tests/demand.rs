@@ -88,3 +88,22 @@ fn constraints_name_roles_of_the_framework_and_what_is_wrong_with_them() {
            answer rejected: `update_framework.offer_constraints.role_constraints[\"b\"]` is not a role of the framework; accepted: roles that `framework_info` names",
     );
 }
+
+#[test]
+fn a_change_of_counts_leaves_the_other_requests_declared() {
+    check(
+        "> given 0ms f1 subscribes roles=a
+         > 0ms f1 requests cpus,1/id:one cpus,1/id:two
+           answer accepted
+         > 0ms f1 requests cpus,0/id:one/x0/count-only cpus,0/id:two/x0/count-only
+           answer accepted
+         > given 1ms a1 registers cpus:2;mem:1024
+         > 2ms f1 requests cpus,0/id:unknown/x5/count-only
+           answer accepted
+         > 2ms f1 requests cpus,0/id:one/count-only cpus,1/id:three
+           answer rejected: `request.requests[1].options` change no count; accepted: `id` and `count_only` in all requests of a call that changes counts
+         > 3ms f1 requests cpus,0/id:two/x1/count-only
+           answer accepted
+           f1 <- offers o1 a1 cpus{allocated to a}:2;mem{allocated to a}:1024",
+    );
+}

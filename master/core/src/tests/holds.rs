@@ -39,6 +39,7 @@ impl World {
                 ("gang", _) => options.gang = true,
                 ("hosts", _) => options.one_per_host = true,
                 ("spread", _) => options.spread = true,
+                ("count-only", _) => options.count_only = true,
                 ("any", _) => options.any_offers = true,
                 (count, _) => request.count = Some(count[1..].parse().expect("a count")),
             }
