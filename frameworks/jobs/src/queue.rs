@@ -12,7 +12,9 @@ mod owners;
 mod receipts;
 mod requests;
 mod restores;
+mod results;
 mod schedules;
+mod starts;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -50,6 +52,10 @@ pub(crate) struct Queue {
     /// The runs of each job, by number.
     by_job: BTreeMap<JobId, BTreeMap<u64, RunKey>>,
     unfinished: BTreeSet<RunKey>,
+    /// The unfinished runs of each role, and those that have finished since the last tick.
+    by_role: BTreeMap<String, BTreeSet<RunKey>>,
+    /// The runs whose demand or kills the scheduler must update.
+    pub(crate) changed: BTreeSet<RunKey>,
     schedules: BTreeMap<JobId, Schedule>,
     last_numbers: BTreeMap<JobId, numbers::LastNumber>,
     last_key: RunKey,
@@ -58,6 +64,8 @@ pub(crate) struct Queue {
     clock: clock::ClockWatch,
     /// The roles that have no room for more results. Their steps with outputs wait.
     pub(crate) full_roles: BTreeSet<String>,
+    /// True if runs have given up results, so that the agents should be called.
+    pub(crate) has_released_results: bool,
     /// True while [`Key::SharedNames`] exists.
     has_shared_names: bool,
     /// True if the permissions of the owners were not checked recently. Their schedules wait.
@@ -92,7 +100,7 @@ impl Launchable {
     }
 }
 
-fn step_id(key: RunKey, step: usize) -> String {
+pub(crate) fn step_id(key: RunKey, step: usize) -> String {
     format!("{key}.{step}")
 }
 
@@ -102,6 +110,7 @@ impl Queue {
     }
 
     fn run_mut(&mut self, key: RunKey) -> &mut Run {
+        self.changed.insert(key);
         self.runs
             .get_mut(&key)
             .expect("every run key in the job queue refers to a run")
@@ -120,14 +129,34 @@ impl Queue {
         self.by_job.get(job)?.get(&number).copied()
     }
 
+    /// The unfinished runs of a job, oldest first.
     fn unfinished_of(&self, job: &JobId) -> Vec<RunKey> {
-        self.runs_of(job).filter(|key| self.unfinished.contains(key)).collect()
+        let Some(runs) = self.by_job.get(job) else {
+            return Vec::new();
+        };
+        if runs.len() <= self.unfinished.len() {
+            return runs
+                .values()
+                .copied()
+                .filter(|key| self.unfinished.contains(key))
+                .collect();
+        }
+        // A frequent schedule has thousands of finished runs.
+        let own = self
+            .unfinished()
+            .filter(|(key, run)| runs.get(&run.record.number) == Some(key));
+        let by_number = BTreeMap::from_iter(own.map(|(key, run)| (run.record.number, key)));
+        by_number.into_values().collect()
     }
 
     fn insert(&mut self, key: RunKey, run: Run) {
         let runs = self.by_job.entry(run.spec.job_id()).or_default();
         runs.insert(run.record.number, key);
-        self.unfinished.extend((!run.is_finished()).then_some(key));
+        if !run.is_finished() {
+            self.unfinished.insert(key);
+            self.by_role.entry(run.spec.role().to_owned()).or_default().insert(key);
+            self.changed.insert(key);
+        }
         self.runs.insert(key, run);
     }
 
@@ -169,14 +198,26 @@ impl Queue {
         spec.schedule
             .as_ref()
             .filter(|schedule| schedule.overlap != Overlap::Allow)?;
-        let mut earlier = self.runs_of(&spec.job_id()).take_while(|other| *other != key);
-        earlier.find(|other| self.unfinished.contains(other))
+        let oldest = *self.unfinished_of(&spec.job_id()).first()?;
+        (self.runs[&oldest].record.number < self.runs[&key].record.number).then_some(oldest)
     }
 
     /// The steps that need resources: by priority, and then in order of submission.
     pub(crate) fn launchable(&self, now: Millis) -> Vec<Launchable> {
+        self.launchable_among(now, &self.unfinished)
+    }
+
+    /// The launchable steps of some roles.
+    pub(crate) fn launchable_in(&self, now: Millis, roles: &BTreeSet<&str>) -> Vec<Launchable> {
+        let keys = roles.iter().filter_map(|role| self.by_role.get(*role)).flatten();
+        self.launchable_among(now, &keys.copied().collect())
+    }
+
+    /// The launchable steps of some runs, which need not exist any more.
+    pub(crate) fn launchable_among(&self, now: Millis, keys: &BTreeSet<RunKey>) -> Vec<Launchable> {
         let mut all = Vec::new();
-        for (key, run) in self.unfinished() {
+        for &key in keys.intersection(&self.unfinished) {
+            let run = &self.runs[&key];
             if run.record.is_cancelled || self.blocking_run(key).is_some() || self.is_held(run) {
                 continue;
             }
@@ -295,9 +336,13 @@ impl Queue {
         let run = self.run_mut(key);
         if let Some(result) = run.result() {
             run.record.finished = Some((result, now.max(run.record.submitted_ms)));
+            let job = run.spec.job_id();
             self.unfinished.remove(&key);
+            // The job's next run may have waited for this one.
+            let next = self.unfinished_of(&job).first().copied();
+            self.changed.extend(next);
             self.dirty.insert(Key::Run(key));
-            self.prune_at = now;
+            self.prune_at = self.prune_at.min(now + history::PRUNE_INTERVAL_MIN_MS);
         }
     }
 
@@ -309,10 +354,10 @@ impl Queue {
         }
     }
 
-    /// The ids of the attempts that must be killed. Each is returned once.
+    /// The ids of the attempts that must be killed, among the changed runs. Each is returned once.
     pub(crate) fn take_kills(&mut self) -> Vec<String> {
         let mut task_ids = Vec::new();
-        for key in &self.unfinished {
+        for key in self.changed.intersection(&self.unfinished) {
             let Some(run) = self.runs.get_mut(key) else { continue };
             for step in 0..run.steps.len() {
                 let is_stopping = run.is_stopping(step);
@@ -328,11 +373,6 @@ impl Queue {
         task_ids
     }
 
-    /// Returns true if the clock has run for an hour without a step, so that data may be deleted for its age.
-    pub(crate) fn is_clock_steady(&self, now: Millis) -> bool {
-        self.clock.is_steady(now)
-    }
-
     /// Starts the scheduled runs that are due, and deletes expired history. Returns true if the clock may have gone back.
     pub(crate) fn tick(&mut self, now: Millis) -> bool {
         let is_set_back = self.clock.observe(now);
@@ -343,6 +383,10 @@ impl Queue {
                 steps.for_each(|(progress, spec)| progress.limit_retry_delays(spec, now));
             }
         }
+        self.by_role.retain(|_, keys| {
+            keys.retain(|key| self.unfinished.contains(key));
+            !keys.is_empty()
+        });
         self.start_due_runs(now);
         if now >= self.prune_at {
             self.prune(now);

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use proffer_proto::internal::results::not_started;
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
 use proffer_sdk::fenced_store::{FencedStore, StoreError};

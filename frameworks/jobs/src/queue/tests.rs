@@ -1,7 +1,10 @@
 mod clock;
 mod limits;
 mod receipts;
+mod results;
+mod results_model;
 mod retries;
+mod starts;
 mod teams;
 
 use std::collections::HashMap;
@@ -580,4 +583,20 @@ fn all_metrics_are_documented() {
     }
     let rows = proffer_http::metrics::table(&page);
     proffer_skip::manual::assert_metrics_are_current("jobs", "--lib metrics", "batch jobs", &rows);
+}
+
+#[test]
+fn a_task_visits_no_step_of_another_role() {
+    let mut world = World::with("name: array, role: a, command: x, array: 1-9, parallel: 1");
+    let ids = world.launch();
+    for number in 0..20 {
+        world.submit(&format!("name: waiting-{number}, role: b, command: x"));
+    }
+    world.queue.changed.clear();
+    world.finish(&ids[0], Ok(()));
+
+    let queue = &world.queue;
+    assert_eq!(queue.launchable(0).len(), 21);
+    assert_eq!(queue.launchable_among(0, &queue.changed).len(), 1);
+    assert_eq!(queue.launchable_in(0, &BTreeSet::from(["a"])).len(), 1);
 }
