@@ -1,11 +1,12 @@
 //! The driver: the event loop around the core, the agent's state machine. It receives an event, steps the core, and
 //! executes the resulting effects.
 //!
-//! The journal records of a step are appended as one batch, whose sequence number is its *ticket*. The step's other
-//! effects, and those of all later steps, wait in one queue until that batch is on disk. Launches are the exception: a
-//! launch starts immediately, but waits for its batch at a *gate* (a oneshot channel) just before the program is
-//! executed. If the batch never reaches the disk, recovery removes what the launch created.
+//! The journal records of the events that arrive together are appended as one batch, whose sequence number is its
+//! *ticket*. Their other effects, and all later ones, wait in one queue until that batch is on disk. Launches are the
+//! exception: a launch starts immediately, but waits for its batch at a *gate* (a oneshot channel) just before the
+//! program is executed. If the batch never reaches the disk, recovery removes what the launch created.
 
+mod coalescing;
 mod conditions;
 mod executor_streams;
 mod full_disk;
@@ -33,6 +34,7 @@ use crate::monitor::usage::{Sandbox, UsageSampler};
 use crate::monitor::{checks, commands};
 use crate::spec::{ContainerId, Exit};
 use crate::storage::checkpoint::{Checkpoint, Durability, journal};
+use coalescing::Coalescing;
 use conditions::Health;
 use executor_streams::ExecutorStreams;
 use full_disk::FullDisk;
@@ -65,6 +67,9 @@ pub(crate) struct Driver {
     checkpoint: Checkpoint,
     events: mpsc::Sender<Event>,
     stream: Option<Stream>,
+    coalescing: Coalescing,
+    /// The effects of the steps since the last dispatch.
+    effects: Vec<Effect>,
     /// Effects that wait for a journal batch to reach the disk, each with that batch's ticket, oldest first.
     waiting: VecDeque<(u64, Vec<Effect>)>,
     next_ticket: u64,
@@ -130,6 +135,8 @@ impl Driver {
             checkpoint,
             events,
             stream: None,
+            coalescing: Coalescing::default(),
+            effects: Vec::new(),
             waiting: VecDeque::new(),
             next_ticket: 0,
             sandboxes,
@@ -165,12 +172,12 @@ impl Driver {
         tokio::spawn(full_disk::watch(work_dir, changes));
         let mut health_checks = tokio::time::interval(conditions::INTERVAL);
         health_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        self.dispatch_effects(initial_effects);
+        self.effects = initial_effects;
+        self.dispatch_effects();
         while !self.stopped {
-            let mut wake = self.clock.instant(self.core.next_wakeup());
-            if let Some(flush_at) = self.checkpoint.flush_at() {
-                wake = wake.min(flush_at);
-            }
+            let tick_at = self.clock.instant(self.core.next_wakeup());
+            let deadlines = [self.checkpoint.flush_at(), self.coalescing.due_at()];
+            let wake = deadlines.into_iter().flatten().fold(tick_at, Instant::min);
             tokio::select! {
                 Some(ticket) = commits.recv() => self.execute_committed(ticket?),
                 Some(is_full) = disk_full.recv() => self.disk_changed(is_full),
@@ -189,9 +196,12 @@ impl Driver {
                     if self.checkpoint.flush_at().is_some_and(|at| at <= Instant::now()) {
                         self.checkpoint.flush();
                     }
+                    // No time limit may expire for a container that has already exited.
+                    self.step_reports();
                     self.step(Input::Tick);
                 }
             }
+            self.dispatch_effects();
         }
         if !self.has_left_cluster {
             return Ok(None);
@@ -221,11 +231,24 @@ impl Driver {
                     }
                     _ => {}
                 }
+                if matches!(input, Input::Launched(..) | Input::Exited(..)) {
+                    if self.coalescing.add(Instant::now(), input) {
+                        self.step_reports();
+                    }
+                    return;
+                }
+                // A kill, for example, must find that its task has already finished.
+                if matches!(&input, Input::Message(_, message)
+                    if !matches!(message.body, Some(Body::Launch(_) | Body::Acknowledge(_))))
+                {
+                    self.step_reports();
+                }
                 // Repeated at every ping, because a message may be dropped.
                 let reports_health = matches!(&input, Input::Message(_, message)
                     if matches!(message.body, Some(Body::Registered(_) | Body::Ping(_))));
                 self.step(input);
                 if reports_health {
+                    self.dispatch_effects();
                     self.report_health();
                 }
             }
@@ -241,6 +264,7 @@ impl Driver {
                 reply,
                 events,
             } => {
+                self.step_reports();
                 let (request, stream) = self.executor_request(reply, events);
                 self.step(Input::Executor(ExecutorCall {
                     request,
@@ -258,7 +282,10 @@ impl Driver {
                 }
             }
             Event::Inspect(query) => query(&self.core),
-            Event::JournalBarrier(gate) => self.checkpoint.append(Vec::new(), Durability::Written, 0, vec![gate]),
+            Event::JournalBarrier(gate) => {
+                self.dispatch_effects();
+                self.checkpoint.append(Vec::new(), Durability::Written, 0, vec![gate]);
+            }
             Event::Stop => self.stopped = true,
         }
     }
@@ -314,14 +341,21 @@ impl Driver {
     fn step(&mut self, input: Input) {
         let mut effects = Vec::new();
         self.core.step(self.clock.now(), input, &mut effects);
-        self.dispatch_effects(effects);
+        self.effects.append(&mut effects);
     }
 
-    /// Journals a step's records, and executes its other effects or queues them behind the ticket.
-    fn dispatch_effects(&mut self, effects: Vec<Effect>) {
+    /// Passes the coalesced starts and exits to the core.
+    fn step_reports(&mut self) {
+        for report in self.coalescing.take() {
+            self.step(report);
+        }
+    }
+
+    /// Journals the records of the latest steps, and executes their other effects or queues them behind the ticket.
+    fn dispatch_effects(&mut self) {
         let (mut records, mut deferred, mut durability) = (Vec::new(), Vec::new(), Durability::Nothing);
         let (mut gates, mut launches) = (Vec::new(), Vec::new());
-        for effect in effects {
+        for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Checkpoint(record) => {
                     durability = Durability::Durable;
@@ -384,7 +418,10 @@ impl Driver {
                 }
             }
             Effect::Destroy(container) => {
-                self.launcher.cancel(&container);
+                // A task that has exited in time is no longer being killed, and keeps storing its outputs.
+                if !launcher::results::is_committing(&self.core, &container) {
+                    self.launcher.cancel(&container);
+                }
                 if let Err(error) = containerizer.destroy(&container) {
                     tracing::error!(container_id = %container, %error, "failed to kill the task");
                 }
@@ -393,6 +430,7 @@ impl Driver {
             Effect::RunCommand(request) => commands::run(&self.launcher, request, &self.events),
             Effect::CancelLaunch(container) => self.cancel_launch(container),
             Effect::Release(container) => {
+                self.coalescing.forget(&container);
                 self.launcher.update_pod_ports(&self.core, &container);
                 self.launcher.shares.remove_container(&container);
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
@@ -469,6 +507,7 @@ impl Driver {
         {
             self.sandboxes.insert(pod, Sandbox::new(path, resources));
         }
+        self.coalescing.record_launch(Instant::now(), request.container.clone());
         self.launcher.launches.record_start(&request.container);
         self.launcher.clone().launch(request, gate, self.events.clone());
     }
@@ -476,6 +515,10 @@ impl Driver {
     fn watch(&self, container: ContainerId) {
         self.launcher.update_pod_ports(&self.core, &container);
         let has_outputs = launcher::results::has_outputs(&self.core, &container);
+        let has_time_limit = self
+            .core
+            .task_in(&container)
+            .is_some_and(|(_, task)| task.info.max_completion_time.is_some());
         let usage_sampler = self.usage_sampler();
         usage_sampler.record_start(&self.core, &container);
         let (launcher, events) = (Arc::clone(&self.launcher), self.events.clone());
@@ -490,6 +533,14 @@ impl Driver {
             });
             exit.refused_connections = launcher.private_ports.refused(&container).map(Box::new);
             usage_sampler.record_exit(&container, &exit);
+            if has_time_limit && !exit.lost {
+                let age = launcher
+                    .containerizer
+                    .exit_time(&container)
+                    .and_then(|at| at.elapsed().ok());
+                let exited = Input::ProgramExited(container.clone(), age.unwrap_or_default());
+                let _ = events.send(Event::Input(exited)).await;
+            }
             if has_outputs && exit.code == Some(0) {
                 exit.outputs = launcher.commit_outputs(&container, &events).await;
             }
