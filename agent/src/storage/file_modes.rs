@@ -15,7 +15,7 @@ use crate::storage::checkpoint::layout::{Layout, TASKS};
 /// The mode of a directory that other users can pass through, but not list.
 pub(crate) const TRAVERSE_ONLY: u32 = 0o711;
 /// The subdirectories of the runtime directory that only the agent may enter.
-const RUNTIME_SUBDIRS: [&str; 4] = ["containers", "devices", "networks", "secrets"];
+const RUNTIME_SUBDIRS: [&str; 5] = ["containers", "devices", "networks", "secrets", "spare"];
 
 /// Replaces the inherited umask, so that each file gets the mode that its creator requests, 0644 or 0755 by default.
 /// This also applies to image files and child processes.

@@ -15,7 +15,7 @@ use proffer_errors::with_causes;
 use super::cpu::PERIOD_USEC;
 use super::host_cpu::HostCpuSample;
 use super::{Controller, Cpu, Error, Unified};
-use crate::spec::{ContainerId, Resources, Usage};
+use crate::spec::{ContainerId, Pressure, Resources, Usage};
 
 /// The part of its allocation that a container may lose in the long run.
 const LOSS_TOLERATED: f64 = 0.02;
@@ -134,7 +134,7 @@ impl BatchPriority {
         }
     }
 
-    fn set_resources(&self, id: &ContainerId, resources: &Resources, yield_at_once: bool) -> Result<(), Error> {
+    fn set_resources(&self, id: &ContainerId, resources: &Resources, is_new: bool) -> Result<(), Error> {
         let weight_thousandths = resources.weight_thousandths();
         let mut state = self.state.lock();
         if !resources.is_batch || state.is_stopped || self.unified.is_none() {
@@ -146,10 +146,14 @@ impl BatchPriority {
             weight_thousandths,
             is_yielding: false,
             delay: state.mean_delay,
-            sample: self.sample(id),
+            sample: if is_new {
+                Sample::of_new_cgroup()
+            } else {
+                self.sample(id)
+            },
         });
         container.weight_thousandths = weight_thousandths;
-        let should_yield = container.is_yielding || (yield_at_once && container.delay.allows_yielding());
+        let should_yield = container.is_yielding || (is_new && container.delay.allows_yielding());
         let result = self.set_yielding(id, &mut container, should_yield);
         state.containers.insert(id.clone(), container);
         result
@@ -221,6 +225,21 @@ impl Delay {
 }
 
 impl Sample {
+    /// Saves a short task the reads of three files. The container's setup counts towards its first interval.
+    fn of_new_cgroup() -> Self {
+        let usage = Usage {
+            cpu_usec: Some(0),
+            cpu_throttled_usec: Some(0),
+            cpu_periods_throttled: Some(0),
+            cpu_pressure: Some(Pressure::default()),
+            ..Usage::default()
+        };
+        Sample {
+            at: Instant::now(),
+            usage,
+        }
+    }
+
     /// Returns the time since `earlier` for which the container wanted its allocation and did not get it. The result is
     /// negative if it got more.
     fn lost_seconds(&self, earlier: &Sample, allocation_thousandths: u64, availability: f64) -> f64 {

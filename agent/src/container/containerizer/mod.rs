@@ -45,6 +45,7 @@ use self::user_namespace::UserNamespaces;
 use crate::container::cgroups::{self, BatchPriority, Cgroups, Hierarchy, UpdateOutcome};
 use crate::container::inventory::Inventory;
 use crate::container::isolators::{self, Isolator};
+use crate::container::users;
 use crate::faults;
 
 pub use crate::container::isolators::{Config, ISOLATORS};
@@ -284,6 +285,11 @@ impl Containerizer {
         Ok(exit)
     }
 
+    /// Returns the time at which the supervisor recorded the container's exit.
+    pub(crate) fn exit_time(&self, id: &ContainerId) -> Option<std::time::SystemTime> {
+        recovery::exit_time(&self.inner, id)
+    }
+
     /// Sends the stop signal: to the main process alone if it is process 1 and handles the signal, otherwise to its
     /// process group. Succeeds if the container has exited. Must be called on the runtime.
     pub fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
@@ -414,9 +420,18 @@ impl Containerizer {
         let _update_guard = container.updating.lock();
         self.inner.remove_cgroups(&container.id)?;
         faults::RELEASE_BEFORE_RECORDS.pass();
-        self.inner.remove_records(&container.id)?;
+        let recycled = self.inner.records.recycle(&container.id);
+        recycled.map_err(system_error("remove a container's state directory"))?;
         self.inner.containers.lock().remove(&container.id);
         Ok(())
+    }
+
+    /// Returns the user of a running container's main process, unless that is root, as without the isolator `user`.
+    pub(crate) fn unprivileged_user(&self, id: &ContainerId) -> Option<User> {
+        let container = self.inner.container(id).ok()?;
+        let user = users::of_process(container.task_pid())?;
+        // Checked after the read, to rule out pid reuse.
+        (container.is_running() && user.uid != 0).then_some(user)
     }
 
     /// Returns the ID of the host's current boot.
@@ -512,10 +527,6 @@ impl Inner {
     /// Removes the cgroups, then the records, so that recovery finds an interrupted removal.
     fn remove(&self, id: &ContainerId) -> Result<(), Error> {
         self.remove_cgroups(id)?;
-        self.remove_records(id)
-    }
-
-    fn remove_records(&self, id: &ContainerId) -> Result<(), Error> {
         self.records
             .remove(id)
             .map_err(system_error("remove a container's state directory"))

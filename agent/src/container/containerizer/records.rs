@@ -10,6 +10,7 @@
 //!     exit                     written by the supervisor when all processes have exited
 //!     state.tmp, exit.tmp      both files, until they are complete
 //!     resume                   the FIFO on which the launch waits for hooks and modules
+//!   spare/<id>/                the directory of a finished container, with empty `.tmp` files, for a later one to reuse
 //!   devices/                   the devices that are assigned to containers
 //!   edits/                     the variables, mounts and hooks that devices and modules add to each container
 //!   modules/                   the files of isolator modules (the operator's plugin programs)
@@ -20,23 +21,27 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use proffer_shim::plan::RESUME_FILE;
 use proffer_shim::record::{EXIT_FILE, Exit, STATE_FILE, State};
-use rustix::fs::{CWD, FileType, Mode};
+use rustix::fs::{CWD, FileType, Mode, RenameFlags};
 
 use crate::spec::ContainerId;
 use crate::storage::{file_lock, file_modes};
 
-/// The name prefix of spare directories, which older agents kept for reuse. They are removed at startup. No container
+/// The name prefix of the spare directories that older agents kept here. They are removed at startup. No container
 /// ID starts with a dot.
 const SPARE_PREFIX: &str = ".spare-";
 /// The number of attempts to remove a directory. A live supervisor can add at most four entries meanwhile: its two
 /// files, each under a temporary and a final name.
 const REMOVE_ATTEMPTS_MAX: usize = 8;
+const SPARE_DIRECTORY: &str = "spare";
+const SPARES_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct StateFiles {
     containers: PathBuf,
+    spares: Mutex<Vec<PathBuf>>,
     /// Holds the directory's lock.
     _lock: File,
 }
@@ -57,8 +62,14 @@ impl StateFiles {
                 fs::remove_dir_all(entry.path())?;
             }
         }
+        // A crash may have left a spare that still has its records.
+        let spare_directory = runtime_dir.join(SPARE_DIRECTORY);
+        remove(&spare_directory)?;
+        // The agent must start on a full disk too, and then reuses nothing.
+        let _ = file_modes::create_private(&spare_directory);
         Ok(Some(StateFiles {
             containers,
+            spares: Mutex::default(),
             _lock: lock,
         }))
     }
@@ -83,7 +94,31 @@ impl StateFiles {
 
     /// Creates a container's directory. Fails if it exists.
     pub(super) fn create(&self, id: &ContainerId) -> io::Result<()> {
-        fs::create_dir(self.directory(id))
+        let directory = self.directory(id);
+        let spare = self.spares.lock().pop();
+        if let Some(spare) = spare {
+            if rustix::fs::renameat_with(CWD, &spare, CWD, &directory, RenameFlags::NOREPLACE).is_ok() {
+                return Ok(());
+            }
+            remove(&spare)?;
+        }
+        fs::create_dir(directory)
+    }
+
+    /// Like [`Self::remove`], but a later container reuses the directory and its files. The supervisor must have exited.
+    ///
+    /// On a disk, a rename is cheaper than allocating and freeing an inode and its block.
+    pub(super) fn recycle(&self, id: &ContainerId) -> io::Result<()> {
+        let spare = self.containers.with_file_name(SPARE_DIRECTORY).join(id.as_str());
+        let is_full = self.spares.lock().len() >= SPARES_MAX;
+        if is_full || fs::rename(self.directory(id), &spare).is_err() {
+            return self.remove(id);
+        }
+        if spare.join(&*RESUME_FILE.to_string_lossy()).exists() || clear_records(&spare).is_err() {
+            return remove(&spare);
+        }
+        self.spares.lock().push(spare);
+        Ok(())
     }
 
     /// Creates and opens the FIFO on which a paused launch waits. A byte resumes the launch, and closing the file aborts
@@ -129,6 +164,16 @@ impl StateFiles {
     }
 }
 
+/// Gives both files their temporary names. It empties them, so that no power cut can expose an earlier container's exit.
+fn clear_records(directory: &Path) -> io::Result<()> {
+    for name in [STATE_FILE, EXIT_FILE] {
+        let path = directory.join(name);
+        OpenOptions::new().write(true).truncate(true).open(&path)?;
+        fs::rename(&path, path.with_extension("tmp"))?;
+    }
+    Ok(())
+}
+
 fn remove(directory: &Path) -> io::Result<()> {
     // A live supervisor may add a file between the listing and the removal.
     for _ in 0..REMOVE_ATTEMPTS_MAX {
@@ -162,6 +207,32 @@ mod tests {
         records.remove(&id).unwrap();
         records.remove(&id).unwrap();
         assert_eq!(records.containers().unwrap(), []);
+    }
+
+    #[test]
+    fn a_later_container_reuses_the_files_and_inherits_no_record() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = StateFiles::open(directory.path()).unwrap().unwrap();
+        let [first, second, third] = ["first", "second", "third"].map(|id| ContainerId(id.into()));
+        records.create(&first).unwrap();
+        for (name, _) in FILES {
+            fs::write(records.directory(&first).join(name), "proffer-exit 1\ncode 0\nend\n").unwrap();
+        }
+        records.recycle(&first).unwrap();
+        records.recycle(&first).unwrap();
+        assert_eq!(records.containers().unwrap(), []);
+
+        records.create(&second).unwrap();
+        for (_, temporary) in FILES {
+            assert_eq!(fs::read(records.directory(&second).join(temporary)).unwrap(), b"");
+        }
+        assert!(records.exit(&second).unwrap().is_none());
+        assert!(records.prevent_start(&second).unwrap());
+
+        // A directory without an exit file is not reused.
+        records.recycle(&second).unwrap();
+        records.create(&third).unwrap();
+        assert_eq!(fs::read_dir(records.directory(&third)).unwrap().count(), 0);
     }
 
     #[test]
