@@ -19,7 +19,8 @@ use crate::storage::history::History;
 const CONCURRENT_MAX: usize = 2;
 /// The journal waits while the disk is full, but the history must stay readable.
 const JOURNAL_TIMEOUT: Duration = Duration::from_millis(300);
-const REMOVAL_INTERVAL: Duration = Duration::from_secs(3600);
+/// A removal also summarizes the new segments, which speeds up searches.
+const REMOVAL_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone)]
 pub(crate) struct HistoryService {

@@ -1,11 +1,13 @@
 //! The history of finished tasks: searches, sandboxes without a record, and the removal of old records.
 //!
-//! A search reads the files, so the agent's memory does not grow with the history. A record does not change when its
-//! sandbox is collected: a search checks whether the directory exists.
+//! A search reads the files, except those that their [`Summary`] rules out. A record does not change when its sandbox is
+//! collected: a search checks whether the directory exists.
 
+mod summary;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io;
@@ -13,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use proffer_files::atomic;
 use proffer_proto::internal::shares::{Tenant, Usage};
 use proffer_proto::internal::task_search::PageBuilder;
@@ -29,6 +32,7 @@ use crate::storage::checkpoint::layout::{Layout, TASKS};
 use crate::storage::checkpoint::state::{SavedState, SavedTask};
 use crate::storage::file_modes::subdirectories;
 use crate::storage::sandbox::is_pod;
+use summary::Summary;
 
 /// The retention of a segment after the last of its sandboxes was collected.
 const TOMBSTONE_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -43,11 +47,17 @@ const NO_RECORD: &str = "the agent has no record of this task: it ran under an o
 pub struct History {
     layout: Layout,
     log: Arc<HistoryLog>,
+    /// The sealed segments as of the last [`Self::remove_old`].
+    summaries: Arc<Mutex<HashMap<PathBuf, Arc<Summary>>>>,
 }
 
 impl History {
     pub fn new(layout: Layout, log: Arc<HistoryLog>) -> Self {
-        Self { layout, log }
+        Self {
+            layout,
+            log,
+            summaries: Arc::default(),
+        }
     }
 
     /// Searches the stored records and `active`.
@@ -57,13 +67,19 @@ impl History {
                 .scope
                 .includes(record.role.as_deref(), record.principal.as_deref())
         };
-        let (mut page, prefilter) = (PageBuilder::new(search.query.clone()), search.query.prefilter());
-        active
-            .into_iter()
-            .filter(is_visible)
-            .for_each(|record| page.add(record));
+        let query = &search.query;
+        let prefilter = query.prefilter();
+        let page = RefCell::new(PageBuilder::new(query.clone()));
+        for record in active.into_iter().filter(is_visible) {
+            page.borrow_mut().add(record);
+        }
         // A full page does not stop the search: adopted records and clock steps break the order by time.
-        self.log.visit(|frame| {
+        let is_wanted = |segment: &Path| {
+            self.summary(segment)
+                .is_none_or(|summary| summary.may_match(query) && summary.may_fill(query, &page.borrow()))
+        };
+        self.log.visit(is_wanted, |frame| {
+            let mut page = page.borrow_mut();
             if page.may_include(frame.ended_us)
                 && prefilter(frame.encoded)
                 && let Some(record) = frame.decode().filter(is_visible)
@@ -71,7 +87,7 @@ impl History {
                 page.add(record);
             }
         })?;
-        let (mut records, next_page) = page.finish();
+        let (mut records, next_page) = page.into_inner().finish();
         let (found, mut bytes) = (records.len(), 0);
         records.retain(|record| {
             let fits = bytes < RESPONSE_BYTES_MAX;
@@ -100,7 +116,8 @@ impl History {
                 && sandboxes.executor_id.as_ref().is_none_or(|id| id == record.executor())
         };
         let (mut owners, prefilter) = (HashSet::<Owner>::from_iter(active), query.prefilter());
-        self.log.visit(|frame| {
+        let is_wanted = |segment: &Path| self.summary(segment).is_none_or(|summary| summary.may_match(&query));
+        self.log.visit(is_wanted, |frame| {
             let record = prefilter(frame.encoded).then(|| frame.decode()).flatten();
             if let Some(record) = record.filter(is_covered) {
                 let (role, principal) = (record.role.clone(), record.principal.clone());
@@ -163,16 +180,17 @@ impl History {
     fn remove_beyond(&self, now: SystemTime, bytes_max: u64) -> io::Result<()> {
         let (mut tombstones, mut usage) = (Vec::new(), Usage::default());
         for path in self.log.sealed_segments()? {
-            let (file, bytes) = (File::open(&path)?, fs::read(&path)?);
-            let mut records = history_log::frames(&bytes).filter_map(Frame::decode);
+            let summary = self.refresh_summary(&path)?;
+            let file = File::open(&path)?;
             let modified = file.metadata()?.modified()?;
-            if records.any(|record| self.has_sandbox(&record)) {
+            if summary.sandbox.is_some() {
                 // The modification time is the last time at which the segment had a sandbox.
                 file.set_modified(now)?;
             } else if now.duration_since(modified).unwrap_or_default() > TOMBSTONE_AGE_MAX {
+                self.summaries.lock().remove(&path);
                 fs::remove_file(&path)?;
             } else {
-                history_log::frames(&bytes).for_each(|frame| usage.add(&team_of(frame), frame.stored_bytes()));
+                summary.usage.iter().for_each(|(team, bytes)| usage.add(team, bytes));
                 tombstones.push((path, modified));
             }
         }
@@ -192,8 +210,10 @@ impl History {
             let mut kept = Vec::new();
             frames.into_iter().rev().for_each(|frame| frame.write(&mut kept));
             if kept.is_empty() {
+                self.summaries.lock().remove(&path);
                 fs::remove_file(&path)?;
             } else if kept.len() < bytes.len() {
+                self.summaries.lock().remove(&path);
                 atomic::write_private(&path, kept)?;
                 File::open(&path)?.set_modified(modified)?;
             }
@@ -201,16 +221,42 @@ impl History {
         Ok(())
     }
 
-    /// A sandbox that cannot be checked counts as existing.
+    fn summary(&self, segment: &Path) -> Option<Arc<Summary>> {
+        self.summaries.lock().get(segment).cloned()
+    }
+
+    /// Reads a sealed segment only if it is new, or its latest sandbox has been collected.
+    fn refresh_summary(&self, segment: &Path) -> io::Result<Arc<Summary>> {
+        if let Some(summary) = self.summary(segment)
+            && summary.sandbox.as_deref().is_none_or(may_exist)
+        {
+            return Ok(summary);
+        }
+        let summary = Arc::new(Summary::new(&fs::read(segment)?, |record| {
+            self.existing_sandbox(record)
+        }));
+        self.summaries.lock().insert(segment.to_owned(), Arc::clone(&summary));
+        Ok(summary)
+    }
+
     fn has_sandbox(&self, record: &Record) -> bool {
+        self.existing_sandbox(record).is_some()
+    }
+
+    fn existing_sandbox(&self, record: &Record) -> Option<PathBuf> {
         let (framework, task) = (&record.task.framework_id.value, &record.task.task_id.value);
         let (executor, run) = (record.executor(), record.run().unwrap_or_default());
         let path = match record.is_in_pod() {
             true => self.layout.task_in_pod(framework, executor, run, task),
             false => self.layout.sandbox(framework, executor, run),
         };
-        path.is_ok_and(|path| path.try_exists().unwrap_or(true))
+        path.ok().filter(|path| may_exist(path))
     }
+}
+
+/// A sandbox that cannot be checked counts as existing.
+fn may_exist(sandbox: &Path) -> bool {
+    sandbox.try_exists().unwrap_or(true)
 }
 
 fn team_of(frame: Frame<'_>) -> Tenant {

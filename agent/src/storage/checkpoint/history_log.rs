@@ -122,16 +122,24 @@ impl HistoryLog {
         self.active.lock().advance();
     }
 
-    /// Visits all frames, from the last to the first.
-    pub(crate) fn visit(&self, mut visitor: impl FnMut(Frame<'_>)) -> io::Result<()> {
-        self.visit_while(|frame| {
+    /// Visits frames from the last to the first, and skips the segments that are not wanted.
+    pub(crate) fn visit(
+        &self,
+        is_wanted: impl Fn(&Path) -> bool,
+        mut visitor: impl FnMut(Frame<'_>),
+    ) -> io::Result<()> {
+        self.scan(is_wanted, |frame| {
             visitor(frame);
             true
         })
     }
 
     /// Visits frames from the last to the first, until `visitor` returns false.
-    pub(crate) fn visit_while(&self, mut visitor: impl FnMut(Frame<'_>) -> bool) -> io::Result<()> {
+    pub(crate) fn visit_while(&self, visitor: impl FnMut(Frame<'_>) -> bool) -> io::Result<()> {
+        self.scan(|_| true, visitor)
+    }
+
+    fn scan(&self, is_wanted: impl Fn(&Path) -> bool, mut visitor: impl FnMut(Frame<'_>) -> bool) -> io::Result<()> {
         let mut visit = |bytes: &[u8]| Vec::from_iter(frames(bytes)).into_iter().rev().all(&mut visitor);
         // These go first, because they may move to a file meanwhile.
         let unwritten = self.active.lock().unwritten.clone();
@@ -139,7 +147,11 @@ impl HistoryLog {
             return Ok(());
         }
         for number in numbers(&self.directory)?.into_iter().rev() {
-            let bytes = match fs::read(segment_path(&self.directory, number)) {
+            let path = segment_path(&self.directory, number);
+            if !is_wanted(&path) {
+                continue;
+            }
+            let bytes = match fs::read(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 bytes => bytes?,
             };

@@ -80,7 +80,7 @@ fn records_outlive_restarts_and_are_stored_once() {
     assert_eq!(agent.ids("all"), ["new", "old"]);
     assert_eq!(agent.ids("a"), ["old"]);
     let mut frames = 0;
-    agent.journal.history().visit(|_| frames += 1).unwrap();
+    agent.journal.history().visit(|_| true, |_| frames += 1).unwrap();
     assert_eq!(frames, 2);
 }
 
@@ -162,12 +162,13 @@ fn a_record_is_kept_as_long_as_its_sandbox_and_for_a_week_after_it() {
     let sandbox = agent.finish("one", "a", 1);
     agent.restart();
     let day = |days: u64| SystemTime::now() + Duration::from_secs(days * 24 * 3600);
-    agent.history().remove_old(day(100)).unwrap();
+    let history = agent.history();
+    history.remove_old(day(100)).unwrap();
     assert_eq!(agent.search("a")[0].sandbox(), Sandbox::Available);
     fs::remove_dir(sandbox).unwrap();
-    agent.history().remove_old(day(106)).unwrap();
+    history.remove_old(day(106)).unwrap();
     assert_eq!(agent.search("a")[0].sandbox(), Sandbox::Collected);
-    agent.history().remove_old(day(108)).unwrap();
+    history.remove_old(day(108)).unwrap();
     assert!(agent.search("a").is_empty());
 }
 
@@ -207,6 +208,47 @@ fn the_owners_are_those_of_the_executors_existing_sandboxes() {
     assert_eq!([roles(Some("reused")), roles(None)], ["ab", "abc"]);
     fs::remove_dir(second).unwrap();
     assert_eq!(roles(Some("reused")), "a");
+}
+
+#[test]
+fn segments_that_cannot_matter_are_not_read() {
+    let mut agent = Agent::new();
+    for (task, ended_us) in [("oldest", 1), ("latest", 9), ("early", 2), ("late", 3)] {
+        agent.finish(task, "a", ended_us);
+        agent.restart();
+    }
+    let history = agent.history();
+    history.remove_old(SystemTime::now()).unwrap();
+    // Each read of this segment fails from now on.
+    let oldest = agent.segments().into_iter().min().unwrap();
+    fs::remove_file(&oldest).unwrap();
+    fs::create_dir(&oldest).unwrap();
+
+    let first = |id: Option<&str>, page_token: Option<&str>| {
+        let query = Query {
+            id: id.map(str::to_owned),
+            page_token: page_token.map(str::to_owned),
+            limit: Some(1),
+            ..Query::default()
+        };
+        let scope = Scope {
+            roles: vec!["a".to_owned()],
+            ..Scope::default()
+        };
+        let response = history.search(&Search { query, scope }, Vec::new());
+        response.map(|response| response.records[0].task.task_id.value.clone())
+    };
+    assert_eq!(first(None, None).unwrap(), "latest");
+    assert_eq!(first(None, Some("9/f/latest")).unwrap(), "late");
+    assert_eq!(first(Some("early"), None).unwrap(), "early");
+    assert!(first(Some("oldest"), None).is_err());
+
+    let sandboxes = Sandboxes {
+        framework_id: "f".to_owned(),
+        executor_id: Some("late".to_owned()),
+    };
+    assert_eq!(history.owners(&sandboxes, Vec::new()).unwrap().owners.len(), 1);
+    history.remove_old(SystemTime::now()).unwrap();
 }
 
 /// The stored form of the first version. Never regenerate it.
