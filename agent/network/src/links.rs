@@ -13,6 +13,9 @@ use crate::netlink::{ACKNOWLEDGE, CREATE, EXCLUSIVE, Message, Socket, attribute,
 /// an interface name.
 pub(crate) const NAME_PREFIX: &str = "proffer";
 /// The address of the host as seen from every container.
+///
+/// It has the scope `host`, because systemd-resolved and nss-myhostname resolve the host's name to all its addresses
+/// of other scopes. The kernel does not choose such an address as a source, so routes and NAT rules name it.
 pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 /// The MAC address of every host-side link. It can be shared, because each link is point-to-point. It is set
 /// explicitly, so that no daemon on the host assigns another one.
@@ -47,6 +50,7 @@ const NO_ADDRESSES: u8 = 1;
 const DESTINATION: u16 = 1;
 const INTERFACE: u16 = 4;
 const GATEWAY: u16 = 5;
+const PREFERRED_SOURCE: u16 = 7;
 /// `RTNH_F_ONLINK`
 const ON_LINK: u32 = 4;
 const UP: u32 = 1;
@@ -58,6 +62,7 @@ const TABLE_MAIN: u8 = 254;
 const TABLE_POLICY: u8 = 77;
 const SCOPE_UNIVERSE: u8 = 0;
 const SCOPE_LINK: u8 = 253;
+const SCOPE_HOST: u8 = 254;
 /// The largest MTU of a veth pair.
 const MTU_MAX: u32 = 65535;
 
@@ -96,13 +101,15 @@ pub(crate) fn connect(
     host.request(vec![
         settings(host_index),
         set_link_up(host_index),
-        add_address(host_index, HOST_ADDRESS),
-        add_neighbour(host_index, address),
-        add_route(host_index, TABLE_MAIN, Some((address, 32)), None),
+        add_address(host_index, HOST_ADDRESS, SCOPE_HOST),
+        add_neighbour(host_index, address, container_mac_address(address)),
+        add_route(host_index, TABLE_MAIN, Some((address, 32)), None).with(PREFERRED_SOURCE, &HOST_ADDRESS.octets()),
     ])?;
     container.request(vec![
         set_link_up(container_index),
-        add_address(container_index, address),
+        add_address(container_index, address, SCOPE_UNIVERSE),
+        // With `arp_ignore=3`, the host answers no ARP request for an address of the scope `host`.
+        add_neighbour(container_index, HOST_ADDRESS, HOST_MAC_ADDRESS),
         add_route(container_index, TABLE_MAIN, Some((HOST_ADDRESS, 32)), None),
     ])?;
     match container.request(vec![add_route(container_index, TABLE_MAIN, None, Some(HOST_ADDRESS))]) {
@@ -214,9 +221,9 @@ fn container_mac_address(address: Ipv4Addr) -> [u8; 6] {
     [0x02, 0x50, a, b, c, d]
 }
 
-/// Builds a permanent ARP entry for a container: `struct ndmsg`. A new link may lose its first ARP request. Packets would
+/// Builds a permanent ARP entry: `struct ndmsg`. A new link may lose its first ARP request. Packets would
 /// then wait a second for the next, although their senders may no longer reach a port that has become private.
-fn add_neighbour(index: u32, address: Ipv4Addr) -> Message {
+fn add_neighbour(index: u32, address: Ipv4Addr, mac_address: [u8; 6]) -> Message {
     const NEW_NEIGHBOUR: u16 = 28;
     const PERMANENT: u16 = 0x80;
     /// `NDA_*`
@@ -228,7 +235,7 @@ fn add_neighbour(index: u32, address: Ipv4Addr) -> Message {
     header[8..10].copy_from_slice(&PERMANENT.to_ne_bytes());
     Message::new(NEW_NEIGHBOUR, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header)
         .with(IP_ADDRESS, &address.octets())
-        .with(MAC_ADDRESS, &container_mac_address(address))
+        .with(MAC_ADDRESS, &mac_address)
 }
 
 /// Lets a link carry loopback addresses. If it is not up yet, it also gets no IPv6 address, with which a container could
@@ -263,9 +270,9 @@ fn link_header(index: u32, flags: u32) -> [u8; 16] {
 }
 
 /// `struct ifaddrmsg`
-fn add_address(index: u32, address: Ipv4Addr) -> Message {
+fn add_address(index: u32, address: Ipv4Addr, scope: u8) -> Message {
     const LOCAL: u16 = 2;
-    let mut header = [FAMILY_IPV4, 32, 0, SCOPE_UNIVERSE, 0, 0, 0, 0];
+    let mut header = [FAMILY_IPV4, 32, 0, scope, 0, 0, 0, 0];
     header[4..].copy_from_slice(&index.to_ne_bytes());
     Message::new(NEW_ADDRESS, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header)
         .with(LOCAL, &address.octets())

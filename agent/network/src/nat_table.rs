@@ -112,7 +112,7 @@ impl Table {
     fn chains(&self) -> Vec<Chain<'_>> {
         use Expression::{
             Accept, ClampSegmentSize, Count, DnatByMap, DnatTo, Drop, Established, From, InputInterface, IsDnat,
-            LocalDestination, Masquerade, NeitherIn, OutputInterface, Port, SnatToDestination, To,
+            LocalDestination, Masquerade, NeitherIn, OutputInterface, Port, SnatTo, SnatToDestination, To,
         };
         let prefix = NAME_PREFIX;
         let loopback = Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).expect("127.0.0.0/8 is a subnet");
@@ -226,16 +226,16 @@ impl Table {
                 100,
                 vec![
                     rule(
+                        &format!("containers of {subnet} reach those of this host as {HOST_ADDRESS}"),
+                        vec![From(subnet, true), OutputInterface(prefix, true), SnatTo(HOST_ADDRESS)],
+                    ),
+                    rule(
                         &format!("containers of {subnet} have the host's address outside"),
                         vec![From(subnet, true), outside, Masquerade],
                     ),
                     rule(
-                        &format!("containers of {subnet} reach host ports of their own and their neighbours"),
-                        vec![IsDnat, From(subnet, true), inside, Masquerade],
-                    ),
-                    rule(
                         &format!("the host reaches ports of {subnet} at 127.0.0.1"),
-                        vec![From(loopback, true), inside, Masquerade],
+                        vec![From(loopback, true), inside, SnatTo(HOST_ADDRESS)],
                     ),
                 ],
             ),

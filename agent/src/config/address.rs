@@ -14,6 +14,8 @@ pub(super) fn published_addresses(hostname: &str) -> Vec<IpAddr> {
     let resolved = (hostname.trim_matches(['[', ']']), 0).to_socket_addrs();
     let own = resolved.into_iter().flatten().map(|address| address.ip());
     let mut own: Vec<IpAddr> = own.filter(|ip| UdpSocket::bind((*ip, 0)).is_ok()).collect();
+    // The resolver may report it for the links that an agent before 0.1.4 has created.
+    own.retain(|ip| *ip != proffer_network::HOST_ADDRESS);
     own.sort_by_key(IpAddr::is_ipv6);
     own
 }

@@ -47,6 +47,8 @@ pub(super) enum Expression<'a> {
     DnatTo(std::net::SocketAddrV4),
     /// SNAT to the address of the output interface.
     Masquerade,
+    /// SNAT to a fixed address.
+    SnatTo(std::net::Ipv4Addr),
     /// Replaces the source address with the destination address.
     SnatToDestination,
     /// Neither the source nor the destination is in a set of addresses.
@@ -93,10 +95,8 @@ impl Expression<'_> {
                 dnat(immediate(rule, SECOND, &to.port().to_be_bytes()))
             }
             Expression::Masquerade => append(rule, "masq", |masquerade| masquerade),
-            Expression::SnatToDestination => append(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
-                let (source, ipv4) = (0, 2);
-                with_numbers(nat, &[(1, source), (2, ipv4), (3, FIRST)])
-            }),
+            Expression::SnatToDestination => snat(payload(rule, FIRST, 1, 16, 4)),
+            Expression::SnatTo(address) => snat(immediate(rule, FIRST, &address.octets())),
             Expression::NeitherIn(set) => [12, 16].into_iter().fold(rule, |rule, offset| {
                 let inverted = 1;
                 append(payload(rule, FIRST, 1, offset, 4), "lookup", |lookup| {
@@ -145,6 +145,15 @@ fn append(rule: Message, name: &str, fill: impl FnOnce(Message) -> Message) -> M
 pub(super) fn with_numbers(message: Message, numbers: &[(u16, u32)]) -> Message {
     let append = |message: Message, (kind, number): &(u16, u32)| message.with(*kind, &number.to_be_bytes());
     numbers.iter().fold(message, append)
+}
+
+/// Replaces the source address with the first register.
+fn snat(rule: Message) -> Message {
+    const SOURCE: u32 = 0;
+    const IPV4: u32 = 2;
+    append(rule, "nat", |nat| {
+        with_numbers(nat, &[(1, SOURCE), (2, IPV4), (3, FIRST)])
+    })
 }
 
 fn meta(rule: Message, key: u32) -> Message {
