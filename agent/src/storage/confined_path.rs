@@ -97,7 +97,8 @@ impl ConfinedDirectory {
 
     /// Creates a symlink whose target is within the directory.
     pub(crate) fn symlink(&self, path: &Path, target: &Path) -> io::Result<()> {
-        if !stays_inside(path, target) {
+        self.create_parents(path)?;
+        if !self.stays_inside(path, target)? {
             return Err(io::Error::other(format!(
                 "the symlink's target `{}` leads out of the directory",
                 target.display()
@@ -107,6 +108,43 @@ impl ConfinedDirectory {
             rustix::fs::symlinkat(target, parent, name)?;
             rustix::fs::chownat(parent, name, Some(self.uid), Some(self.gid), AtFlags::SYMLINK_NOFOLLOW)
         })
+    }
+
+    /// Returns true if a symlink at `path` with this target stays within the directory, whichever links follow it.
+    ///
+    /// Every link leads to a path inside, so only `..` can lead out. Its meaning is fixed if all names before it are
+    /// real directories, because no link replaces a directory. Missing ones are therefore created.
+    fn stays_inside(&self, path: &Path, target: &Path) -> io::Result<bool> {
+        let parts: Vec<_> = target.components().collect();
+        if target.has_root() {
+            return Ok(false);
+        }
+        let Some(last_up) = parts.iter().rposition(|part| *part == Component::ParentDir) else {
+            return Ok(true);
+        };
+
+        let real_path = |directory: &OwnedFd| std::fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+        let parent = real_path(&self.parent(path)?.0)?;
+        let current = parent.strip_prefix(real_path(&self.root)?);
+        let mut current = current.map_err(|_| escape_error(path))?.to_owned();
+        for part in &parts[..=last_up] {
+            if let Component::Normal(name) = part {
+                current.push(name);
+                self.directory(&current)?;
+                let opened = self.resolve(
+                    &current,
+                    OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW,
+                    Mode::empty(),
+                );
+                opened.map_err(|error| {
+                    let name = name.display();
+                    io::Error::other(format!("the symlink's target has `..` after `{name}`: {error}"))
+                })?;
+            } else if *part == Component::ParentDir && !current.pop() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Creates a hard link to a file within the directory.
@@ -182,20 +220,6 @@ pub(crate) fn resolve(root: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -
     Err(Errno::AGAIN)
 }
 
-/// Returns true if a symlink at `path` with this target lexically stays within the root.
-fn stays_inside(path: &Path, target: &Path) -> bool {
-    let mut depth = path.components().count().saturating_sub(1);
-    for part in target.components() {
-        match part {
-            Component::Normal(_) => depth += 1,
-            Component::CurDir => {}
-            Component::ParentDir if depth > 0 => depth -= 1,
-            _ => return false,
-        }
-    }
-    true
-}
-
 fn escape_error(path: &Path) -> io::Error {
     io::Error::other(format!("`{}` leads out of the directory", path.display()))
 }
@@ -266,6 +290,24 @@ mod tests {
         destination.symlink(Path::new("b/c"), Path::new("../a")).unwrap();
         destination.symlink(Path::new("b/c"), Path::new("./d")).unwrap();
         assert_eq!(std::fs::read_link(root.join("b/c")).unwrap(), Path::new("./d"));
+    }
+
+    #[test]
+    fn a_link_cannot_lead_out_through_other_links() {
+        let (_directory, _root, destination) = destination();
+        let link = |path: &str, target: &str| destination.symlink(Path::new(path), Path::new(target));
+        link("here", ".").unwrap();
+        link("a/top", "..").unwrap();
+        assert!(link("here/out", "../secret").is_err());
+        assert!(link("out", "here/../secret").is_err());
+        assert!(link("out", "a/top/../secret").is_err());
+        link("early", "late/../secret").unwrap();
+        assert!(link("late", ".").is_err());
+
+        // A parent can also be deeper than its path.
+        link("a/b/inside", "../../here/a").unwrap();
+        link("deep", "a/b").unwrap();
+        link("deep/file", "../../file").unwrap();
     }
 
     #[test]
