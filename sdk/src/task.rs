@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_proto::internal::default_variables;
 use proffer_proto::v1::{
     CommandInfo, ContainerInfo, DiscoveryInfo, DurationInfo, Environment, ExecutorInfo, HealthCheck, Image, KillPolicy,
     Label, Labels, Port, Ports, Resource, Secret, TaskId, TaskInfo, Volume, command_info, container_info,
@@ -16,6 +17,7 @@ use crate::operations::scalar;
 ///
 /// The task receives its ports in environment variables: `PORT0`, `PORT1` and so on in request order, `PORT_<NAME>` for
 /// each named port, `PORT` for the first, and `PORTS` as a comma-separated list. `HOST` is the agent's host name.
+/// In a network of its own, the variables of its image and of [`env`](Self::env) override these.
 ///
 /// ```
 /// use std::time::Duration;
@@ -371,9 +373,7 @@ impl Task {
         if !placement.ports.is_empty() && self.info.command.is_some() {
             self.publish_ports(&placement.ports);
         }
-        if self.info.command.is_some() {
-            self.set_env("HOST".into(), placement.hostname.clone());
-        }
+        default_variables::set(&mut self.info, "HOST", placement.hostname.clone());
         self.info
     }
 
@@ -393,7 +393,7 @@ impl Task {
         self.info.agent_id = placement.agent_id.clone();
         self.info.resources = resources;
         self.export_ports(&placement.ports, &main.port_names);
-        self.set_env("HOST".into(), placement.hostname.clone());
+        default_variables::set(&mut self.info, "HOST", placement.hostname.clone());
         self.info
     }
 
@@ -453,13 +453,13 @@ impl Task {
     fn export_ports(&mut self, ports: &[u16], names: &[String]) {
         let all: Vec<_> = ports.iter().map(u16::to_string).collect();
         let Some(first) = all.first() else { return };
-        self.set_env("PORT".into(), first.clone());
-        self.set_env("PORTS".into(), all.join(","));
+        default_variables::set(&mut self.info, "PORT", first.clone());
+        default_variables::set(&mut self.info, "PORTS", all.join(","));
         for (index, port) in all.into_iter().enumerate() {
             if let Some(name) = port_name(names, index) {
-                self.set_env(format!("PORT_{}", variable_name(name)), port.clone());
+                default_variables::set(&mut self.info, &format!("PORT_{}", variable_name(name)), port.clone());
             }
-            self.set_env(format!("PORT{index}"), port);
+            default_variables::set(&mut self.info, &format!("PORT{index}"), port);
         }
     }
 

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use proffer_network::Network;
 use proffer_proto::internal::address::KNOWN_MASTERS_VARIABLE;
+use proffer_proto::internal::default_variables;
 use proffer_proto::{secrets, v1};
 
 use crate::container::images::ContainerImage;
@@ -42,9 +44,11 @@ pub(crate) struct HostContext<'a> {
     pub executor_variables: &'a [(&'static str, String)],
     pub volumes: &'a [Volume],
     pub image: Option<&'a ContainerImage>,
+    /// The network of the container or its pod; `None` for the host's.
+    pub network: Option<&'a Network>,
 }
 
-/// Returns all environment variables of a task. Those that the task sets itself override the agent's and the image's.
+/// Returns all environment variables of a task.
 pub(crate) fn variables(
     id: &ContainerId,
     framework_id: &str,
@@ -96,36 +100,71 @@ pub(crate) fn variables(
             variables.push((format!("PORT{index}"), port.clone()));
         }
     }
-    if let Some(image) = host.image {
-        add_image(&mut variables, image);
+
+    let environment = task.command.iter().flat_map(|command| &command.environment);
+    let declared = environment.flat_map(|environment| &environment.variables).enumerate();
+    let (defaults, overrides): (Vec<_>, Vec<_>) = declared.partition(|(index, variable)| {
+        host.network.is_some() && default_variables::position(task, &variable.name) == Some(*index)
+    });
+    for (_, variable) in defaults {
+        set_declared(&mut variables, variable);
     }
-    if let Some(command) = &task.command {
-        override_variables(&mut variables, command);
+    if let Some(image) = host.image {
+        add_image(&mut variables, image, host.network);
+    }
+    for (_, variable) in overrides {
+        set_declared(&mut variables, variable);
     }
     variables
 }
 
-/// Adds the image's variables. The agent's own variables take precedence, except for `PATH` and `HOME`.
-fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage) {
-    let declared: Vec<_> = image.environment().collect();
-    let declares = |name: &str| declared.iter().any(|(declared, _)| declared == name);
-    variables.retain(|(name, _)| !matches!(name.as_str(), "PATH" | "HOME") || !declares(name));
-    if let Some((_, home)) = variables.iter_mut().find(|(name, _)| name == "HOME") {
-        home.clone_from(&image.settings.home);
+/// Adds the image's variables, and those that Docker sets.
+fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage, network: Option<&Network>) {
+    set(variables, "HOME", &image.settings.home);
+    if let Some(network) = network {
+        set(variables, "HOSTNAME", &network.hostname);
     }
-    let inherited = declared
-        .into_iter()
-        .filter(|(name, _)| variables.iter().all(|(existing, _)| existing != name));
-    let inherited: Vec<_> = inherited.collect();
-    variables.splice(0..0, inherited);
+    for (name, value) in image.environment() {
+        let existing = variables.iter().find(|(existing, _)| *existing == name);
+        if existing.is_none_or(|(_, ours)| image_overrides(&name, &value, ours, network)) {
+            set(variables, &name, &value);
+        }
+    }
+}
+
+/// Returns true if an image's variable replaces `ours`, the value that the agent or the scheduler has given it.
+fn image_overrides(name: &str, value: &str, ours: &str, network: Option<&Network>) -> bool {
+    let Some(network) = network else {
+        return matches!(name, "PATH" | "HOME");
+    };
+    if name.starts_with("PORT") {
+        // A host port without an explicit mapping leads to the same number, and no host port leads to the image's.
+        let is_reachable = |port: &str| {
+            let mut mappings = network.joined.iter().flat_map(|joined| &joined.ports);
+            mappings.any(|mapping| port.parse() == Ok(mapping.container))
+        };
+        return is_reachable(value) || !is_reachable(ours);
+    }
+    !name.starts_with("MESOS_") && name != KNOWN_MASTERS_VARIABLE
 }
 
 /// Adds a command's variables, replacing those of the same name.
 pub(crate) fn override_variables(variables: &mut Vec<(String, String)>, command: &v1::CommandInfo) {
     for variable in command.environment.iter().flat_map(|declared| &declared.variables) {
-        variables.retain(|(name, _)| *name != variable.name);
-        // Invalid variables were rejected earlier.
-        let value = secrets::variable(variable).unwrap_or_default();
-        variables.push((variable.name.clone(), value.to_owned()));
+        set_declared(variables, variable);
     }
+}
+
+fn set_declared(variables: &mut Vec<(String, String)>, variable: &v1::environment::Variable) {
+    // Invalid variables were rejected earlier.
+    set(
+        variables,
+        &variable.name,
+        secrets::variable(variable).unwrap_or_default(),
+    );
+}
+
+fn set(variables: &mut Vec<(String, String)>, name: &str, value: &str) {
+    variables.retain(|(existing, _)| existing != name);
+    variables.push((name.to_owned(), value.to_owned()));
 }

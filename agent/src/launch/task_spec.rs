@@ -291,6 +291,7 @@ mod tests {
             executor_resources: None,
             executor_variables: &[],
             image: None,
+            network: None,
         };
         container(&ContainerId("pod.c".into()), "f", task, host)
     }
