@@ -62,7 +62,14 @@ mod host {
             let name = fields.next()?;
             (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
         });
-        name.unwrap_or_else(|| uid.to_string())
+        name.or_else(name_from_name_service).unwrap_or_else(|| uid.to_string())
+    }
+
+    /// Finds a user from LDAP or a similar service, whose modules a static program cannot load.
+    fn name_from_name_service() -> Option<String> {
+        let output = std::process::Command::new("id").arg("-un").output().ok()?;
+        let name = String::from_utf8(output.stdout).ok()?;
+        output.status.success().then(|| name.trim().to_owned())
     }
 
     /// Identifies this boot and network namespace, which determine what 127.0.0.1 refers to.

@@ -56,6 +56,12 @@ pub fn run(command: Command, input: &Value, timeout: Duration) -> Result<(), Str
     execute(command, input, timeout, || ()).map(drop)
 }
 
+/// Runs a program that needs no input, and returns its output.
+pub fn output(mut command: Command, timeout: Duration) -> Result<Vec<u8>, String> {
+    command.stdin(Stdio::null());
+    execute(command, &Value::Null, timeout, || ())
+}
+
 /// Returns the output of a plugin that succeeds. At the timeout, its process group is killed.
 fn execute(mut command: Command, input: &Value, timeout: Duration, started: impl FnOnce()) -> Result<Vec<u8>, String> {
     let mut child = spawn(&mut command).map_err(|error| format!("failed to start the plugin: {error}"))?;

@@ -1,8 +1,22 @@
-//! Lookup of a task's user in the host's `/etc/passwd` and `/etc/group`.
+//! Lookup of a task's user in the host's `/etc/passwd` and `/etc/group`, and then in its other *name services*, such as
+//! LDAP: nsswitch.conf(5).
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::spec::User;
+
+/// Prints the passwd(5) entry of the user `$1` and a line with its groups, or nothing for an unknown user. The host's
+/// programs do the lookup, because a static program cannot load the modules of name services.
+const QUERY: &str = r#"getent passwd -- "$1" || exit 0; id -G -- "$1""#;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The lifetime of a cached answer. A query costs more than the rest of a launch.
+const ANSWER_LIFETIME: Duration = Duration::from_secs(30);
+
+type Answer = Result<Option<User>, String>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -10,14 +24,76 @@ pub(crate) enum Error {
     Unknown(String),
     #[error("failed to read {path}: {source}")]
     Database { path: String, source: std::io::Error },
+    #[error("failed to look up user `{}` with getent and id: {reason}", .name.escape_debug())]
+    NameService { name: String, reason: String },
 }
 
 /// Returns the user with all its groups. Falls back to `default` if the name is empty or unknown.
-pub(crate) fn find(name: &str, default: Option<&str>) -> Result<User, Error> {
-    let (passwd, group) = (read("/etc/passwd")?, read("/etc/group")?);
-    let names = std::iter::once(name).chain(default).filter(|name| !name.is_empty());
-    let mut users = names.filter_map(|name| lookup(name, &passwd, &group));
-    users.next().ok_or_else(|| Error::Unknown(name.to_owned()))
+///
+/// `running` returns the user of the container, if it already runs. Its checks and exec sessions then neither wait for a
+/// name service nor fail with it.
+pub(crate) fn find(name: &str, default: Option<&str>, running: impl Fn() -> Option<User>) -> Result<User, Error> {
+    let passwd = read("/etc/passwd")?;
+    let group = read("/etc/group")?;
+    for name in std::iter::once(name).chain(default).filter(|name| !name.is_empty()) {
+        if let Some(user) = lookup(name, &passwd, &group).or_else(&running) {
+            return Ok(user);
+        }
+        let answer = cached_query(name).map_err(|reason| Error::NameService {
+            name: name.to_owned(),
+            reason,
+        });
+        if let Some(user) = answer? {
+            return Ok(user);
+        }
+    }
+    Err(Error::Unknown(name.to_owned()))
+}
+
+/// Returns the real user and the groups of a process: proc_pid_status(5).
+pub(super) fn of_process(pid: u32) -> Option<User> {
+    let status = read(&format!("/proc/{pid}/status")).ok()?;
+    let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(ids);
+    Some(User {
+        uid: *field("Uid:")?.first()?,
+        gid: *field("Gid:")?.first()?,
+        groups: field("Groups:")?,
+    })
+}
+
+fn cached_query(name: &str) -> Answer {
+    static ANSWERS: Mutex<BTreeMap<String, (Instant, Answer)>> = Mutex::new(BTreeMap::new());
+    ANSWERS
+        .lock()
+        .retain(|_, (received, _)| received.elapsed() < ANSWER_LIFETIME);
+    if let Some((_, answer)) = ANSWERS.lock().get(name) {
+        return answer.clone();
+    }
+    let answer = query(name);
+    ANSWERS.lock().insert(name.to_owned(), (Instant::now(), answer.clone()));
+    answer
+}
+
+fn query(name: &str) -> Answer {
+    // getent takes a number for a uid.
+    if name.parse::<u32>().is_ok() || !Path::new("/etc/nsswitch.conf").exists() {
+        return Ok(None);
+    }
+    let mut command = proffer_plugins::command(Path::new("/bin/sh"));
+    command.args(["-c", QUERY, "sh", name]);
+    let output = proffer_plugins::output(command, QUERY_TIMEOUT)?;
+    let output = String::from_utf8_lossy(&output);
+    let (entry, groups) = output.split_once('\n').unwrap_or_default();
+    // Permissions name users, so an entry that was found under another spelling does not match.
+    let user = lookup(name, entry, "");
+    Ok(user.map(|user| User {
+        groups: ids(groups),
+        ..user
+    }))
+}
+
+fn ids(list: &str) -> Vec<u32> {
+    list.split_whitespace().filter_map(|id| id.parse().ok()).collect()
 }
 
 /// Returns this process's user and its name. If `/etc/passwd` lacks the user, as in a container, the name is the uid.
@@ -85,9 +161,11 @@ mod tests {
 
     #[test]
     fn the_default_user_replaces_only_an_unknown_user() {
-        assert_eq!(find("root", Some("nobody")).unwrap().uid, 0);
-        assert!(find("no-such-user", Some("root")).is_ok());
-        assert!(matches!(find("no-such-user", None), Err(Error::Unknown(_))));
-        assert!(matches!(find("", None), Err(Error::Unknown(_))));
+        assert_eq!(find("root", Some("nobody"), || None).unwrap().uid, 0);
+        assert!(find("no-such-user", Some("root"), || None).is_ok());
+        assert!(matches!(find("no-such-user", None, || None), Err(Error::Unknown(_))));
+        assert!(matches!(find("", None, || None), Err(Error::Unknown(_))));
+        // getent would take this for the uid of root.
+        assert!(matches!(find("0", None, || None), Err(Error::Unknown(_))));
     }
 }

@@ -29,7 +29,7 @@ use crate::container::containerizer::{Containerizer, LaunchError};
 use crate::container::images::Images;
 use crate::container::private_ports::PrivatePorts;
 use crate::container::users;
-use crate::core::{Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
+use crate::core::{FailureKind, Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
 use crate::dns::TaskDns;
 use crate::event::Event;
 use crate::faults;
@@ -208,18 +208,23 @@ impl Launcher {
         }
         self.report_networks(launch);
         let mut admitted = Ok(());
+        let mut is_released = false;
         let launched = self.containerizer.launch_blocking(spec, || {
             admitted = self.admit_to_private_ports(&launch.request, spec);
-            admitted.is_ok() && gate.blocking_recv().is_ok()
+            is_released = admitted.is_ok() && gate.blocking_recv().is_ok();
+            is_released
         });
         admitted?;
-        let launched = launched.map_err(|error| match self.images.get(&spec.id) {
-            Some(image) => failed(format!(
-                "image {}: {}",
-                image.settings.name,
-                image_failure(spec, &error)
-            )),
-            None => failed(format!("failed to {}: {}", error.stage, error.reason)),
+        let launched = launched.map_err(|error| LaunchFailure {
+            kind: if is_released && !error.is_exec {
+                FailureKind::MayHaveRun
+            } else {
+                FailureKind::Failed
+            },
+            message: match self.images.get(&spec.id) {
+                Some(image) => format!("image {}: {}", image.settings.name, image_failure(spec, &error)),
+                None => format!("failed to {}: {}", error.stage, error.reason),
+            },
         })?;
         faults::LAUNCHED.pass();
         Ok(launched.pid)
