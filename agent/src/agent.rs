@@ -55,7 +55,7 @@ use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::checkpoint::state::SavedState;
 use crate::storage::checkpoint::{self, Checkpoint, journal, record};
-use crate::storage::disk::Disk;
+use crate::storage::disk::{Disk, overlay};
 use crate::storage::fetcher::Fetcher;
 use crate::storage::file_modes;
 use crate::storage::history::History;
@@ -308,6 +308,9 @@ fn open_disk(config: &Config, layout: &Layout) -> Result<Disk, Error> {
         "set up --disk-isolation in {}",
         layout.work_dir().display()
     )))?;
+    if !config.policy.rootless && overlay::is_on_overlay(layout.work_dir()) {
+        tracing::warn!("{}", overlay::UNSUPPORTED);
+    }
     match disk.is_enforced() {
         true => tracing::info!(isolator = "disk", text = disk.note(), "isolation"),
         false => tracing::warn!(isolator = "disk", text = disk.note(), "isolation is not enforced"),

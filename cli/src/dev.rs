@@ -19,7 +19,7 @@ use rustix::process::Signal;
 
 use crate::credentials::{Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::Failure;
-use crate::local::{ClusterOptions, ClusterProcesses, program_for_all, rootless};
+use crate::local::{ClusterOptions, ClusterProcesses, mounts, program_for_all, rootless};
 use crate::preflight;
 use addresses::Subnet;
 use schedulers::{SchedulerOptions, Schedulers};
@@ -114,6 +114,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         has_key: true,
         own_process_group: true,
     };
+    mounts::replace_overlay(&options)?;
     let mut cluster = ClusterProcesses::start(options).await?;
     let mut schedulers = match args.no_schedulers {
         true => None,

@@ -45,15 +45,17 @@ pub fn check() -> Vec<UnmetRequirement> {
     missing
 }
 
-/// Checks that the cgroup v2 tree is mounted, and that each controller is available in it or in a v1 hierarchy.
+/// Checks that cgroups are writable, and that each controller is available in the v2 tree or in a v1 hierarchy.
 fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<UnmetRequirement> {
     let mut found: Vec<String> = Vec::new();
     let mut unified = None;
+    let mut is_writable = false;
     for line in mounts.lines() {
         let fields: Vec<&str> = line.split(' ').collect();
         let [_, directory, kind, options, ..] = fields[..] else {
             continue;
         };
+        is_writable |= kind.starts_with("cgroup") && options.starts_with("rw");
         match kind {
             "cgroup" => found.extend(options.split(',').map(str::to_owned)),
             "cgroup2" => unified = Some(PathBuf::from(directory)),
@@ -61,12 +63,18 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
         }
     }
     let mut missing = Vec::new();
+    if !is_writable && (unified.is_some() || !found.is_empty()) {
+        missing.push(UnmetRequirement {
+            description: "the cgroups are mounted read-only".to_owned(),
+            remedy: "start this container with --privileged".to_owned(),
+        });
+    }
     match unified {
+        // Beside v1 hierarchies, the agent mounts it.
+        None if !found.is_empty() => {}
         None => missing.push(UnmetRequirement {
             description: "the cgroup v2 tree is not mounted".to_owned(),
-            remedy: "mount it: mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 none /sys/fs/cgroup/unified \
-                     (in a Docker container: run with --privileged --cgroupns=host)"
-                .to_owned(),
+            remedy: "mount it: mount -t cgroup2 none /sys/fs/cgroup".to_owned(),
         }),
         Some(directory) => found.extend(controllers_of(&directory).split_whitespace().map(str::to_owned)),
     }

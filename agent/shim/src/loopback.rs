@@ -1,10 +1,12 @@
 //! Loop devices: a file as a block device. `loop(4)`.
 
+use std::ffi::CString;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::mem::zeroed;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+const MAJOR: u32 = 7;
 const GET_FREE: libc::Ioctl = 0x4c82;
 const SET_CAPACITY: libc::Ioctl = 0x4c07;
 const CONFIGURE: libc::Ioctl = 0x4c0a;
@@ -49,6 +51,7 @@ pub fn attach(image: BorrowedFd<'_>, read_only: bool) -> io::Result<Loopback> {
         // SAFETY: a system call without further arguments.
         let number = unsafe { libc::ioctl(control.as_raw_fd(), GET_FREE) };
         let number = u32::try_from(number).map_err(|_| io::Error::last_os_error())?;
+        create_node(number)?;
         let device = OpenOptions::new()
             .read(true)
             .write(!read_only)
@@ -70,6 +73,22 @@ pub fn attach(image: BorrowedFd<'_>, read_only: bool) -> io::Result<Loopback> {
         }
     }
     Err(io::Error::from_raw_os_error(libc::EBUSY))
+}
+
+/// Creates the node of a loop device if it is missing. A container's `/dev` has only the devices that existed at its
+/// start.
+fn create_node(number: u32) -> io::Result<()> {
+    let path = format!("/dev/loop{number}");
+    if std::fs::exists(&path)? {
+        return Ok(());
+    }
+    let numbers = std::fs::read_to_string(format!("/sys/block/loop{number}/dev"))?;
+    let minor = numbers.trim().split_once(':').and_then(|(_, minor)| minor.parse().ok());
+    let device = libc::makedev(MAJOR, minor.ok_or(io::ErrorKind::InvalidData)?);
+    let path = CString::new(path)?;
+    // SAFETY: the path is a C string. If the call fails, opening the node reports that it is missing.
+    unsafe { libc::mknod(path.as_ptr(), libc::S_IFBLK | 0o600, device) };
+    Ok(())
 }
 
 /// Makes a loop device as large as its file now is.

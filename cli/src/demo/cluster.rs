@@ -17,7 +17,7 @@ use super::job::{self, Job};
 use super::{ErrorContext, SERVICE, announce, failed, with_timeout};
 use crate::dev::schedulers::{SchedulerOptions, Schedulers};
 use crate::exit::Failure;
-use crate::local::{AgentOptions, ClusterOptions, ClusterProcesses, cgroups_left, copy_for_all, rootless};
+use crate::local::{AgentOptions, ClusterOptions, ClusterProcesses, cgroups_left, copy_for_all, mounts, rootless};
 use crate::preflight;
 
 pub(crate) const MASTERS: usize = 3;
@@ -68,7 +68,7 @@ impl DemoCluster {
             .map(|index| agent(first_port + index * PORTS_PER_AGENT, &directory))
             .collect();
         let started = Instant::now();
-        let cluster = ClusterProcesses::start(ClusterOptions {
+        let options = ClusterOptions {
             program: program.clone(),
             directory: directory.clone(),
             masters: MASTERS,
@@ -78,8 +78,9 @@ impl DemoCluster {
             environment: Vec::new(),
             has_key: true,
             own_process_group: true,
-        })
-        .await?;
+        };
+        mounts::replace_overlay(&options)?;
+        let cluster = ClusterProcesses::start(options).await?;
         announce(format!(
             "{MASTERS} masters and {AGENTS} agents are up after {} ms; their files are in {}",
             started.elapsed().as_millis(),
@@ -230,6 +231,7 @@ impl DemoCluster {
         self.cluster.stop().await;
         let leaked = leaked_resources(&program, &cgroups);
         if remove && leaked.is_empty() {
+            mounts::unmount_below(&directory).context("unmount the work directories")?;
             std::fs::remove_dir_all(&directory).context(&format!("remove {}", directory.display()))?;
         }
         Ok(leaked)

@@ -9,9 +9,9 @@ use std::time::Duration;
 use proffer_files::modes;
 use proffer_identity::administrators;
 use proffer_sdk::internal::local::{AgentOptions, ClusterOptions, LocalError, guard_protocol};
-use rustix::mount::{UnmountFlags, unmount};
 use tokio::task::JoinSet;
 
+use super::mounts;
 use super::process_table::{self, Kind};
 use crate::exit::Failure;
 use crate::preflight;
@@ -45,6 +45,7 @@ pub(crate) async fn run(args: GuardArgs) -> Result<(), Failure> {
     };
     create_directory(&options.directory).map_err(LocalError::file("create", &options.directory))?;
     options.create_directories()?;
+    mounts::replace_overlay(&options)?;
 
     let keeps_directory = wait_for_test();
 
@@ -94,7 +95,7 @@ async fn stop(options: &ClusterOptions) -> Result<(), Failure> {
     let agents = (0..options.agents.len()).map(|index| clean_up_agent(options.clone(), index));
     let results = JoinSet::from_iter(agents).join_all().await;
     process_table::kill_all(&options.directory, Kind::Shim).await?;
-    unmount_below(&options.directory)?;
+    mounts::unmount_below(&options.directory)?;
     Ok(results.into_iter().collect::<Result<(), _>>()?)
 }
 
@@ -105,21 +106,6 @@ async fn clean_up_agent(options: ClusterOptions, index: usize) -> Result<(), Loc
     // The killed agent holds the lock of its directory until its last thread has exited.
     tokio::time::sleep(Duration::from_secs(2)).await;
     options.clean_up_agent(index).await
-}
-
-/// Detaches the mounts that the agents have left, such as the sandbox of a task that exited while its agent was down.
-fn unmount_below(directory: &Path) -> io::Result<()> {
-    let directory = directory.canonicalize()?;
-    let mounts = std::fs::read("/proc/self/mounts")?;
-    // A mount is listed after the one that contains it.
-    for line in String::from_utf8_lossy(&mounts).lines().rev() {
-        let point = line.split(' ').nth(1).unwrap_or_default().replace("\\040", " ");
-        if Path::new(&point).starts_with(&directory) {
-            // Unmounts propagate, so it may be gone. One that stays makes the directory's removal fail.
-            let _ = unmount(point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
-        }
-    }
-    Ok(())
 }
 
 fn remove_directory(directory: &Path) -> io::Result<()> {

@@ -4,6 +4,7 @@ mod executable;
 pub(crate) mod guard;
 mod image;
 mod leaked_cgroups;
+pub(crate) mod mounts;
 mod process_table;
 pub(crate) mod rootless;
 

@@ -54,17 +54,20 @@ fn find(mounted: Mounted, own_cgroups: &str, may_manage: impl Fn(&Path) -> bool)
 pub(crate) fn enable_controllers(cgroup: &Path) -> Vec<&'static str> {
     let mut controllers = CONTROLLERS.to_vec();
     controllers.retain(|name| is_available(cgroup, name));
-    // Only the host's root cgroup lacks `cgroup.type`. The root may enable controllers while it has processes.
-    let is_root = !cgroup.join("cgroup.type").exists();
-    if controllers.is_empty() || !(is_root || move_processes(cgroup)) {
+    if controllers.is_empty() || !move_processes(cgroup) {
         return Vec::new();
     }
     controllers.retain(|name| std::fs::write(cgroup.join("cgroup.subtree_control"), format!("+{name}")).is_ok());
     controllers
 }
 
-/// Moves a cgroup's own processes to a leaf, where the same limits apply. Returns true if none is left.
-fn move_processes(cgroup: &Path) -> bool {
+/// Moves a cgroup's own processes to a leaf, where the same limits apply. Returns true if it can then enable
+/// controllers.
+pub(super) fn move_processes(cgroup: &Path) -> bool {
+    // Only the host's root cgroup lacks `cgroup.type`. The root may enable controllers while it has processes.
+    if !cgroup.join("cgroup.type").exists() {
+        return true;
+    }
     let leaf = cgroup.join(LEAF);
     (0..PASSES_MAX).any(|_| {
         let processes = std::fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();

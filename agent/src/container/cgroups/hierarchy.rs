@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{AtFlags, Mode, OFlags};
 
 use super::Error;
+use super::delegation::move_processes;
 use crate::spec::ContainerId;
 use crate::storage::file_modes::subdirectories;
 
@@ -60,6 +61,8 @@ impl Hierarchy {
             .unwrap_or_else(|| Err(io::ErrorKind::NotFound.into()))
             .map_err(failed("create"))?;
         if version == Version::V2 && !controllers.is_empty() {
+            // In a container, the top of the hierarchy is an ordinary cgroup with all the container's processes.
+            move_processes(mount);
             let mut ancestor = mount.to_path_buf();
             delegate(&ancestor, controllers)?;
             for part in Path::new(root) {

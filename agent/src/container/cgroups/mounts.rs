@@ -43,7 +43,9 @@ pub fn parse_mounts(mountinfo: &str) -> Mounted {
         let (Some(kind), Some(options)) = (after.next(), after.nth(1)) else {
             continue;
         };
-        if root != "/" {
+        // A container without a cgroup namespace has its own v1 cgroups mounted at the usual paths.
+        let is_containers_own = kind == "cgroup" && mount_point.starts_with("/sys/fs/cgroup/");
+        if root != "/" && !is_containers_own {
             continue;
         }
         let mount_point = PathBuf::from(mount_point.replace("\\040", " "));

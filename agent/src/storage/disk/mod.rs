@@ -12,6 +12,7 @@ pub(crate) mod du;
 mod ext4;
 mod image;
 mod mount_locks;
+pub mod overlay;
 mod project_quota;
 pub(crate) mod remove;
 mod shared_mount;

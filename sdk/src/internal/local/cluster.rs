@@ -60,6 +60,10 @@ impl ClusterOptions {
         Ok(())
     }
 
+    pub fn agent_work_directory(&self, index: usize) -> PathBuf {
+        agent_directory(&self.directory, index).join("work")
+    }
+
     /// Starts a killed agent without masters, and makes it leave. It then removes its containers, cgroups, mounts and
     /// networks.
     pub async fn clean_up_agent(&self, index: usize) -> Result<(), LocalError> {
@@ -436,14 +440,13 @@ fn agent_spec(
 }
 
 fn agent_args(options: &ClusterOptions, index: usize, masters: &[String], listen: &str) -> Vec<String> {
-    let directory = agent_directory(&options.directory, index);
     let agent = &options.agents[index];
     let shared = std::path::absolute(&options.directory).unwrap_or_else(|_| options.directory.clone());
     let mut args = vec![
         "agent".to_owned(),
         format!("--master={}", masters.join(",")),
         format!("--listen={listen}"),
-        format!("--work-dir={}", directory.join("work").display()),
+        format!("--work-dir={}", options.agent_work_directory(index).display()),
         format!(
             "--runtime-dir={}",
             runtime_directory(&options.directory, index).display()
