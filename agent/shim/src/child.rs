@@ -218,6 +218,8 @@ struct StepState {
 fn apply(task: &ChildLaunch<'_>, step: &Step<'_>, state: &mut StepState) -> Result<(), Errno> {
     match *step {
         Step::JoinCgroup(procs) => syscalls::write_file(procs, b"0"),
+        // SAFETY: a plain system call with numbers.
+        Step::CreateCgroupNamespace => check(unsafe { libc::unshare(libc::CLONE_NEWCGROUP) }).map(drop),
         Step::Mount {
             source,
             target,

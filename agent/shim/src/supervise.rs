@@ -228,6 +228,7 @@ fn reap(main: i32, main_status: &mut Option<i32>) -> bool {
         // SAFETY: `status` is valid for writing.
         match unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG | libc::__WALL) } {
             0 => return true,
+            pid if pid > 0 && libc::WIFSTOPPED(status) => release_tracee(pid, libc::WSTOPSIG(status)),
             pid if pid > 0 => {
                 if pid == main {
                     *main_status = Some(status);
@@ -236,6 +237,14 @@ fn reap(main: i32, main_status: &mut Option<i32>) -> bool {
             _ => return false,
         }
     }
+}
+
+/// Lets a child continue that has made the supervisor its tracer (`PTRACE_TRACEME`), and was then stopped by a signal.
+fn release_tracee(pid: i32, signal: i32) {
+    // A tracee gets SIGTRAP after `execve`, which would kill it.
+    let signal = libc::c_long::from(if signal == libc::SIGTRAP { 0 } else { signal });
+    // SAFETY: this request ignores the address, and takes a number as its data.
+    unsafe { libc::ptrace(libc::PTRACE_DETACH, pid, std::ptr::null_mut::<libc::c_void>(), signal) };
 }
 
 fn wait(

@@ -60,17 +60,15 @@ async fn a_group_shares_its_pod_and_ends_together() -> anyhow::Result<()> {
     master.registered(1).await?;
     // Each has its own working directory, `/tmp` and memory. That `/tmp` is not empty where the agent's program lies below the host's.
     let writer = shell("writer", "echo mine > /tmp/note; echo $MESOS_EXECUTOR_ID; sleep 1000");
-    let reader = shell(
-        "reader",
-        "ls /tmp | grep -c note; cat /proc/self/cgroup; echo; sleep 1000",
-    );
+    let reader = shell("reader", "ls /tmp | grep -c note; echo; sleep 1000");
     master
         .launch_on(executor("pod", Type::Default, None), vec![writer, reader], true, true)
         .await?;
     master.update("writer", TaskRunning).await?;
     let running = master.update("reader", TaskRunning).await?;
-    let container = running.container_status.and_then(|status| status.container_id);
-    let container = container.context("a container")?;
+    let status = running.container_status.context("a container status")?;
+    let pid = status.executor_pid.context("a pid")?;
+    let container = status.container_id.context("a container")?;
     let pod = container.parent.context("a pod")?.value;
     let run = sandbox(&agent, "pod").await?;
     ensure!(run.ends_with(&pod), "{} is not of the pod {pod}", run.display());
@@ -81,7 +79,8 @@ async fn a_group_shares_its_pod_and_ends_together() -> anyhow::Result<()> {
     })
     .await?;
     assert!(read.starts_with("0\n"), "{read}");
-    assert!(read.contains(&format!("/{pod}/{}", container.value)), "{read}");
+    let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    assert!(cgroups.contains(&format!("/{pod}/{}", container.value)), "{cgroups}");
 
     // Usage is reported per task.
     let containers = v1::agent::Call {

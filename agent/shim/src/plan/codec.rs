@@ -116,6 +116,7 @@ steps! {
     33 => Console { log, columns, rows };
     34 => JoinNetwork(path);
     35 => Detach(path);
+    36 => CreateCgroupNamespace;
     40 => CloneMountBeneath { root, path, slot, resolve };
     41 => AttachBeneath { root, path, slot, read_only, id_mapped, resolve };
     42 => ChangeRoot(path);

@@ -24,6 +24,8 @@ pub const RESUME_FILE: &CStr = c"resume";
 pub enum Step<'a> {
     /// Joins the cgroup with this `cgroup.procs`.
     JoinCgroup(&'a CStr),
+    /// Moves into a new cgroup namespace, whose roots are the cgroups that the child is in.
+    CreateCgroupNamespace,
     /// `mount(2)`; an empty string stands for a null pointer.
     Mount {
         source: &'a CStr,
@@ -177,6 +179,7 @@ impl fmt::Display for Step<'_> {
         let text = |text: &CStr| text.to_string_lossy().into_owned();
         match self {
             Step::JoinCgroup(path) => write!(formatter, "join {}", text(path)),
+            Step::CreateCgroupNamespace => formatter.write_str("create the cgroup namespace"),
             Step::Mount {
                 source, target, kind, ..
             } => {

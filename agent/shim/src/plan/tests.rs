@@ -41,6 +41,7 @@ const STEPS: &[Step<'static>] = &[
     },
     Step::EnterRoot(c"/k"),
     Step::Pause,
+    Step::CreateCgroupNamespace,
     Step::AttachBeneath {
         slot: 3,
         root: c"/r",

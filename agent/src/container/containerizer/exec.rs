@@ -274,6 +274,12 @@ fn encode(
         Some(host) if host.has_user_namespaces() => steps.push(&Step::JoinContainer(ROOTLESS_NAMESPACES)),
         Some(_) => {}
     }
+    // The exec's own v2 cgroup has no files with limits. As the root of a namespace its path is `/`, which leads
+    // programs to the container's files at the top of `/sys/fs/cgroup`.
+    let is_v2 = (inner.cgroups.hierarchies().iter()).all(|hierarchy| hierarchy.version == cgroups::Version::V2);
+    if is_v2 && inner.rootless.is_none() {
+        steps.push(&Step::CreateCgroupNamespace);
+    }
     steps.append(&launch_plan.rules);
     steps.push(&Step::WorkingDirectory(&c_path(spec.working_directory())?));
     (0..3).for_each(|stream| steps.push(&Step::Stream(stream)));

@@ -1,5 +1,5 @@
 //! The `filesystem` isolator: a mount namespace with a private `/tmp`, `/dev` and `/proc`, read-only kernel control
-//! files, and no sandboxes of other tasks.
+//! files, and no sandboxes or cgroups of other tasks.
 //!
 //! A container with an image gets the image as its root file system; see [`image`]. Other containers see the host's
 //! files.
@@ -7,6 +7,7 @@
 //! `/tmp` is the sandbox's `.tmp` directory, so it counts as disk, not memory, and is removed with the sandbox.
 
 mod agent_binary;
+mod cgroup;
 mod dev;
 mod image;
 
@@ -15,8 +16,8 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 
-use libc::{MS_BIND, MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_REC, MS_SLAVE};
-use proffer_shim::plan::Step;
+use libc::{MS_BIND, MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_RDONLY, MS_REC, MS_SLAVE};
+use proffer_shim::plan::{Step, Steps};
 use rustix::fs::{AtFlags, CWD, Mode, StatxAttributes, StatxFlags};
 
 use self::dev::Dev;
@@ -45,6 +46,8 @@ pub(super) struct FilesystemIsolator {
     private_tmp: bool,
     is_rootless: bool,
     dev: Dev,
+    /// The steps of [`cgroup`]. `None` for a rootless agent, which cannot unmount the host's cgroups.
+    own_cgroups: Option<Steps>,
     /// The entries of [`SENSITIVE_PROC_PATHS`] that exist on this kernel.
     sensitive_proc_paths: Vec<&'static CStr>,
     /// `/sys`, and the cgroup mounts outside it.
@@ -72,11 +75,15 @@ impl FilesystemIsolator {
         let sensitive_proc_paths = SENSITIVE_PROC_PATHS.into_iter().filter(exists).collect();
         let is_rootless = config.policy.rootless;
         let private_tmp = !(is_rootless && config.runtime_dir.starts_with("/tmp"));
+        let cgroups = std::fs::read_to_string("/proc/self/cgroup")
+            .ok()
+            .filter(|_| !is_rootless);
         Ok(FilesystemIsolator {
             private_proc,
             private_tmp,
             is_rootless,
             dev: if is_rootless { Dev::host() } else { Dev::new() },
+            own_cgroups: cgroups.as_deref().map(cgroup::steps).transpose()?,
             sensitive_proc_paths,
             read_only: control_mounts(&mounts),
             program: agent_binary::path_under_tmp().filter(|_| private_tmp),
@@ -86,6 +93,19 @@ impl FilesystemIsolator {
                 .clone()
                 .filter(|path| !(private_tmp && path.starts_with("/tmp"))),
         })
+    }
+
+    /// Makes the host's `/sys` and cgroups read-only, and unmounts the cgroups if the container gets its own.
+    fn protect_control_files(&self, steps: &mut Steps) -> Result<(), Error> {
+        for path in self.read_only.iter().filter(|path| is_mounted(path)) {
+            let target = c_string("mounts", path.as_os_str().as_encoded_bytes())?;
+            steps.push(&Step::ReadOnly(&target));
+            if self.own_cgroups.is_some() {
+                let is_sys = path == Path::new(SYS);
+                steps.push(&Step::Detach(if is_sys { cgroup::MOUNT_POINT } else { &target }));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -121,6 +141,13 @@ impl Isolator for FilesystemIsolator {
         plan.mounts.push(&mount((c"", c"/"), c"", MS_SLAVE | MS_REC));
         if let Some(image) = &container.image {
             image::change_root(container, image, plan)?;
+            let flags = MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RDONLY;
+            plan.mounts.push(&mount((c"sysfs", c"/sys"), c"sysfs", flags));
+        } else {
+            self.protect_control_files(&mut plan.mounts)?;
+        }
+        if let Some(steps) = &self.own_cgroups {
+            plan.mounts.append(steps);
         }
         // An image always needs its own /proc.
         if self.private_proc || container.image.is_some() {
@@ -135,17 +162,10 @@ impl Isolator for FilesystemIsolator {
                 plan.mounts.push(&Step::ReadOnly(path));
             }
         }
+        self.dev.prepare(container, plan);
         if container.image.is_some() {
-            self.dev.prepare(container, plan);
             return Ok(());
         }
-        for path in self.read_only.iter().filter(|path| is_mounted(path)) {
-            plan.mounts.push(&Step::ReadOnly(&c_string(
-                "mounts",
-                path.as_os_str().as_encoded_bytes(),
-            )?));
-        }
-        self.dev.prepare(container, plan);
         if self.private_tmp {
             private_tmp(container, plan)?;
         }

@@ -10,7 +10,7 @@ use proffer_shim::landlock;
 use proffer_shim::plan::Step;
 
 use super::{Config, Error, Isolator, LaunchPlan, c_string};
-use crate::spec::{ContainerSpec, EnforcementNote};
+use crate::spec::{ContainerSpec, EnforcementNote, VolumeSource};
 
 /// `LANDLOCK_ACCESS_FS_*`.
 const WRITE_FILE: u64 = 1 << 1;
@@ -29,6 +29,7 @@ const ABSTRACT_SOCKETS: u64 = 1;
 #[derive(Debug)]
 pub(super) struct LandlockIsolator {
     version: u32,
+    has_pid_namespaces: bool,
     /// The operator's additional writable paths.
     writable: Vec<CString>,
 }
@@ -50,8 +51,17 @@ impl LandlockIsolator {
         let writable = writable.map(|path| c_string("writable", path.as_os_str().as_encoded_bytes()));
         Ok(LandlockIsolator {
             version,
+            has_pid_namespaces: config.isolation.iter().any(|name| name == "namespaces"),
             writable: writable.collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Returns true if the container has its own processes, root file system, users and abstract sockets, and mounts
+    /// no host path, which could be the host's `/proc`.
+    fn is_confined_by_namespaces(&self, container: &ContainerSpec) -> bool {
+        let mut volumes = container.volumes.iter();
+        let has_host_volume = volumes.any(|volume| matches!(volume.source, VolumeSource::Host { .. }));
+        self.has_pid_namespaces && container.ids().is_some() && container.network.is_some() && !has_host_volume
     }
 
     fn handled_rights(&self) -> u64 {
@@ -88,6 +98,11 @@ impl Isolator for LandlockIsolator {
     }
 
     fn drop_privileges(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+        // Each exec gets a Landlock domain of its own, from which a debugger cannot attach to the container's program.
+        // So a container that needs no rules gets none.
+        if self.is_confined_by_namespaces(container) {
+            return Ok(());
+        }
         let handled_rights = self.handled_rights();
         plan.rules.push(&Step::CreateRuleset {
             files: handled_rights,

@@ -2,6 +2,7 @@
 //! kernel's attack surface.
 //!
 //! - A call that requires a capability is allowed if the task has that capability.
+//! - Debuggers may trace processes, if other isolators keep them within the container.
 //! - New namespaces are denied, because a user namespace grants every capability.
 //! - `clone3`, whose arguments a filter cannot read, fails with `ENOSYS`, so programs fall back to `clone`.
 //! - Only Unix, internet, netlink and packet sockets are allowed. SCTP would bypass the `ports` isolator.
@@ -34,6 +35,8 @@ const SYS_TIME: u64 = 1 << 25;
 const READ_SEARCH: u64 = 1 << 2;
 const PERFMON: u64 = 1 << 38;
 const BPF: u64 = 1 << 39;
+/// A bit that no capability has. It is set if a task can trace only its own processes.
+const CONFINED_TRACING: u64 = 1 << 63;
 
 /// The number of `kexec_file_load`, which the libc crate lacks for arm64 with musl. Architectures other than x86-64 use
 /// the number in `asm-generic/unistd.h`.
@@ -72,9 +75,9 @@ const DENIED: &[(c_long, u64)] = &[
     (libc::SYS_perf_event_open, SYS_ADMIN | PERFMON),
     (libc::SYS_pidfd_getfd, SYS_PTRACE),
     (libc::SYS_pivot_root, SYS_ADMIN),
-    (libc::SYS_process_vm_readv, SYS_PTRACE),
-    (libc::SYS_process_vm_writev, SYS_PTRACE),
-    (libc::SYS_ptrace, SYS_PTRACE),
+    (libc::SYS_process_vm_readv, SYS_PTRACE | CONFINED_TRACING),
+    (libc::SYS_process_vm_writev, SYS_PTRACE | CONFINED_TRACING),
+    (libc::SYS_ptrace, SYS_PTRACE | CONFINED_TRACING),
     (libc::SYS_quotactl, SYS_ADMIN),
     (libc::SYS_quotactl_fd, SYS_ADMIN),
     (libc::SYS_reboot, SYS_BOOT),
@@ -106,19 +109,26 @@ const DENIED: &[(c_long, u64)] = &[
 #[derive(Debug)]
 pub(super) struct SeccompIsolator {
     unconfined_allowed: bool,
+    /// The exemptions from [`DENIED`] that every task has.
+    exemptions: u64,
     /// A cache of compiled filters, keyed by the task's capabilities that affect the filter.
     filters: Mutex<HashMap<u64, Arc<Vec<u8>>>>,
 }
 
 impl SeccompIsolator {
-    pub(super) fn new(config: &Config) -> Result<Self, Error> {
+    pub(super) fn new(config: &Config, others: &[Box<dyn Isolator>]) -> Result<Self, Error> {
         seccomp::available().map_err(|error| {
             Error::unenforceable(
                 "seccomp",
                 format!("the kernel lacks seccomp filters (CONFIG_SECCOMP_FILTER): {error}"),
             )
         })?;
+        // Landlock denies tracing outside the task. Without it, the pid namespace hides other tasks, and the supervisor
+        // has capabilities that the task lacks: ptrace(2), "Ptrace access mode checking".
+        let has = |name: &str| others.iter().any(|isolator| isolator.name() == name);
+        let is_confined = has("landlock") || (has("namespaces") && has("capabilities"));
         Ok(SeccompIsolator {
+            exemptions: if is_confined { CONFINED_TRACING } else { NONE },
             unconfined_allowed: config.policy.unconfined,
             filters: Mutex::default(),
         })
@@ -138,7 +148,7 @@ impl Isolator for SeccompIsolator {
     }
 
     fn note(&self) -> EnforcementNote {
-        let count = rules(NONE).len();
+        let count = rules(self.exemptions).len();
         let mut text = format!("seccomp: {count} system calls that ordinary programs do not need fail with EPERM");
         if self.unconfined_allowed {
             text.push_str(", unless a task asks to be unconfined");
@@ -158,7 +168,7 @@ impl Isolator for SeccompIsolator {
         }
         // Seccomp requires this of unprivileged processes.
         plan.confinement.push(&Step::NoNewPrivileges);
-        let filter = self.filter(container.confinement.effective);
+        let filter = self.filter(container.confinement.effective | self.exemptions);
         plan.confinement.push(&Step::InstallSeccomp(&filter));
         Ok(())
     }

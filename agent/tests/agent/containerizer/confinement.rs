@@ -168,8 +168,7 @@ fn system_calls_of_no_use_are_denied() {
 #[test]
 #[cfg(target_arch = "x86_64")]
 fn denied_calls_fail_by_the_filter_and_not_by_the_kernel() {
-    const CALLS: [(&str, u32); 15] = [
-        ("ptrace", 101),
+    const CALLS: [(&str, u32); 12] = [
         ("ustat", 136),
         ("sysfs", 139),
         ("mount", 165),
@@ -180,8 +179,6 @@ fn denied_calls_fail_by_the_filter_and_not_by_the_kernel() {
         ("request_key", 249),
         ("keyctl", 250),
         ("setns", 308),
-        ("process_vm_readv", 310),
-        ("process_vm_writev", 311),
         ("pidfd_getfd", 438),
         ("file_setattr", 469),
     ];
@@ -203,6 +200,55 @@ fn denied_calls_fail_by_the_filter_and_not_by_the_kernel() {
             assert_eq!(host.run(&spec).await.code, Some(0), "{}", host.output(id));
             assert_eq!(host.output(id), denied, "{id}");
         }
+        host.finish().await;
+    });
+}
+
+#[test]
+fn a_task_traces_its_own_processes_but_not_its_supervisor_or_another_task() {
+    for (disabled, traced) in [
+        (&[][..], "child "),
+        (&["landlock"], "child "),
+        (&["namespaces"], "child "),
+        (&["landlock", "namespaces"], ""),
+    ] {
+        let disable = |config: &mut Config| config.isolation.retain(|name| !disabled.contains(&name.as_str()));
+        let Some(host) = Host::configured("/tmp", "tracing", disable) else {
+            return;
+        };
+        block_on(async {
+            if !host.enforces("seccomp") || (disabled == ["namespaces"] && !host.enforces("landlock")) {
+                return host.finish().await;
+            }
+            let neighbour = host.program("other", &["sleep", "1000"]);
+            let other = host.launch(&neighbour).await;
+            let script = format!(
+                "sub trace {{ syscall({}, {}, $_[1] + 0, 0, 0) == 0 and print qq($_[0] ) }} \
+                 $child = fork or exec 'sleep', 1000; \
+                 trace('child', $child); trace('supervisor', getppid); trace('other', {other})",
+                libc::SYS_ptrace,
+                libc::PTRACE_SEIZE
+            );
+            let exit = host.run(&host.program("c", &["perl", "-e", &script])).await;
+            assert_eq!((exit.code, &*host.output("c")), (Some(0), traced), "{disabled:?}");
+            host.containerizer().destroy(&neighbour.id).unwrap();
+            host.wait("other").await;
+            host.finish().await;
+        });
+    }
+}
+
+#[test]
+fn a_program_that_asks_its_supervisor_to_trace_it_keeps_running() {
+    on_host("trace me", async |host| {
+        let script = format!(
+            "syscall({}, 0, 0, 0, 0) == 0 or die; exec 'sh', '-c', 'exit 7'",
+            libc::SYS_ptrace
+        );
+        assert_eq!(
+            host.run(&host.program("c", &["perl", "-e", &script])).await.code,
+            Some(7)
+        );
         host.finish().await;
     });
 }

@@ -52,11 +52,12 @@ fn a_program_that_enters_is_confined_like_the_container() {
         };
         spec.environment.push(("COLOUR".into(), "green".into()));
         let bind = host.payload("c", "bind 31950 31951");
-        let main = host.launch(&spec).await;
+        host.launch(&spec).await;
         host.output_with("c", "ready").await;
         let script = format!(
             "id -u; pwd; cat /tmp/mark; echo $COLOUR; grep -E '^(CapBnd|CapEff|NoNewPrivs)' /proc/self/status; cat; \
-             cat /proc/self/cgroup; echo problem >&2; {bind}; exit 7"
+             cat /proc/self/cgroup /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null; \
+             echo problem >&2; {bind}; exit 7"
         );
         let mut program = enter(&host, &spec, &script, Streams::Pipes).await;
         let mut input = File::from(program.input.take().expect("an input"));
@@ -86,11 +87,12 @@ fn a_program_that_enters_is_confined_like_the_container() {
         );
         assert!(output.contains("udp6-reuse 31951 Some(1)"), "{output}");
         assert!(errors.starts_with("problem"), "{errors}");
-        // The same limits hold: each of its cgroups is the container's, or lies below it.
-        let own = std::fs::read_to_string(format!("/proc/{main}/cgroup")).expect("the container's cgroups");
-        for line in own.lines().filter(|line| line.contains("proffer-test")) {
-            assert!(output.contains(line), "{line} in {output}");
-        }
+        // It is at the root of the container's cgroup namespace, where it finds the limits.
+        let memory = (lines.iter().find(|line| line.contains(":memory:")))
+            .or_else(|| lines.iter().find(|line| line.starts_with("0::")));
+        assert!(memory.is_some_and(|line| line.ends_with(":/")), "{output}");
+        assert!(!output.contains(":/.."), "{output}");
+        assert!(lines.contains(&&*spec.resources.memory_bytes.to_string()), "{output}");
         // The container's processes, and only those, are seen.
         let mut program = enter(&host, &spec, "read word; kill -0 2 && kill 2", Streams::Pipes).await;
         drop(program.input.take());

@@ -265,8 +265,9 @@ fn not_even_root_in_a_container_writes_control_files() {
             .map(|root| root.display().to_string())
             .collect();
         let script = format!(
-            "for root in {}; do mkdir $root/new && echo made; echo 2 > $root/c/cgroup.procs && echo moved; \
-             echo 9999 > $root/c/pids.max && echo raised; [ -e $root/c/cgroup.procs ] && echo seen; done; \
+            "for root in {}; do [ -e $root ] && echo neighbours; done; cd /sys/fs/cgroup/pids || cd /sys/fs/cgroup; \
+             mkdir new && echo made; echo 2 > cgroup.procs && echo moved; \
+             echo 9999 > pids.max && echo raised; [ -e pids.max ] && echo seen; \
              echo x > /proc/sys/kernel/core_pattern && echo pattern; echo x > /proc/sysrq-trigger && echo trigger; \
              mount -t tmpfs x /mnt && echo mounted; mknod /tmp/n b 8 0 && echo device; \
              cat /proc/1/environ > /dev/null && echo supervisor; kill -9 1; echo end",
@@ -277,7 +278,7 @@ fn not_even_root_in_a_container_writes_control_files() {
         std::os::unix::fs::chown(host.sandbox("c"), Some(0), Some(0)).unwrap();
         assert_eq!(host.run(&spec).await.code, Some(0));
         let out = std::fs::read_to_string(host.sandbox("c").join("stdout")).unwrap();
-        assert_eq!(out, "seen\n".repeat(roots.len()) + "end\n", "{}", host.output("c"));
+        assert_eq!(out, "seen\nend\n", "{}", host.output("c"));
         host.finish().await;
     });
 }

@@ -222,7 +222,7 @@ fn name(path: &CStr) -> &[u8] {
     path.to_bytes().strip_prefix(b"/dev/").unwrap_or(path.to_bytes())
 }
 
-fn mount<'a>(kind: &'a CStr, target: &'a CStr, flags: u64, data: &'a CStr) -> Step<'a> {
+pub(super) fn mount<'a>(kind: &'a CStr, target: &'a CStr, flags: u64, data: &'a CStr) -> Step<'a> {
     Step::Mount {
         source: kind,
         target,

@@ -2,7 +2,7 @@
 //! sandbox.
 //!
 //! This module adds steps to the *launch plan*, which runs in the new container before its program. The steps open
-//! `/sys`, the host's name resolution files and the sandbox, and keep each in a numbered *slot*. They then change the
+//! the host's name resolution files and the sandbox, and keep each in a numbered *slot*. They then change the
 //! root and mount the slots, of which only the sandbox is writable. Mount points are resolved within the image, so the
 //! image's symlinks cannot point outside it.
 
@@ -15,17 +15,20 @@ use proffer_shim::plan::{FIRST_AGENT_SLOT, Step};
 
 use crate::container::isolators::{Error, LaunchPlan, c_string, system_error};
 use crate::spec::{ContainerSpec, ImageRoot};
+use crate::storage::disk::overlay;
 
 /// Creates the writable layer, and adds the steps that make the overlay the root.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
+    if overlay::is_on_overlay(&container.sandbox) {
+        return Err(Error::rejected("image", overlay::UNSUPPORTED));
+    }
     image
         .create_writable_layer(&container.sandbox)
         .map_err(system_error("create the writable layer of the image"))?;
-    let mut attached = vec![("sys", "sys", true)];
     let names = NAME_RESOLUTION_FILES
         .into_iter()
         .filter(|name| Path::new("/").join(name).is_file());
-    attached.extend(names.map(|name| (name, name, true)));
+    let mut attached: Vec<_> = names.map(|name| (name, name, true)).collect();
     let sandbox = container.sandbox.display().to_string();
     attached.push((&sandbox, &ImageRoot::SANDBOX[1..], false));
 
