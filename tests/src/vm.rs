@@ -138,8 +138,13 @@ impl Machine {
         let mut libraries = BTreeSet::new();
         for (source, place) in &self.files {
             let target = root.join("tests").join(place);
-            succeed(Command::new("strip").arg("-o").arg(&target).arg(source))?;
-            libraries.extend(linked_with(source)?);
+            let needed = linked_with(source)?;
+            if needed.is_empty() {
+                std::fs::copy(source, &target)?;
+            } else {
+                succeed(Command::new("strip").arg("-o").arg(&target).arg(source))?;
+            }
+            libraries.extend(needed);
         }
         for (program, place) in &self.programs {
             if let Some(source) = find(program) {

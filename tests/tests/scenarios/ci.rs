@@ -130,7 +130,7 @@ fn each_test_s_duration_is_reported() -> anyhow::Result<()> {
 #[test]
 fn each_feature_keeps_a_scenario_outside_the_stages() -> anyhow::Result<()> {
     // These need other programs, or are campaigns and variations of the other modules' features.
-    const ONLY_IN_STAGES: &str = "agent_addresses bad_calls cgroup_v2 databases limits mesos_go monitoring package \
+    const ONLY_IN_STAGES: &str = "agent_addresses bad_calls cgroup_v2 contract databases limits mesos_go monitoring package \
         sharing soak streaming_autoscaling streaming_chaos streaming_kafka streaming_models streaming_sql streaming_warnings";
     let list = |flags: &[&str]| -> anyhow::Result<BTreeSet<String>> {
         let output = Command::new(std::env::current_exe()?).args(flags).output()?;

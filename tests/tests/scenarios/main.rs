@@ -16,6 +16,7 @@ mod ci;
 mod clusters;
 mod command;
 mod conformance;
+mod contract;
 mod databases;
 mod dev;
 mod drain;
