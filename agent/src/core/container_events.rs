@@ -1,6 +1,7 @@
 //! Handling of the events of a task's container: the progress and result of its launch, and its exit. Each handler
 //! changes the task's phase and queues a status update for the framework.
 
+use proffer_proto::internal::results::{ABORTED, NOT_STARTED, OVERLOADED};
 use proffer_proto::lifecycle::SIGNAL_NAMES;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{task_labels, v1};
@@ -44,10 +45,16 @@ pub(super) fn launched(
         }
         (Err(failure), cancelled) => {
             task.phase = Phase::Terminated;
+            let not_started = match failure.kind {
+                FailureKind::MayHaveRun => None,
+                FailureKind::Overloaded if cancelled.is_none() => Some(OVERLOADED),
+                _ => Some(ABORTED),
+            };
             let draft = match cancelled {
                 Some(cause) => cancelled_status(cause),
                 None => failure_status(failure),
             };
+            let draft = draft.with_label(NOT_STARTED, not_started);
             finish(core, now, name, container, draft, effects);
         }
     }
@@ -165,7 +172,9 @@ pub(super) fn killed_status(cause: Cause, exit: &Exit) -> StatusDraft {
 
 pub(super) fn failure_status(failure: LaunchFailure) -> StatusDraft {
     let (state, reason) = match failure.kind {
-        FailureKind::Failed => (v1::TaskState::TaskFailed, Reason::ContainerLaunchFailed),
+        FailureKind::Failed | FailureKind::Overloaded | FailureKind::MayHaveRun => {
+            (v1::TaskState::TaskFailed, Reason::ContainerLaunchFailed)
+        }
         FailureKind::Unauthorized => (v1::TaskState::TaskError, Reason::TaskUnauthorized),
         FailureKind::NoRoom => (v1::TaskState::TaskDropped, Reason::ContainerLimitationDisk),
         FailureKind::Invalid => (v1::TaskState::TaskError, Reason::TaskInvalid),

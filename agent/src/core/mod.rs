@@ -44,6 +44,7 @@ mod task;
 mod terminate;
 #[cfg(test)]
 mod tests;
+mod time_limit;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -67,6 +68,7 @@ pub use executors::{Executor, ExecutorCall, Rejection, Timeouts};
 pub(crate) use register::CAPABILITIES;
 pub(crate) use task::to_duration;
 pub use task::{Phase, Task};
+pub(crate) use time_limit::EXITED_PID;
 
 /// Nanoseconds since the Unix epoch, from a clock that is monotonic within the process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -132,6 +134,8 @@ pub enum Input {
     Preparing(ContainerId, String),
     /// The container's image is available and has this digest.
     Prepared(ContainerId, String),
+    /// The program of a task with a time limit exited this long ago. [`Input::Exited`] follows.
+    ProgramExited(ContainerId, Duration),
     /// All processes of a container have exited.
     Exited(ContainerId, Exit),
     /// The recovered state of a container from the previous agent process.
@@ -280,6 +284,10 @@ pub enum FailureKind {
     Invalid,
     /// The results of the task's team fill its share of the disk.
     NoRoom,
+    /// The agent is short of file descriptors.
+    Overloaded,
+    /// The launch failed so late that the program may have run.
+    MayHaveRun,
 }
 
 pub struct Core {
@@ -372,6 +380,11 @@ impl Core {
                     && let Some(task) = self.tasks.get_mut(name)
                 {
                     task.image = Some(image);
+                }
+            }
+            Input::ProgramExited(container, age) => {
+                if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
+                    time_limit::program_exited(self, now, &name, age);
                 }
             }
             Input::Exited(container, exit) => match self.containers.get(&container).cloned() {

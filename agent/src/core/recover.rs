@@ -9,13 +9,14 @@ use std::time::Duration;
 use proffer_proto::v1;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::task_status::Reason;
+use proffer_units::unix_time;
 
 use super::executors::{self, Executor};
 use super::status_updates::{self, StatusDraft};
 use super::task::{Kill, SentToExecutor, Task, Termination};
 use super::{
     Core, Effect, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks, commands,
-    container_events, stop, volumes,
+    container_events, stop, time_limit, volumes,
 };
 use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::record::{Boot, RecordBody};
@@ -120,6 +121,9 @@ pub(super) fn recovered(
         Recovered::Exited(exit) => {
             if let Some(termination) = termination {
                 task.phase = Phase::Terminating(termination);
+            } else if let Some(ended_at) = exit.ended_at {
+                let age = Duration::from_nanos(now.0).saturating_sub(unix_time::from_system_time(ended_at));
+                time_limit::program_exited(core, now, name, age);
             }
             container_events::exited(core, now, name, container, &exit, effects);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proffer_proto::{secrets, v1};
 
-use super::{TaskName, Timestamp};
+use super::{EXITED_PID, TaskName, Timestamp};
 use crate::spec::{ContainerId, RefusedBinds, RefusedConnections};
 use crate::storage::checkpoint::record::{Cause, Launch, Lifecycle};
 
@@ -223,6 +223,7 @@ impl Task {
     /// Returns the earliest of the task's deadlines.
     pub(super) fn next_deadline(&self, registered: bool) -> Option<Timestamp> {
         let phase = match self.phase {
+            Phase::Running { pid: EXITED_PID } => None,
             Phase::Running { .. } | Phase::Launching { cancelled: None } => self.completion_deadline(),
             Phase::Terminating(termination) => self.signal_at.or(termination.kill_at),
             Phase::Recovering { .. }

@@ -12,7 +12,7 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use super::executors::{self, Membership};
 use super::status_updates::{self, StatusDraft};
 use super::task::Termination;
-use super::{Core, Effect, Owner, Phase, TaskName, Timestamp, cause_status, stop, to_duration};
+use super::{Core, EXITED_PID, Effect, Owner, Phase, TaskName, Timestamp, cause_status, stop, to_duration};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
@@ -109,7 +109,7 @@ pub(super) fn leave_if_idle(core: &mut Core, effects: &mut Vec<Effect>) {
 pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     stop::expire(core, now, name, effects);
     let Some(task) = core.tasks.get_mut(name) else { return };
-    let overdue = task.completion_deadline().is_some_and(|at| at <= now);
+    let overdue = task.pid() != Some(EXITED_PID) && task.completion_deadline().is_some_and(|at| at <= now);
     match &mut task.phase {
         Phase::Terminating(termination) if termination.kill_at.is_some_and(|at| at <= now) => {
             termination.kill_at = None;

@@ -88,6 +88,59 @@ async fn outputs_are_checked_also_if_the_task_exits_while_the_agent_is_down() ->
 }
 
 #[tokio::test]
+#[ignore = "run by .ci/run agent"]
+async fn a_time_limit_applies_to_the_exit_however_late_the_agent_sees_it() -> anyhow::Result<()> {
+    if !can_contain()? {
+        return Ok(());
+    }
+    let master = FakeMaster::start().await?;
+    let mut agent = AgentProcess::start(&master)?;
+    master.registered(1).await?;
+    for outage in ["frozen", "killed"] {
+        let cases = [
+            (0, true, TaskFinished),
+            (0, false, TaskFinished),
+            (6, true, TaskFailed),
+            (6, false, TaskFailed),
+        ];
+        let ids = Vec::from_iter((0..cases.len()).map(|number| format!("{outage}{number}")));
+        for (id, (seconds, has_output, _)) in ids.iter().zip(cases) {
+            let mut task = shell(
+                id,
+                &format!("truncate -s 32M out; until [ -e go ]; do sleep 0.02; done; sleep {seconds}"),
+            );
+            task.max_completion_time = Some(v1::DurationInfo {
+                nanoseconds: 5_000_000_000,
+            });
+            task.kill_policy.get_or_insert_default().grace_period = Some(v1::DurationInfo { nanoseconds: 0 });
+            master.launch(if has_output { with_output(task) } else { task }).await?;
+            master.update(id, TaskRunning).await?;
+        }
+
+        agent.signal(rustix::process::Signal::STOP)?;
+        for id in &ids {
+            fs::write(sandbox(&agent, id).context("a sandbox")?.join("go"), "")?;
+        }
+        let all_exited = "test $(find $0 -name exit | wc -l) -ge 4";
+        until("the exit files", || run(all_exited, &agent.path("run")).ok()).await?;
+        if outage == "frozen" {
+            agent.signal(rustix::process::Signal::CONT)?;
+        } else {
+            agent.kill().await?;
+            agent.restart()?;
+        }
+        for (id, (.., expected)) in ids.iter().zip(cases) {
+            assert_eq!(master.terminal(id).await?.0, expected, "{id}");
+        }
+        until("the cleanup", || {
+            run("! find $0 -name exit | grep -q .", &agent.path("run")).ok()
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn results_survive_a_power_cut_and_garbage_collection() -> anyhow::Result<()> {
     if !can_contain()? || !has_program("mkfs.ext4") || !has_program("xfs_io") {
         return Ok(());

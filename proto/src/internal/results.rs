@@ -1,4 +1,5 @@
-//! The JSON bodies of the agent's endpoints `/files/outputs`, `/files/inputs` and `/files/results`.
+//! The JSON bodies of the agent's endpoints `/files/outputs`, `/files/inputs` and `/files/results`, and the status
+//! label of a task that never started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +7,18 @@ use serde::{Deserialize, Serialize};
 
 /// The size limit of an encoded [`Manifest`].
 pub const MANIFEST_BYTES_MAX: usize = 8 << 20;
+
+/// The label of a terminal status whose task certainly never started: [`ABORTED`] or [`OVERLOADED`].
+pub const NOT_STARTED: &str = "proffer/not-started";
+/// The launch has failed, or was stopped, as by the task's time limit or a drain.
+pub const ABORTED: &str = "aborted";
+/// The agent has no capacity for the task until others finish.
+pub const OVERLOADED: &str = "overloaded";
+
+/// The value of [`NOT_STARTED`].
+pub fn not_started(status: &crate::v1::TaskStatus) -> Option<&str> {
+    crate::output_labels::value(status.labels.as_ref(), NOT_STARTED)
+}
 
 /// The files of a task's outputs, sorted by path. Its *digest* is the first [`Self::DIGEST_DIGITS`] hexadecimal digits
 /// of the SHA-256 of its JSON.
@@ -88,9 +101,13 @@ pub struct ResultsRequest {
     pub leases: BTreeMap<String, u64>,
     /// The groups whose sandboxes are removed at once.
     pub remove: Vec<String>,
+    /// The ids of the tasks whose sandboxes are removed at once. Agents before 0.1.4 ignore this and `list`.
+    pub discard: BTreeSet<String>,
+    /// The groups whose tasks with outputs are listed.
+    pub list: BTreeSet<String>,
     /// The tasks whose outputs are checked, by id, with the digests of their manifests.
     pub check: BTreeMap<String, Option<String>>,
-    /// The roles whose space is checked.
+    /// The roles whose space is checked. Only schedulers before 0.1.4 ask.
     pub roles: BTreeSet<String>,
 }
 
@@ -100,6 +117,8 @@ pub struct ResultsResponse {
     /// The framework's groups after the request.
     pub groups: BTreeMap<String, Group>,
     pub removed_bytes: u64,
+    /// For each listed group, the ids of its tasks with outputs.
+    pub tasks: BTreeMap<String, Vec<String>>,
     /// The checked tasks whose outputs are gone or have changed.
     pub lost: BTreeSet<String>,
     /// The checked roles whose tasks with outputs are refused.

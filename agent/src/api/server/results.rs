@@ -143,11 +143,7 @@ pub(super) async fn results(State(api): State<Api>, Query(parameters): Query<Que
 
 fn apply(launcher: &Launcher, framework: &str, mut request: ResultsRequest) -> io::Result<ResultsResponse> {
     let (results, disk) = (&launcher.results, &launcher.disk);
-    let removed = request
-        .remove
-        .iter()
-        .map(|group| results.remove(disk, framework, group));
-    let removed_bytes = removed.sum::<io::Result<u64>>()?;
+    let removed_bytes = results.remove(disk, framework, &request.remove, &request.discard)?;
     results.set_leases(framework, &request.leases)?;
     request
         .check
@@ -156,6 +152,7 @@ fn apply(launcher: &Launcher, framework: &str, mut request: ResultsRequest) -> i
     Ok(ResultsResponse {
         groups: results.groups(framework),
         removed_bytes,
+        tasks: results.tasks(framework, &request.list),
         lost: request.check.into_keys().collect(),
         full_roles: request.roles,
     })

@@ -48,13 +48,7 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
         }
         FoundContainer::Exited(exit) => Some(Exit {
             refused_binds: inner.refused_binds(id),
-            ended_at: (inner
-                .records
-                .directory(id)
-                .join(proffer_shim::record::EXIT_FILE)
-                .metadata())
-            .and_then(|file| file.modified())
-            .ok(),
+            ended_at: exit_time(inner, id),
             ..exit
         }),
         FoundContainer::Unknown => None,
@@ -67,6 +61,11 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
         None => inner.remove(id)?,
     }
     Ok(exit.map_or(Recovered::Unknown, Recovered::Exited))
+}
+
+pub(super) fn exit_time(inner: &Inner, id: &ContainerId) -> Option<std::time::SystemTime> {
+    let file = inner.records.directory(id).join(proffer_shim::record::EXIT_FILE);
+    file.metadata().ok()?.modified().ok()
 }
 
 enum FoundContainer {

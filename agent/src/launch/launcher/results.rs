@@ -6,19 +6,22 @@ use proffer_proto::results::{self, Declaration};
 use proffer_proto::v1::TaskState;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{Launcher, invalid};
-use crate::core::{Core, FailureKind, LaunchFailure, LaunchRequest, Phase};
+use super::{Launcher, invalid, overload};
+use crate::core::{Core, EXITED_PID, FailureKind, LaunchFailure, LaunchRequest, Phase};
 use crate::event::Event;
 use crate::launch::task_spec;
 use crate::spec::{CommittedOutputs, ContainerId, OutputsError, Recovered};
+use crate::storage::checkpoint::record::Cause;
 use crate::storage::results::FinishedTask;
-
-/// The pid with which a container is recovered that has exited, and whose outputs remain to be committed.
-const EXITED_PID: u32 = 0;
 
 pub(crate) fn has_outputs(core: &Core, container: &ContainerId) -> bool {
     let task = core.task_in(container);
     task.is_some_and(|(_, task)| results::has_outputs(&task.info))
+}
+
+pub(crate) fn is_committing(core: &Core, container: &ContainerId) -> bool {
+    let task = core.task_in(container);
+    task.is_some_and(|(_, task)| task.phase == Phase::Running { pid: EXITED_PID })
 }
 
 /// Reports a container that has succeeded while no agent ran as still running, if its task has outputs. The driver then
@@ -64,6 +67,7 @@ impl Launcher {
         if request.executor.is_some() {
             return Err(invalid("labels: only a command task can declare results".to_owned()));
         }
+        overload::admit()?;
         if !results::has_outputs(&request.task) {
             return Ok(());
         }
@@ -83,7 +87,11 @@ impl Launcher {
     ) -> Option<Result<CommittedOutputs, OutputsError>> {
         let id = container.clone();
         let (query, response) = Event::inspect(move |core| match core.task_in(&id)?.1.phase {
-            Phase::Terminating(termination) if termination.pid != EXITED_PID => None,
+            Phase::Terminating(termination)
+                if termination.pid != EXITED_PID || termination.cause == Cause::CompletionTime =>
+            {
+                None
+            }
             _ => finished_task(core, &id),
         });
         events.send(query).await.ok()?;

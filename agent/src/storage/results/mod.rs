@@ -16,7 +16,7 @@ mod tests;
 mod tree;
 mod trim;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -290,9 +290,31 @@ impl Results {
         write_private(&self.layout.results().join(LEASES_FILE), serde_json::to_vec(&all)?)
     }
 
-    /// Removes the sandboxes of a group, and returns the size of their results.
-    pub(crate) fn remove(&self, disk: &Disk, framework: &str, group: &str) -> io::Result<u64> {
-        let is_member = |record: &Record| record.framework == framework && record.group == group;
+    /// Returns the ids of the tasks with outputs in each of these groups.
+    pub(crate) fn tasks(&self, framework: &str, groups: &BTreeSet<String>) -> BTreeMap<String, Vec<String>> {
+        let is_listed = |record: &Record| {
+            record.framework == framework && record.manifest.is_some() && groups.contains(&record.group)
+        };
+        let records = self.index.lock().records(is_listed);
+        let mut tasks: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (_, record) in records {
+            tasks.entry(record.group).or_default().push(record.task);
+        }
+        tasks
+    }
+
+    /// Removes the sandboxes of whole groups and of single tasks, and returns the size of their results.
+    pub(crate) fn remove(
+        &self,
+        disk: &Disk,
+        framework: &str,
+        groups: &[String],
+        tasks: &BTreeSet<String>,
+    ) -> io::Result<u64> {
+        let groups = BTreeSet::from_iter(groups);
+        let is_member = |record: &Record| {
+            record.framework == framework && (groups.contains(&record.group) || tasks.contains(&record.task))
+        };
         let members = self.index.lock().records(is_member);
         let mut bytes = 0;
         for (container, record) in members {

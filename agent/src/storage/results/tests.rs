@@ -218,8 +218,12 @@ fn a_team_cannot_take_the_room_of_the_others() {
     assert_eq!(host.results.admit("b"), Ok(()));
     write("other", "b", "1M").unwrap();
 
-    assert_eq!(host.results.remove(&host.disk, "other-framework", "a/one").unwrap(), 0);
-    assert_eq!(host.results.remove(&host.disk, "f", "a/one").unwrap(), 4 * MIB);
+    let remove = |framework| {
+        host.results
+            .remove(&host.disk, framework, &["a/one".to_owned()], &BTreeSet::new())
+    };
+    assert_eq!(remove("other-framework").unwrap(), 0);
+    assert_eq!(remove("f").unwrap(), 4 * MIB);
     assert!(!host.sandbox("first").exists() && host.sandbox("second").exists());
     assert_eq!(host.results.admit("a"), Ok(()));
 }
